@@ -42,12 +42,23 @@ impl Comparison {
         <&[u8; 32]>::try_from(key).map_or(Self::Sha256, |key| Self::Keyed(TagKey::new(key).into()))
     }
 
+    /// The digest of a block that is still needed. `scratch` is overwritten.
     fn digest(&self, block: &[u8], scratch: &mut Vec<u8>) -> Digest {
+        if matches!(self, Self::Sha256) {
+            return seal::digest(block);
+        }
+        scratch.clear();
+        scratch.extend_from_slice(block);
+        self.digest_in_place(scratch)
+    }
+
+    /// The digest of a block, which may be overwritten.
+    pub(super) fn digest_in_place(&self, block: &mut [u8]) -> Digest {
         match self {
             Self::Sha256 => seal::digest(block),
             Self::Keyed(key) => {
                 let mut digest = [0; 32];
-                digest[..16].copy_from_slice(&key.digest(block, scratch));
+                digest[..16].copy_from_slice(&key.digest(block));
                 digest
             }
         }

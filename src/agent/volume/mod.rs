@@ -15,7 +15,6 @@ mod blocks;
 mod bucket;
 mod census;
 mod pack;
-mod read_back;
 mod restore;
 mod schedule;
 mod snapshot;
@@ -23,6 +22,7 @@ mod source;
 mod target;
 mod tree;
 mod way;
+mod writer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

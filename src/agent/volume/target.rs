@@ -1,26 +1,23 @@
 //! The node that gets a volume: it writes what the source sends, and says what its disk gives back.
 //!
-//! Large files are [read back](super::read_back) while more arrives. Later passes read only what they
-//! have written.
+//! Whole blocks are [written and read back](super::writer) while more arrives; the rest is read back at
+//! the end of a pass. Later passes read only what they have written.
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
 
-use super::blocks::{BLOCK, BlockReader, Comparison, Digests, WantedBlocks, count};
-use super::read_back::{ReadBack, Returned, forget, returned};
+use super::blocks::{BLOCK, BlockReader, Comparison, Digest, Digests, WantedBlocks, count};
 use super::source::say;
 use super::tree::{Failure, MARK, NameWas, VolumeTree, WHOLE, folder_of, link};
+use super::writer::{BlockWriter, OpenFile};
 use crate::env::files;
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeBlock, VolumeEnd, VolumeFile, VolumeFileKind as Kind};
 
-/// A file is read back after this many written blocks, while the next ones arrive.
-const WINDOW: usize = 64;
 /// Files of which the source hears at a time.
 const TOLD: usize = 1024;
 
@@ -28,7 +25,8 @@ const TOLD: usize = 1024;
 #[derive(Debug)]
 pub(super) struct CopyTarget {
     tree: VolumeTree,
-    reader: Arc<BlockReader>,
+    comparison: Comparison,
+    reader: BlockReader,
     /// The volume's directories.
     folders: BTreeMap<Bytes, VolumeFile>,
     /// Further names of files, with the first one.
@@ -39,9 +37,9 @@ pub(super) struct CopyTarget {
     digests: BTreeMap<Bytes, Digests>,
     /// Written blocks that were not read back yet.
     written: BTreeMap<Bytes, Vec<u64>>,
-    reading: Option<ReadBack>,
+    writer: Option<BlockWriter>,
     /// The file that gets the next blocks.
-    open: Option<(VolumeFile, File)>,
+    open: Option<Arc<OpenFile>>,
     /// The size for which there is room.
     room: u64,
 }
@@ -49,14 +47,15 @@ pub(super) struct CopyTarget {
 impl CopyTarget {
     pub(super) fn new(tree: VolumeTree, comparison: Comparison) -> Self {
         Self {
-            reader: Arc::new(BlockReader::new(tree.clone(), comparison)),
+            reader: BlockReader::new(tree.clone(), comparison.clone()),
+            comparison,
             tree,
             folders: BTreeMap::new(),
             links: BTreeMap::new(),
             touched: BTreeMap::new(),
             digests: BTreeMap::new(),
             written: BTreeMap::new(),
-            reading: None,
+            writer: None,
             open: None,
             room: 0,
         }
@@ -70,8 +69,8 @@ impl CopyTarget {
     ) -> Result<(), Failure> {
         let worked = self.work(frames, out);
         // No thread outlives the copy.
-        let read = self.end_reading();
-        worked.and(read)
+        let written = self.end_writing();
+        worked.and(written)
     }
 
     fn work(
@@ -104,7 +103,7 @@ impl CopyTarget {
                     self.touch_folder(&path);
                 }
                 Frame::File(file) => self.make(&file)?,
-                Frame::Block(block) => self.write(&block)?,
+                Frame::Block(block) => self.write(block)?,
                 Frame::Over(_) => {
                     self.settle(out)?;
                     say(out, Frame::Settled(true))?;
@@ -142,7 +141,14 @@ impl CopyTarget {
                 forget(&open, &blocks);
                 unread.push(blocks);
             }
-            self.note(returned(&self.reader, unread)?);
+            let read = self.reader.digests(&unread)?;
+            for (blocks, digests) in unread.into_iter().zip(read) {
+                // Files that have vanished have no digests.
+                for (number, digest) in blocks.numbers.into_iter().zip(digests.unwrap_or_default())
+                {
+                    self.note(blocks.path.clone(), number, digest);
+                }
+            }
             for file in files {
                 let mut file = file.clone();
                 if file.kind() == Kind::Regular {
@@ -156,31 +162,22 @@ impl CopyTarget {
         Ok(())
     }
 
-    fn note(&mut self, returned: Vec<Returned>) {
-        for (blocks, digests) in returned {
-            let known = self.digests.entry(blocks.path).or_default();
-            for (block, digest) in blocks.numbers.into_iter().zip(digests) {
-                let Ok(place) = usize::try_from(block) else { continue };
-                known.resize(known.len().max(place + 1), [0; 32]);
-                known[place] = digest;
+    /// Notes what the disk has given back of a block.
+    fn note(&mut self, path: Bytes, number: u64, digest: Digest) {
+        let Ok(place) = usize::try_from(number) else { return };
+        let known = self.digests.entry(path).or_default();
+        known.resize(known.len().max(place + 1), [0; 32]);
+        known[place] = digest;
+    }
+
+    /// Waits until all blocks are written.
+    fn end_writing(&mut self) -> Result<(), Failure> {
+        let Some(writer) = self.writer.take() else { return Ok(()) };
+        for block in writer.end()? {
+            match block.digest {
+                Some(digest) => self.note(block.path, block.number, digest),
+                None => self.written.entry(block.path).or_default().push(block.number),
             }
-        }
-    }
-
-    /// Reads written blocks back while more arrives.
-    fn read_back(&mut self, blocks: WantedBlocks) -> Result<(), Failure> {
-        let reading = match self.reading.take() {
-            Some(reading) => reading,
-            None => ReadBack::begin(self.tree.clone(), Arc::clone(&self.reader))?,
-        };
-        let goes_on = reading.add(blocks);
-        self.reading = Some(reading);
-        if goes_on { Ok(()) } else { self.end_reading() }
-    }
-
-    fn end_reading(&mut self) -> Result<(), Failure> {
-        if let Some(reading) = self.reading.take() {
-            self.note(reading.end()?);
         }
         Ok(())
     }
@@ -214,7 +211,7 @@ impl CopyTarget {
         self.touch_folder(&file.path);
         self.touched.insert(file.path.clone(), file.clone());
         if file.kind() == Kind::Regular {
-            self.open = Some((file.clone(), self.tree.writer(&file.path)?));
+            self.open = Some(Arc::new(OpenFile::new(&self.tree, file)?));
         }
         Ok(())
     }
@@ -226,47 +223,25 @@ impl CopyTarget {
         }
     }
 
-    fn write(&mut self, block: &VolumeBlock) -> Result<(), Failure> {
-        self.put(block)?;
-        let Some((file, _)) = &self.open else { return Ok(()) };
-        let written = self.written.entry(file.path.clone()).or_default();
-        written.push(block.number);
-        if written.len() < WINDOW {
+    fn write(&mut self, block: VolumeBlock) -> Result<(), Failure> {
+        let open = self.open.clone().ok_or("a block came without its file")?;
+        if !open.takes_directly(&block) {
+            open.write(&block)?;
+            self.written.entry(open.path.clone()).or_default().push(block.number);
             return Ok(());
         }
-        let numbers = std::mem::take(written);
-        let (path, size) = (file.path.clone(), file.size);
-        self.read_back(WantedBlocks { path, size, numbers })
-    }
-
-    fn put(&self, block: &VolumeBlock) -> Result<(), Failure> {
-        use nix::fcntl::{FallocateFlags, fallocate};
-        let (file, open) = self.open.as_ref().ok_or("a block came without its file")?;
-        let start = block.number.saturating_mul(BLOCK as u64);
-        let length = file.size.saturating_sub(start).min(BLOCK as u64);
-        let failed = |error| format!("{}: {error}", self.tree.shown(&file.path));
-        if !block.data.is_empty() {
-            if block.data.len() as u64 != length {
-                return Err("a block came with another length than its file has".to_owned());
-            }
-            return open.write_all_at(&block.data, start).map_err(failed);
-        }
-        let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-        let (Ok(from), Ok(count)) = (i64::try_from(start), i64::try_from(length)) else {
-            return Err("a block lies beyond the end of all files".to_owned());
+        let writer = match self.writer.take() {
+            Some(writer) => writer,
+            None => BlockWriter::begin(&self.comparison)?,
         };
-        if count == 0 || fallocate(open, hole, from, count).is_ok() {
-            return Ok(());
-        }
-        // Not every file system has holes.
-        let zeros = vec![0; usize::try_from(length).unwrap_or(BLOCK)];
-        open.write_all_at(&zeros, start).map_err(failed)
+        let goes_on = self.writer.insert(writer).add(open, block);
+        if goes_on { Ok(()) } else { self.end_writing() }
     }
 
     /// Brings this pass to the disk, and reads it again from there.
     fn settle(&mut self, out: &mpsc::Sender<Frame>) -> Result<(), Failure> {
         self.open = None;
-        self.end_reading()?;
+        self.end_writing()?;
         let touched = std::mem::take(&mut self.touched);
         // What is in a directory comes before the directory's own time.
         touched.values().rev().try_for_each(|file| self.tree.dress(file))?;
@@ -300,5 +275,14 @@ impl CopyTarget {
         let Some(root) = self.folders.get(&Bytes::new()) else { return Ok(()) };
         self.tree.dress(root)?;
         self.tree.flush([root].into_iter())
+    }
+}
+
+/// Makes the next read of blocks come from the disk: what is in memory says nothing about it.
+fn forget(file: &File, blocks: &WantedBlocks) {
+    let (first, last) = (blocks.numbers.iter().min(), blocks.numbers.iter().max());
+    if let (Some(first), Some(last)) = (first, last) {
+        let place = |number: u64| number.saturating_mul(BLOCK as u64);
+        files::forget(file, place(*first)..place(last.saturating_add(1)));
     }
 }

@@ -319,6 +319,18 @@ impl VolumeTree {
         opened.map_err(self.failed(path))
     }
 
+    /// Opens a regular file that was made, to write and read blocks past the page cache; nothing where
+    /// the file system has no direct I/O.
+    pub(super) fn direct(&self, path: &[u8]) -> Option<File> {
+        let flags = nix::libc::O_NOFOLLOW | nix::libc::O_DIRECT;
+        OpenOptions::new()
+            .read(true)
+            .write(true)
+            .custom_flags(flags)
+            .open(self.place(path).ok()?)
+            .ok()
+    }
+
     /// Removes a file or a directory with all that is in it.
     pub(super) fn remove(&self, path: &[u8]) -> Result<(), Failure> {
         let place = self.place(path)?;

@@ -28,16 +28,14 @@ impl TagKey {
     }
 
     /// The digest of some bytes: the tag of their encryption, of which nobody gets the ciphertext. That
-    /// is why the nonce may stay the same. `scratch` is overwritten.
+    /// is why the nonce may stay the same. The bytes are overwritten.
     #[must_use]
-    pub fn digest(&self, bytes: &[u8], scratch: &mut Vec<u8>) -> [u8; 16] {
-        scratch.clear();
-        scratch.extend_from_slice(bytes);
+    pub fn digest(&self, bytes: &mut [u8]) -> [u8; 16] {
         let nonce = Nonce::assume_unique_for_key([0; aead::NONCE_LEN]);
         #[expect(clippy::expect_used, reason = "fails only beyond 64 GiB")]
         let tag = self
             .0
-            .seal_in_place_separate_tag(nonce, Aad::empty(), scratch)
+            .seal_in_place_separate_tag(nonce, Aad::empty(), bytes)
             .expect("a text is shorter than the algorithm's limit");
         let mut digest = [0; 16];
         digest.copy_from_slice(tag.as_ref());
@@ -51,16 +49,16 @@ mod tests {
 
     #[test]
     fn digests_tell_texts_and_keys_apart() {
-        let (key, mut scratch) = (TagKey::new(&[7; 32]), vec![9; 99]);
+        let of = |key: u8, text: &[u8]| TagKey::new(&[key; 32]).digest(&mut text.to_vec());
         let text = vec![3; 70_000];
-        let digest = key.digest(&text, &mut scratch);
-        assert_eq!(key.digest(&text, &mut Vec::new()), digest);
+        let digest = of(7, &text);
+        assert_eq!(of(7, &text), digest);
         for place in [0, 15, 16, 4_097, 69_999] {
             let mut other = text.clone();
             other[place] ^= 1;
-            assert_ne!(key.digest(&other, &mut scratch), digest, "byte {place}");
+            assert_ne!(of(7, &other), digest, "byte {place}");
         }
-        assert_ne!(key.digest(&text[1..], &mut scratch), digest);
-        assert_ne!(TagKey::new(&[8; 32]).digest(&text, &mut scratch), digest);
+        assert_ne!(of(7, &text[1..]), digest);
+        assert_ne!(of(8, &text), digest);
     }
 }

@@ -1,0 +1,215 @@
+//! Writes the blocks of a copy. Whole blocks go to the disk and come back from it by direct I/O, several at
+//! a time: the page cache would cost more processor time than all the rest of a copy, and would lose what
+//! the node's own services keep in it.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{Builder, JoinHandle};
+
+use bytes::Bytes;
+use nix::fcntl::{FallocateFlags, fallocate};
+
+use super::blocks::{BLOCK, Comparison, Digest};
+use super::tree::{Failure, VolumeTree};
+use crate::env::files;
+use crate::wire::node::{VolumeBlock, VolumeFile};
+
+/// Blocks that are at the disk at a time: disks in a network take long for each, but many at once.
+const THREADS: usize = 8;
+/// Direct I/O wants memory that begins at a multiple of the disk's sector; this suits all usual ones.
+const ALIGNMENT: usize = 4 << 10;
+
+/// A file that gets blocks.
+#[derive(Debug)]
+pub(super) struct OpenFile {
+    pub(super) path: Bytes,
+    /// The path for users.
+    shown: String,
+    size: u64,
+    cached: File,
+    /// The same past the page cache, if it has whole blocks and the file system can do that.
+    direct: Option<File>,
+}
+
+/// A block that was written.
+#[derive(Debug)]
+pub(super) struct WrittenBlock {
+    pub(super) path: Bytes,
+    pub(super) number: u64,
+    /// What the disk has given back; nothing if the block is only in the page cache yet.
+    pub(super) digest: Option<Digest>,
+}
+
+type BlockOrder = (Arc<OpenFile>, VolumeBlock);
+type Written = Result<Vec<WrittenBlock>, Failure>;
+
+/// The threads that write the whole blocks of a pass, each in its turn.
+#[derive(Debug)]
+pub(super) struct BlockWriter {
+    queues: Vec<SyncSender<BlockOrder>>,
+    threads: Vec<JoinHandle<Written>>,
+    next: usize,
+}
+
+impl BlockWriter {
+    pub(super) fn begin(comparison: &Comparison) -> Result<Self, Failure> {
+        let mut writer = Self { queues: Vec::new(), threads: Vec::new(), next: 0 };
+        for _ in 0..THREADS {
+            let ((queue, orders), comparison) = (sync_channel(1), comparison.clone());
+            let work = move || write_all(&orders, &comparison);
+            let thread = Builder::new().name("volume".to_owned()).spawn(work);
+            writer.threads.push(thread.map_err(|error| error.to_string())?);
+            writer.queues.push(queue);
+        }
+        Ok(writer)
+    }
+
+    /// Adds a block; waits while the disk is slow. Returns whether the writing goes on: if not,
+    /// [`Self::end`] says why.
+    pub(super) fn add(&mut self, file: Arc<OpenFile>, block: VolumeBlock) -> bool {
+        self.next = (self.next + 1) % self.queues.len();
+        self.queues[self.next].send((file, block)).is_ok()
+    }
+
+    /// Waits until all is written.
+    pub(super) fn end(self) -> Written {
+        drop(self.queues);
+        let stopped = |_| Err("blocks were not written".to_owned());
+        // All threads end, even if the first has failed.
+        let each: Vec<_> =
+            self.threads.into_iter().map(|it| it.join().unwrap_or_else(stopped)).collect();
+        let each = each.into_iter().collect::<Result<Vec<_>, _>>()?;
+        Ok(each.into_iter().flatten().collect())
+    }
+}
+
+fn write_all(orders: &Receiver<BlockOrder>, comparison: &Comparison) -> Written {
+    let mut room = vec![0; BLOCK + ALIGNMENT];
+    let start = room.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    let aligned = &mut room[start..start + BLOCK];
+    let mut written = Vec::new();
+    for (file, block) in orders {
+        let digest = match file.write_and_read(&block, aligned) {
+            Ok(()) => Some(comparison.digest_in_place(aligned)),
+            // Some file systems refuse only now.
+            Err(error) if error.kind() == ErrorKind::InvalidInput => {
+                file.write(&block)?;
+                None
+            }
+            Err(error) => return Err(file.failed(&error)),
+        };
+        written.push(WrittenBlock { path: file.path.clone(), number: block.number, digest });
+    }
+    Ok(written)
+}
+
+impl OpenFile {
+    /// Opens a regular file that was made.
+    pub(super) fn new(tree: &VolumeTree, file: &VolumeFile) -> Result<Self, Failure> {
+        let (path, size) = (file.path.clone(), file.size);
+        let cached = tree.writer(&path)?;
+        let direct = (size >= BLOCK as u64).then(|| tree.direct(&path)).flatten();
+        if direct.is_some() {
+            // A large page in the cache could hold both a block that goes past it and one that does not.
+            files::forget(&cached, 0..0);
+        }
+        Ok(Self { shown: tree.shown(&path), path, size, cached, direct })
+    }
+
+    fn failed(&self, error: &io::Error) -> Failure {
+        format!("{}: {error}", self.shown)
+    }
+
+    /// Where a block begins, and how long it is.
+    fn place(&self, block: &VolumeBlock) -> (u64, u64) {
+        let start = block.number.saturating_mul(BLOCK as u64);
+        (start, self.size.saturating_sub(start).min(BLOCK as u64))
+    }
+
+    /// Whether a block is one for a [`BlockWriter`].
+    pub(super) fn takes_directly(&self, block: &VolumeBlock) -> bool {
+        self.direct.is_some() && block.data.len() == BLOCK && self.place(block).1 == BLOCK as u64
+    }
+
+    /// Writes a whole block to the disk, and leaves in `aligned` what that gives back.
+    fn write_and_read(&self, block: &VolumeBlock, aligned: &mut [u8]) -> io::Result<()> {
+        let direct = self.direct.as_ref().ok_or(ErrorKind::InvalidInput)?;
+        let (start, _) = self.place(block);
+        aligned.copy_from_slice(&block.data);
+        direct.write_all_at(aligned, start)?;
+        direct.read_exact_at(aligned, start)
+    }
+
+    /// Writes a block into the page cache; one without data is a hole.
+    pub(super) fn write(&self, block: &VolumeBlock) -> Result<(), Failure> {
+        let (start, length) = self.place(block);
+        let write = |data| self.cached.write_all_at(data, start).map_err(|it| self.failed(&it));
+        if !block.data.is_empty() {
+            if block.data.len() as u64 != length {
+                return Err("a block came with another length than its file has".to_owned());
+            }
+            return write(&block.data[..]);
+        }
+        let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        let (Ok(from), Ok(count)) = (i64::try_from(start), i64::try_from(length)) else {
+            return Err("a block lies beyond the end of all files".to_owned());
+        };
+        if count == 0 || fallocate(&self.cached, hole, from, count).is_ok() {
+            return Ok(());
+        }
+        // Not every file system has holes.
+        write(&vec![0; usize::try_from(length).unwrap_or(BLOCK)])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::ContainerRoot;
+
+    #[test]
+    fn blocks_are_written_with_direct_io_and_without() {
+        let dir = tempfile::tempdir().unwrap();
+        let tree = VolumeTree { root: dir.path().to_owned(), owner: ContainerRoot::default() };
+        let (count, comparison) = (20, Comparison::agreed(&[3; 32]));
+        let data = |number: u64| vec![u8::try_from(number).unwrap() + 1; BLOCK];
+        for (name, may_be_direct) in [("direct", true), ("cached", false)] {
+            File::create(dir.path().join(name)).unwrap();
+            let (path, size) = (Bytes::from(name), count * BLOCK as u64);
+            let mut file =
+                OpenFile::new(&tree, &VolumeFile { path, size, ..VolumeFile::default() }).unwrap();
+            file.direct = file.direct.filter(|_| may_be_direct);
+            let (is_direct, file) = (file.direct.is_some(), Arc::new(file));
+            let mut writer = BlockWriter::begin(&comparison).unwrap();
+            for number in 0..count {
+                let block = VolumeBlock { number, data: data(number).into() };
+                assert!(writer.add(Arc::clone(&file), block));
+            }
+            let written = writer.end().unwrap();
+            assert_eq!(written.len() as u64, count);
+            for WrittenBlock { number, digest, .. } in written {
+                let expected = comparison.digest_in_place(&mut data(number));
+                assert_eq!(digest, is_direct.then_some(expected), "{name}, block {number}");
+            }
+            let expected: Vec<_> = (0..count).map(data).collect();
+            assert!(std::fs::read(dir.path().join(name)).unwrap() == expected.concat(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_disk_that_fails_stops_the_writing_and_is_named() {
+        let full = || File::options().write(true).open("/dev/full").unwrap();
+        let (path, shown) = (Bytes::from("x"), "/data/x".to_owned());
+        let file = OpenFile { path, shown, size: u64::MAX, cached: full(), direct: Some(full()) };
+        let (file, data) = (Arc::new(file), Bytes::from(vec![1; BLOCK]));
+        let mut writer = BlockWriter::begin(&Comparison::Sha256).unwrap();
+        let mut add =
+            |number| writer.add(Arc::clone(&file), VolumeBlock { number, data: data.clone() });
+        assert!(!(0..100).all(&mut add));
+        let error = writer.end().unwrap_err();
+        assert!(error.starts_with("/data/x: No space left"), "{error}");
+    }
+}
