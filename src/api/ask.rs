@@ -104,7 +104,8 @@ impl<S: Sync> FromRequestParts<S> for Ask {
             (!value.is_empty()).then(|| value.to_owned())
         };
         let stale = params.flag("stale") || header("x-swarm-stale").is_some_and(|it| it != "0");
-        let freshness = if stale { Freshness::Stale } else { Freshness::Linearizable };
+        let reached = parts.extensions.get::<Freshness>().copied().unwrap_or_default();
+        let freshness = if stale { Freshness::Stale } else { reached };
         let key = header("idempotency-key");
         let registry_auth = header("x-registry-auth").map(RegistryAuth::new);
         let caller = Caller::of(&parts.extensions);

@@ -84,6 +84,8 @@ pub(crate) enum Freshness {
     /// The answer includes everything that was committed before the request.
     #[default]
     Linearizable,
+    /// The same, and this manager has made sure of it since the request came: the others are not asked again.
+    Confirmed,
     /// The answer comes from the state that this manager has now.
     Stale,
 }
@@ -130,7 +132,7 @@ impl App {
                 Err(_) if self.is_demoted(&store) => return Err(Error::unavailable(IS_WORKER)),
                 read => read?,
             },
-            Freshness::Stale => store.view(),
+            Freshness::Confirmed | Freshness::Stale => store.view(),
         };
         Ok(Read { store, view, freshness })
     }

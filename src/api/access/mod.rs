@@ -37,11 +37,12 @@ pub(super) use visit::Visit;
 use super::audit::Call;
 use super::context::Ctx;
 use super::error::Error;
-use crate::app::Caller;
 use crate::app::accounts::digest;
 use crate::app::audit::Author;
+use crate::app::{Caller, Freshness};
 use crate::domain::access::{
-    AccessRole, Account, AccountOrigin, Credential, KeyKind, Right, RoleGrant, Stranger, is_jwt,
+    AccessRole, AccessSpec, Account, AccountOrigin, Credential, KeyKind, Right, RoleGrant,
+    Stranger, is_jwt,
 };
 use crate::domain::base64;
 use crate::domain::swarm_api::LABEL_API;
@@ -115,7 +116,7 @@ pub(super) async fn gate(
             return refusal;
         }
     };
-    parts.extensions.insert(Caller::Account(Arc::clone(&account)));
+    let_in(&mut parts, &account);
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
     let answer = recorded(&ctx, path, author, Request::from_parts(parts, body), next).await;
     let answer = ctx.counted(&account.name, path, answer);
@@ -160,10 +161,18 @@ async fn contained(
     if let Err(busy) = ctx.take_turn(&account.name).await {
         return busy;
     }
-    parts.extensions.insert(Caller::Account(Arc::clone(&account)));
+    let_in(&mut parts, &account);
     // All containers with this role share the name, so their streams are not counted.
     let answer = recorded(ctx, path, author, Request::from_parts(parts, body), next).await;
     shown::filtered(&account, &view, (row, &id), answer).await
+}
+
+/// Tells the handler who calls. One that only reads need not ask for the newest state, as the gate just has.
+fn let_in(parts: &mut Parts, account: &Arc<Account>) {
+    parts.extensions.insert(Caller::Account(Arc::clone(account)));
+    if matches!(parts.method, Method::GET | Method::HEAD) {
+        parts.extensions.insert(Freshness::Confirmed);
+    }
 }
 
 /// The path's text for the object that a call is about.
@@ -230,13 +239,14 @@ async fn admit(
     };
     let view = read.view;
     let now = ctx.deps.env.clock.now().max(view.clock);
-    let access = view.cluster.as_ref().and_then(|it| it.spec.access.clone()).unwrap_or_default();
+    let nobody = AccessSpec::default();
+    let access = view.cluster.as_ref().and_then(|it| it.spec.access.as_ref()).unwrap_or(&nobody);
     let shown = match shown {
         Some(ShownProof::Known(shown)) => Ok(shown),
-        Some(ShownProof::Token(text)) => ctx.identify(&access, &text, now).await,
-        Some(ShownProof::Sealed(text)) => exchange::open(&access, &text),
+        Some(ShownProof::Token(text)) => ctx.identify(access, &text, now).await,
+        Some(ShownProof::Sealed(text)) => exchange::open(access, &text),
         None => {
-            let by_login = cookie.and_then(|it| login::token(&access, it, &parts.headers, now));
+            let by_login = cookie.and_then(|it| login::token(access, it, &parts.headers, now));
             by_login.ok_or(Stranger::Nobody)
         }
     };
