@@ -9,6 +9,7 @@
 mod clerk;
 mod proof;
 mod records;
+mod withdrawal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,7 +57,7 @@ type Hints = BTreeMap<SecretId, (Option<Timestamp>, Timestamp)>;
 async fn keep(mut clerk: Clerk) {
     let (env, store) = (clerk.env.clone(), clerk.store.clone());
     let (mut leadership, mut events) = (store.leadership(), store.events());
-    let mut hints = Hints::new();
+    let (mut hints, mut sweep) = (Hints::new(), None);
     loop {
         let Ok(led) = leadership.wait_for(|now| now.is_self).await.map(|now| *now) else { return };
         let view = store.view();
@@ -81,7 +82,8 @@ async fn keep(mut clerk: Clerk) {
                 }
                 Some(AcmeStep::Remove(secrets)) => clear(&clerk, &view, &secrets).await,
                 None => {
-                    let next = duty.again.into_iter().chain(asked).min();
+                    clerk.sweep(&mut sweep).await?;
+                    let next = duty.again.into_iter().chain(asked).chain(sweep).min();
                     let pause = next.map_or(HINT_PACE, |next| next.since(now));
                     let changed = change(&mut events);
                     let waited = env.clock.timeout(pause.clamp(RETRY, HINT_PACE), changed).await;

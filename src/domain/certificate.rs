@@ -58,6 +58,8 @@ pub enum AcmeNote {
     Order,
     /// Answers that the front doors give to the authority: a JSON object, token to answer. Nodes get it.
     Challenge,
+    /// Records in DNS that could not be removed, in the label [`ACME_RECORDS`]; the data says why.
+    Leftover,
 }
 
 impl AcmeNote {
@@ -68,6 +70,7 @@ impl AcmeNote {
             Self::Account => "account",
             Self::Order => "order",
             Self::Challenge => "challenge",
+            Self::Leftover => "leftover",
         }
     }
 
@@ -75,6 +78,8 @@ impl AcmeNote {
     #[must_use]
     pub fn of(secret: &Secret) -> Option<Self> {
         let value = secret.spec.labels.get(ACME)?;
-        [Self::Account, Self::Order, Self::Challenge].into_iter().find(|it| it.as_str() == value)
+        [Self::Account, Self::Order, Self::Challenge, Self::Leftover]
+            .into_iter()
+            .find(|it| it.as_str() == value)
     }
 }

@@ -8,6 +8,7 @@ use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, KeyAutho
 
 use super::clerk::{AcmeTrouble, Clerk, put};
 use super::records::RecordWriter;
+use super::withdrawal;
 use crate::dns::{RecordChange, TxtRecord, ZoneClient};
 use crate::domain::SecretId;
 use crate::domain::certificate::{ACME, ACME_RECORDS, AcmeNote};
@@ -147,28 +148,6 @@ impl Clerk {
         tell(order, ChallengeType::Http01, |name| !done.contains(name)).await
     }
 
-    /// Removes the records that an order has written into DNS. One that stays does no harm.
-    pub(super) async fn withdraw(&self, order: SecretId) {
-        let view = self.store.view();
-        let labels = view.secrets.get(&order).map(|note| &note.spec.labels);
-        let Some(noted) = labels.and_then(|labels| labels.get(ACME_RECORDS)) else { return };
-        let writer = match self.writer().await {
-            Ok(writer) => writer,
-            Err(reason) => return tracing::warn!(noted, reason, "records stay in DNS"),
-        };
-        let records = noted.split(',').filter_map(|text| text.split_once(' '));
-        for (name, value) in records {
-            let record = TxtRecord { name: name.to_owned(), value: value.to_owned() };
-            if let Err(reason) = writer.write(&record, RecordChange::Remove).await {
-                tracing::warn!(name, reason, "a record stays in DNS");
-            }
-        }
-        // Without this they would only be removed again.
-        if let Ok(change) = self.relabelled(order, [(ACME_RECORDS, None)]) {
-            self.write(vec![change]).await.ok();
-        }
-    }
-
     /// Notes which records will be written, so that they are removed whoever leads then.
     async fn note_records(
         &self,
@@ -180,14 +159,14 @@ impl Clerk {
         let noted = labels.and_then(|labels| labels.get(ACME_RECORDS)).map(String::as_str);
         let mut texts: BTreeSet<String> =
             noted.into_iter().flat_map(|it| it.split(',')).map(str::to_owned).collect();
-        texts.extend(records.map(|it| format!("{} {}", it.name, it.value)));
+        texts.extend(records.map(withdrawal::text));
         let texts: Vec<String> = texts.into_iter().collect();
         let change = self.relabelled(note, [(ACME_RECORDS, Some(texts.join(",")))])?;
         self.write(vec![change]).await?;
         Ok(())
     }
 
-    async fn writer(&self) -> Result<RecordWriter, String> {
+    pub(super) async fn writer(&self) -> Result<RecordWriter, String> {
         let client = ZoneClient::new(&self.env, self.resolvers.clone());
         RecordWriter::open(&self.env, &self.acme, &self.store.view(), client).await
     }

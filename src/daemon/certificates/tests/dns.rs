@@ -145,6 +145,30 @@ async fn programs_may_know_one_record_at_a_time() {
 }
 
 #[tokio::test]
+async fn records_that_stay_are_removed_later() {
+    let knot = Knot::start().await;
+    let program = knot.program();
+    let working = std::fs::read_to_string(&program).unwrap();
+    std::fs::write(&program, working.replace("set -e", "set -e\n[ $1 = present ]")).unwrap();
+    let (_pebble, clerk) = wildcard(&knot, program.clone(), "TTL=60").await;
+    let wanted = names(&NAMES);
+    clerk.order(&wanted, None).await.unwrap();
+    let state = clerk.store.view().certificates().state(&wanted, clerk.env.clock.now());
+    assert_eq!((state.progress, knot.records()), (CertificateProgress::Done, 1));
+    let mut next = None;
+    clerk.sweep(&mut next).await.unwrap();
+    assert!(next.is_some(), "it is tried again");
+    std::fs::write(&program, working).unwrap();
+    clerk.sweep(&mut next).await.unwrap();
+    assert_eq!(knot.records(), 1, "but not at once");
+    // The next leader knows no pause.
+    next = None;
+    clerk.sweep(&mut next).await.unwrap();
+    assert_eq!((knot.records(), next), (0, None));
+    assert!(clerk.litter(AcmeNote::Leftover).is_empty());
+}
+
+#[tokio::test]
 async fn name_servers_say_why_they_refuse() {
     let knot = Knot::start().await;
     let client = knot.ask().with_server("127.0.0.1", knot.at.port()).await.unwrap();
