@@ -11,6 +11,7 @@ mod body;
 mod certificates;
 mod checks;
 mod connect;
+mod cork;
 mod course;
 mod desk;
 mod forward;

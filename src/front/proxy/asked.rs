@@ -58,6 +58,11 @@ pub(super) fn settle_path(head: &mut Parts) -> Result<(), Malformed> {
     let path = match normal_path(uri.path()) {
         Some(path) => path,
         None if uri.authority().is_none() => return Ok(()),
+        // As HTTP/2 always has it.
+        None if uri.path_and_query().is_some_and(|it| it.as_str().starts_with('/')) => {
+            head.uri = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+            return Ok(());
+        }
         None => uri.path().to_owned(),
     };
     set_path(head, &path).map_err(|_| Malformed::Path)

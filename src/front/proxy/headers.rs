@@ -11,6 +11,11 @@ const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(super) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
+const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
+/// The fields that concern only one connection, beside those that `Connection` names.
+const HOPS: [&str; 6] =
+    ["connection", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"];
 
 use super::visit::Arrival;
 
@@ -101,6 +106,10 @@ pub(super) fn visitor(fields: &HeaderMap, trusts: impl Fn(IpAddr) -> bool) -> Op
 
 /// Removes what concerns only one connection. Returns the protocol that a request or answer wants to change to.
 pub(super) fn drop_hops(fields: &mut HeaderMap) -> Option<HeaderValue> {
+    // Most messages have few fields and none of these, so that one look at all is the quickest.
+    if !fields.keys().any(|name| HOPS.contains(&name.as_str())) {
+        return None;
+    }
     let upgrade = fields.remove(UPGRADE);
     let takes_trailers = fields.remove(TE).is_some_and(|it| contains(&it, "trailers"));
     let mut upgrades = false;
@@ -116,10 +125,9 @@ pub(super) fn drop_hops(fields: &mut HeaderMap) -> Option<HeaderValue> {
             }
         }
     }
-    for name in ["keep-alive", "proxy-connection"] {
+    for name in [KEEP_ALIVE, PROXY_CONNECTION, TRANSFER_ENCODING] {
         fields.remove(name);
     }
-    fields.remove(TRANSFER_ENCODING);
     if takes_trailers {
         fields.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -140,10 +148,12 @@ pub(super) fn set_upgrade(fields: &mut HeaderMap, protocol: HeaderValue) {
 
 /// Makes one field of several `Cookie` fields, as HTTP/1.1 wants it; HTTP/2 may split them.
 pub(super) fn join_cookies(fields: &mut HeaderMap) {
-    let cookies: Vec<&[u8]> = fields.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
-    if cookies.len() > 1
-        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
-    {
+    let cookies = fields.get_all(COOKIE);
+    if cookies.iter().nth(1).is_none() {
+        return;
+    }
+    let cookies: Vec<&[u8]> = cookies.iter().map(HeaderValue::as_bytes).collect();
+    if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {
         fields.insert(COOKIE, joined);
     }
 }

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
+use super::cork::Corked;
 use super::desk::{Desk, Routines};
 use super::proxy_protocol;
 use super::serve::serve;
@@ -96,7 +97,6 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let visit = Arc::new(Visit::new(arrival));
-    let stream = TokioIo::new(Heard::new(stream, Arc::clone(&visit), Arc::clone(&desk.clock)));
     let service = {
         let (desk, visit) = (Arc::clone(&desk), Arc::clone(&visit));
         // In a box, since hyper moves it several times.
@@ -108,6 +108,7 @@ where
         let mut builder = http2::Builder::new(Routines(desk.scope.clone()));
         builder.max_header_list_size(HEAD_MAX).max_concurrent_streams(STREAMS_MAX);
         builder.initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20);
+        let stream = TokioIo::new(Corked::new(stream));
         let mut connection = pin!(builder.serve_connection(stream, service));
         tokio::select! {
             ended = &mut connection => return ended.map_err(io::Error::other),
@@ -117,6 +118,7 @@ where
         connection.as_mut().graceful_shutdown();
         return connection.await.map_err(io::Error::other);
     }
+    let stream = TokioIo::new(Heard::new(stream, Arc::clone(&visit), Arc::clone(&desk.clock)));
     let mut builder = http1::Builder::new();
     builder.max_header_size(HEAD_MAX as usize);
     let mut connection = pin!(builder.serve_connection(stream, service).with_upgrades());

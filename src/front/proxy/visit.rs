@@ -141,7 +141,7 @@ impl Visit {
     }
 }
 
-/// A stream that notes when a request's head begins to arrive.
+/// A stream of HTTP/1.1 that notes when a request's head begins to arrive.
 #[derive(Debug)]
 pub(super) struct Heard<S> {
     stream: S,
@@ -163,10 +163,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Heard<S> {
     ) -> Poll<std::io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if self.visit.wait() == Wait::Request
-            && buf.filled().len() > before
-            && self.visit.speech == Speech::Http1
-        {
+        if self.visit.wait() == Wait::Request && buf.filled().len() > before {
             self.visit.set(Wait::Head, self.clock.instant());
         }
         read
