@@ -13,7 +13,8 @@
 #   lab.sh isolate K             drop all frames between host K and all others; its link stays up
 #   lab.sh loss K PERCENT        drop this share of the frames from and to host K, at random
 #   lab.sh delay K MS [JITTER]   delay every frame from and to host K by MS and up to JITTER milliseconds more
-#   lab.sh heal                  end all partitions, losses and delays
+#   lab.sh narrow K BYTES        drop all longer packets from and to host K, and tell nobody
+#   lab.sh heal                  end all partitions, losses, delays and narrow paths
 #   lab.sh clock K SECONDS       set the wall clock of host K's daemon ahead (back, if negative); 0: the correct time
 #   lab.sh pause K [WHAT]        stop the process (SIGSTOP): daemon (default) or dockerd
 #   lab.sh resume K [WHAT]       continue the paused process (SIGCONT)
@@ -218,17 +219,23 @@ add rule bridge lab cut $from $to ${3:-} drop
 NFT
 }
 
-# Many kernels lack netem, so that a program of the lab relays the frames.
-delay() {
-    local k=$1 dir=$LAB_STATE relay h
-    relay() { ip netns exec "$UL" python3 "$here/lab-delay.py" "$@"; }
-    undelay "$k"
-    ip -n "$UL" link add "d${k}a" type veth peer name "d${k}b"
-    relay plain "h$k" "d${k}a" "d${k}b"
+# Makes the hosts send frames as on a wire, instead of many as one.
+whole_frames() {
+    local h
     for h in $(ip netns list | grep -o "^$LAB_NAME-h[0-9]*"); do
         ip netns exec "$h" python3 "$here/lab-delay.py" plain eth0 &
     done
     wait
+}
+
+# Many kernels lack netem, so that a program of the lab relays the frames.
+delay() {
+    local k=$1 dir=$LAB_STATE relay
+    relay() { ip netns exec "$UL" python3 "$here/lab-delay.py" "$@"; }
+    undelay "$k"
+    ip -n "$UL" link add "d${k}a" type veth peer name "d${k}b"
+    relay plain "h$k" "d${k}a" "d${k}b"
+    whole_frames
     # The next steps must be fast: the host is disconnected from the switch until the relay runs.
     ip -n "$UL" link set "d${k}a" master sw0 up
     ip -n "$UL" link set "d${k}b" up
@@ -306,6 +313,9 @@ loss)
     some="numgen random mod 100 < ${2:?how many in a hundred?}"
     drop "${1:?which host?}" any "$some"; drop any "$1" "$some" ;;
 delay) delay "${1:?which host?}" "${2:?how many milliseconds?}" "${3:-0}" ;;
+narrow)
+    long="meta length > ${2:?how many bytes?}"
+    whole_frames; drop "${1:?which host?}" any "$long"; drop any "$1" "$long" ;;
 heal) heal ;;
 clock)
     # The file is replaced in one step, because the daemon reads it once a second.
@@ -342,5 +352,5 @@ ip) echo "10.99.0.${1:?which host?}" ;;
 log) cat "$LAB_STATE/$(name "${1:?which host?}")/${2:-swarm}.log" ;;
 load) docker -H "unix://$LAB_STATE/$(name "${1:?which host?}")/sock/docker.sock" import "${2:?tar?}" "${3:?name?}" ;;
 down) down ;;
-*) sed -n '2,33s/^# \{0,1\}//p' "$0"; [ "$command" = help ] || exit 2 ;;
+*) sed -n '2,34s/^# \{0,1\}//p' "$0"; [ "$command" = help ] || exit 2 ;;
 esac

@@ -39,6 +39,8 @@ const LABEL_SERVICE: &str = "com.docker.swarm.service.id";
 /// The sysctl for reverse-path filtering, which drops packets whose source has its route through
 /// another interface.
 const RP_FILTER: &str = "net.ipv4.conf.all.rp_filter";
+/// The sysctl with which TCP tries smaller packets when large ones vanish (RFC 4821).
+const MTU_PROBING: &str = "net.ipv4.tcp_mtu_probing";
 
 /// The engine's own networks that a service may name in its spec.
 const ENGINE_NETWORKS: [&str; 3] = ["host", "none", "bridge"];
@@ -214,10 +216,13 @@ fn dns(plan: &ContainerPlan) -> container::DnsConfig {
 
 /// A container in several networks may get requests through one network and have its route back
 /// through another, which strict reverse-path filtering would drop. Value 2 is the loose mode.
+///
+/// The path between two nodes may drop the tunnel's large packets without a word.
 fn sysctls(plan: &ContainerPlan) -> std::collections::BTreeMap<String, String> {
     let several = (plan.networks.len() > 1).then(|| (RP_FILTER.to_owned(), "2".to_owned()));
+    let probing = (!plan.networks.is_empty()).then(|| (MTU_PROBING.to_owned(), "1".to_owned()));
     let wanted = plan.spec.task_template.container_spec.sysctls.clone();
-    several.into_iter().chain(wanted).collect()
+    several.into_iter().chain(probing).chain(wanted).collect()
 }
 
 /// The engine's limit is memory and swap together; -1 means no limit.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -36,6 +36,9 @@ const KEEP_ALIVE_SECONDS: u32 = 1;
 const PROBES: u32 = 5;
 const PROBE_PAUSE: Duration = Duration::from_millis(10);
 const PROBE_LIMIT: Duration = Duration::from_millis(300);
+/// The largest TCP segment between nodes: with its headers, it fits the 1,280 bytes that every path
+/// of IPv6 and all usual tunnels carry.
+const SEGMENT_MAX: u32 = 1_220;
 
 /// The state of the connections to one address. Only the newest connection counts.
 #[derive(Debug)]
@@ -136,6 +139,14 @@ impl DialHistory {
     }
 }
 
+/// Connects to another node. Both sides send small segments: a path that drops large ones without a
+/// word would let heartbeats pass, and nothing else.
+pub(super) async fn to_node(addr: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    setsockopt(&socket, sockopt::TcpMaxSeg, &SEGMENT_MAX)?;
+    socket.connect(addr).await
+}
+
 /// Opens a TLS connection to a peer with a manager's certificate of the cluster. Errors are written
 /// for users.
 pub(super) async fn connect(
@@ -146,7 +157,7 @@ pub(super) async fn connect(
     let late = |what: &str| io::Error::new(io::ErrorKind::TimedOut, what.to_owned());
     let tcp = env
         .clock
-        .timeout(CONNECT_LIMIT, TcpStream::connect(addr))
+        .timeout(CONNECT_LIMIT, to_node(addr))
         .await
         .map_err(|_| late("no answer: the host is down, or a firewall drops what is sent to it"))?
         .map_err(|error| io::Error::new(error.kind(), words(&error)))?;

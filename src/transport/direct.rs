@@ -24,6 +24,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use super::dial::to_node;
 use super::{DEFAULT_PORT, LINE_QUEUE, Line, MAX_MESSAGE};
 use crate::domain::NodeId;
 use crate::env::{BufferPool, Env, Scope};
@@ -86,7 +87,7 @@ impl DirectLines {
     /// When nobody or another node is there.
     pub async fn go(&self, door: SocketAddr, node: NodeId) -> io::Result<Line> {
         let clock = &self.env.clock;
-        let tcp = clock.timeout(STEP_LIMIT, TcpStream::connect(door)).await;
+        let tcp = clock.timeout(STEP_LIMIT, to_node(door)).await;
         let tcp = prepared(tcp.map_err(late)??)?;
         let config = Arc::clone(&self.identity.current().client);
         let name = ServerName::try_from(node.to_string()).map_err(io::Error::other)?;

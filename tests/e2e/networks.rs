@@ -220,6 +220,20 @@ fn encrypt(lab: &Lab) {
     assert!(status.contains("1 of 2 encrypted, by WireGuard"), "{status}");
 }
 
+/// A path that drops large packets without a word stops neither what nodes are told nor what tasks send.
+fn narrow(lab: &Lab) {
+    lab.act(&["narrow", "2", "1300"]);
+    let ballast = format!("BALLAST={}", "x".repeat(5_000));
+    let page = "head -c 300000 /dev/zero > /www/large; exec httpd -f -p 80 -h /www";
+    let line = ["service", "create", "--name", "large", "--network", "sealed", "--env", &ballast];
+    let place = ["--constraint", "node.hostname==host-2", IMAGE, "sh", "-c", page];
+    lab.swarm(1, &[&line[..], &place].concat());
+    let (id, _) = lab.containers(1, "safe").remove(0);
+    let line = ["exec", &id, "timeout", "25", "wget", "-q", "-O", "-", "http://large/large"];
+    lab.until("all of it comes", || lab.try_docker(1, &line).out.len() == 300_000);
+    lab.act(&["heal"]);
+}
+
 #[test]
 fn tunnels_have_the_address_and_port_that_they_are_given() {
     let lab = Lab::hosts(2);
@@ -243,6 +257,7 @@ fn tunnels_have_the_address_and_port_that_they_are_given() {
         }
     }
     encrypt(&lab);
+    narrow(&lab);
     lab.swarm(2, &["leave"]);
     assert_eq!(lab.exec(2, &["ip", "link", "show", "type", "vxlan"]).out, "");
     assert!(!lab.exec(2, &["ip", "link", "show", "swarm-wg"]).ok, "the tunnel remains");
