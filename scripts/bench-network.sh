@@ -10,22 +10,40 @@ inside() { # HOST SERVICE COMMAND…
     pid=$(docker -H "unix://$(sock "$host" docker)" inspect --format '{{.State.Pid}}' "$id")
     ./scripts/lab.sh exec "$host" nsenter --net --target "$pid" "$@"
 }
-gbits() { inside 1 client iperf3 --client "$1" --time 3 --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["end"]["sum_received"]["bits_per_second"] / 1e9)'; }
+address() { inside "$1" "$2" ip -4 -o address show dev eth0 | awk '{sub(/\/.*/, "", $4); print $4}'; }
+# Starts servers for requests and for streams in the network of a task. They end with their host.
+answer() { # HOST SERVICE
+    cat >"$LAB_STATE/answer.cfg" <<'CFG'
+defaults
+  mode http
+  timeout connect 5s
+  timeout client 60s
+  timeout server 60s
+frontend all
+  bind :80
+  http-request return status 200 content-type text/plain string ok
+CFG
+    inside "$1" "$2" haproxy -D -f "$LAB_STATE/answer.cfg"
+    inside "$1" "$2" iperf3 --server --daemon >/dev/null
+}
+received() { python3 -c 'import json, sys; print(json.load(sys.stdin)["end"]["sum_received"]["bits_per_second"] / 1e9)'; }
+gbits() { inside 1 client iperf3 --client "$1" --time 3 --json | received; }
 rate() { awk '/^Requests\/sec/ {print $2}'; }
 requests() { inside 1 client wrk --threads 2 --connections 32 --duration 3 "http://$1/" | rate; }
 # Requests per second from outside of the cluster, with a new connection for each.
 connections() { ip netns exec "$LAB_NAME-ul" wrk --threads 2 --connections 32 --duration 3 --header 'Connection: close' "http://$1/" | rate; }
+quartiles() { sort -n | awk '{v[NR]=$1} END {q=int((NR+3)/4); printf " (%.2f to %.2f)", v[q], v[NR+1-q]}'; }
 # Measures two variants in turn, and prints a line of the table: both medians, and the median of the pairs' ratios, which says more
-# than the ratio of the medians where the machine's load changes.
+# than the ratio of the medians where the machine's load changes. With PAIRS, so many pairs, and the middle half of their ratios.
 compare() { # WHAT UNIT MEASURE OURS THEIRS
     local ours=() theirs=() ratios=() run
-    for run in $(seq 0 8); do
+    for run in $(seq 0 $((${PAIRS:-9} - 1))); do
         ours+=("$($3 "$4")"); theirs+=("$($3 "$5")")
         ratios+=("$(awk -v a="${ours[run]}" -v b="${theirs[run]}" 'BEGIN {print a / b}')")
     done
     short() { printf '%s\n' "$@" | median | awk '{printf ($1 < 1000) ? "%.3g" : "%.0f", $1}'; }
-    printf '| %s | %s %s | %s %s | %.2f |\n' "$1" "$(short "${ours[@]}")" "$2" "$(short "${theirs[@]}")" "$2" \
-        "$(printf '%s\n' "${ratios[@]}" | median)"
+    printf '| %s | %s %s | %s %s | %.2f%s |\n' "$1" "$(short "${ours[@]}")" "$2" "$(short "${theirs[@]}")" "$2" \
+        "$(printf '%s\n' "${ratios[@]}" | median)" "${PAIRS:+$(printf '%s\n' "${ratios[@]}" | quartiles)}"
 }
 network() { # RUNS
     local program k
@@ -59,18 +77,8 @@ paths() {
     local task own
     swarm 1 service create --quiet --name web --publish 8080:80 --constraint node.hostname==host-2 swarm/bench sleep 1000000 >/dev/null
     swarm 1 service create --quiet --name client --constraint node.hostname==host-1 swarm/bench sleep 1000000 >/dev/null
-    task=$(inside 2 web ip -4 -o address show dev eth0 | awk '{sub(/\/.*/, "", $4); print $4}')
+    task=$(address 2 web)
     own=$(swarm 1 service inspect --format '{{(index .Endpoint.VirtualIPs 0).Addr}}' web); own=${own%/*}
-    cat >"$LAB_STATE/answer.cfg" <<'CFG'
-defaults
-  mode http
-  timeout connect 5s
-  timeout client 60s
-  timeout server 60s
-frontend all
-  bind :80
-  http-request return status 200 content-type text/plain string ok
-CFG
     cat >"$LAB_STATE/proxy.cfg" <<CFG
 defaults
   mode tcp
@@ -81,9 +89,7 @@ listen all
   bind :8081
   server web $task:80
 CFG
-    # They end with their hosts.
-    inside 2 web haproxy -D -f "$LAB_STATE/answer.cfg"
-    inside 2 web iperf3 --server --daemon >/dev/null
+    answer 2 web
     ./scripts/lab.sh exec 1 haproxy -D -f "$LAB_STATE/proxy.cfg"
     sleep 1
     echo; echo "| from a task on another host; medians of 9 runs of 3 s, in turn | by the service's address | by the task's | ratio |"

@@ -5,6 +5,7 @@
 #   scripts/bench.sh storage|idle|network|stacks|front|plan
 #                                        only the raft log on the disk, an idle cluster, the network between tasks, a stack that is
 #                                        deployed again, the front door beside other proxies, or the planner; the other sections stay
+#   scripts/bench.sh tunnels             only encryption and rules between tasks, beside wireguard-go and the release before
 #   scripts/bench.sh api [MANAGERS…]     only requests to managers, with 1, 3, 5 and 7 of them or as many as given
 #   scripts/bench.sh volumes [MIB] [RUNS]
 #                                        only a volume that moves to another host, beside rsync (default 10240 and 3); the disk
@@ -100,8 +101,15 @@ idle() {
 sock() { echo "$LAB_STATE/$LAB_NAME-h$1/sock/$2.sock"; }
 swarm() { local k=$1; shift; ./scripts/lab.sh exec "$k" "$SWARM_BIN" "$@"; }
 median() { sort -n | awk '{v[NR]=$1} END {print (NR%2) ? v[(NR+1)/2] : (v[NR/2]+v[NR/2+1])/2}'; }
+# Builds the program, unless SWARM_BIN names one.
+optimised() {
+    install_tools
+    [ -n "${SWARM_BIN:-}" ] || cargo build --locked --release --quiet
+    export SWARM_BIN=${SWARM_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/swarm}
+}
+down() { ./scripts/lab.sh down; LAB_NAME=${LAB_NAME}p LAB_STATE=$LAB_STATE-previous ./scripts/lab.sh down; }
 tap=
-trap '[ -z "$tap" ] || kill "$tap" 2>/dev/null; ./scripts/lab.sh down >/dev/null 2>&1 || true' EXIT
+trap '[ -z "$tap" ] || kill "$tap" 2>/dev/null; down >/dev/null 2>&1 || true' EXIT
 case "$runs" in
 storage) section=$(storage); renew "$section"; exit ;;
 front) section=$(front); renew "$section"; exit ;;
@@ -119,28 +127,25 @@ api)
     [ $# -gt 0 ] || set -- 1 3 5 7
     section=$(api "$BENCH_ENGINE" "$@"); renew "$section"; exit ;;
 idle)
-    install_tools
-    cargo build --locked --release --quiet
-    export SWARM_BIN=${CARGO_TARGET_DIR:-$PWD/target}/release/swarm
+    optimised
     ./scripts/lab.sh up 3 --managers 3 >/dev/null
     section=$(idle); renew "$section"; exit ;;
 network)
-    install_tools
-    cargo build --locked --release --quiet
-    export SWARM_BIN=${CARGO_TARGET_DIR:-$PWD/target}/release/swarm
+    optimised
     . scripts/bench-network.sh
     section=$(network "${2:-100}"); renew "$section"; exit ;;
+tunnels)
+    optimised
+    . scripts/bench-network.sh
+    . scripts/bench-tunnels.sh
+    section=$(tunnels); renew "$section"; exit ;;
 volumes)
-    install_tools
-    cargo build --locked --release --quiet
-    export SWARM_BIN=${CARGO_TARGET_DIR:-$PWD/target}/release/swarm
+    optimised
     now() { date +%s%N; }
     . scripts/bench-volumes.sh
     section=$(volumes "${2:-10240}" "${3:-3}"); renew "$section"; exit ;;
 stacks)
-    install_tools
-    cargo build --locked --release --quiet
-    export SWARM_BIN=${CARGO_TARGET_DIR:-$PWD/target}/release/swarm
+    optimised
     now() { date +%s%N; }
     . scripts/bench-stacks.sh
     # Docker Swarm refuses engines with --live-restore.

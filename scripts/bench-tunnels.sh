@@ -1,0 +1,120 @@
+# A section of bench.sh: what encryption and rules cost between tasks, and what those pay who use neither. To be sourced after
+# bench-network.sh, whose clients and servers it uses.
+
+tunnels() {
+    local program previous
+    set -e   # a function whose output is taken does not inherit it
+    for program in haproxy iperf3 wrk wireguard-go wireguard-tools:wg; do
+        command -v "${program#*:}" >/dev/null ||
+            DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq --no-install-recommends "${program%:*}" >/dev/null
+    done
+    # The kernel carries its packets, so that it need not be a release build.
+    previous=${SWARM_PREVIOUS:-$(./scripts/previous.sh)}
+    echo "## Encryption and rules"; echo
+    echo "\`scripts/bench.sh tunnels\`; $(machine). From a task to one on another host; clients, servers and both ends of a tunnel share the cores."
+    two_hosts
+    unused "$previous"
+    encrypted
+    ruled
+}
+two_hosts() {
+    local k
+    ./scripts/lab.sh up 2 --managers 1 >/dev/null
+    for k in 1 2; do ./scripts/make-image.sh | ./scripts/lab.sh load $k /dev/stdin swarm/bench >/dev/null; done
+    pair plain
+}
+# A network with the services NAME-client on host 1 and NAME-server on host 2.
+pair() { # NAME OPTION…
+    local name=$1 it; shift
+    swarm 1 network create --driver overlay "$@" "$name" >/dev/null
+    for it in client:1 server:2; do
+        swarm 1 service create --quiet --no-resolve-image --name "$name-${it%:*}" --network "$name" --stop-grace-period 0s \
+            --constraint "node.hostname==host-${it#*:}" swarm/bench sleep 1000000 >/dev/null
+    done
+    answer 2 "$name-server"
+}
+# The path of the release before, in a lab of its own.
+formerly() { LAB_NAME=${LAB_NAME}p LAB_STATE=$LAB_STATE-previous SWARM_BIN=$previous "$@"; }
+currently() { "$@"; }
+# Each measures between the services of a pair.
+streamed() { inside 1 "$1-client" iperf3 --client "$(address 2 "$1-server")" --time 2 --json | received; }
+asked() { inside 1 "$1-client" wrk --threads 2 --connections 32 --duration 2 "${@:2}" "http://$(address 2 "$1-server")/" | rate; }
+connected() { asked "$1" --header 'Connection: close'; }
+
+unused() { # PREVIOUS
+    local previous=$1 measure
+    in_release() { "$1" "$measure" plain; }
+    formerly two_hosts
+    echo; echo "| with neither; medians of 21 runs of 2 s, in turn | this release | the one before both | ratio, and the middle half of the runs |"
+    echo "|---|---|---|---|"
+    measure=streamed; PAIRS=21 compare throughput Gbit/s in_release currently formerly
+    measure=asked; PAIRS=21 compare requests /s in_release currently formerly
+    measure=connected; PAIRS=21 compare connections /s in_release currently formerly
+    formerly ./scripts/lab.sh down
+}
+
+encrypted() {
+    local k way run before gbits cipher
+    local -A rates costs
+    pair sealed --opt encrypted
+    for k in 1 2; do ./scripts/lab.sh exec $k sh -c 'umask 077; wg genkey >/run/wg.key; wireguard-go wg0' >/dev/null 2>&1; done
+    for k in 1 2; do
+        ./scripts/lab.sh exec $k sh -c "
+            wg set wg0 listen-port 51820 private-key /run/wg.key peer $(./scripts/lab.sh exec $((3 - k)) sh -c 'wg pubkey </run/wg.key') \
+                allowed-ips 10.97.0.$((3 - k))/32 endpoint 10.99.0.$((3 - k)):51820
+            ip address add 10.97.0.$k/24 dev wg0; ip link set wg0 up"
+    done
+    ./scripts/lab.sh exec 2 iperf3 --server --daemon >/dev/null
+    sleep 1
+    # The seconds in which the machine's processors have worked.
+    worked() { awk -v hz="$(getconf CLK_TCK)" '/^cpu / {printf "%.2f", ($2 + $3 + $4 + $7 + $8) / hz}' /proc/stat; }
+    for run in $(seq 7); do
+        for way in plain sealed peer; do
+            before=$(worked)
+            case $way in
+            peer) gbits=$(./scripts/lab.sh exec 1 iperf3 --client 10.97.0.2 --time 2 --json | received) ;;
+            *) gbits=$(streamed $way) ;;
+            esac
+            rates[$way]+="$gbits "
+            costs[$way]+="$(awk -v a="$before" -v b="$(worked)" -v rate="$gbits" 'BEGIN {print (b - a) / (rate * 2 / 8)}') "
+        done
+    done
+    row() { printf '| %s | %.2f Gbit/s | %.1f s |\n' "$1" "$(xargs -n1 <<<"${rates[$2]}" | median)" "$(xargs -n1 <<<"${costs[$2]}" | median)"; }
+    cipher=$(swarm 1 status | grep -o 'WireGuard in [a-z ]*[a-z] on' | head -1)
+    echo; echo "| medians of 7 runs of 2 s, in turn | throughput | processor time of the machine for a GB |"; echo "|---|---|---|"
+    row "not encrypted" plain
+    row "\`--opt encrypted\`: ${cipher% on}" sealed
+    row "Debian's wireguard-go $(dpkg-query --show --showformat '${Version}' wireguard-go | cut -d- -f1), from host to host without VXLAN" peer
+}
+
+# Ten services, each with so many rules for the client: the measured one is the last.
+ruled() {
+    deploy() { # RULES
+        local service port
+        {
+            echo "services:"
+            echo "  client: &task {image: swarm/bench, command: sleep 1000000, stop_grace_period: 0s,"
+            echo "    deploy: {placement: {constraints: [node.hostname==host-1]}}}"
+            for service in other{1..9} server; do
+                echo "  $service: {<<: *task, deploy: {placement: {constraints: [node.hostname==host-2]}}}"
+            done
+            echo "x-allow:"
+            for service in other{1..9} server; do
+                for port in $(seq 1002 2 $((998 + 2 * $1))) 80; do echo "- client --to $service:$port"; done
+            done
+        } >"$LAB_STATE/rules.yml"
+        swarm 1 stack deploy --resolve-image never --detach=false -c "$LAB_STATE/rules.yml" rules >/dev/null 2>&1
+        [ "$(swarm 1 network rules | grep -c allow)" = $((10 * $1)) ]
+        sleep 2
+    }
+    with_rules() {
+        deploy "$1"
+        inside 1 rules_client wrk --threads 2 --connections 32 --duration 2 --header 'Connection: close' \
+            "http://$(address 2 rules_server)/" | rate
+    }
+    deploy 1
+    answer 2 rules_server
+    echo; echo "| medians of 11 runs of 2 s, in turn | 10,000 rules for the caller | 10 rules | ratio, and the middle half of the runs |"
+    echo "|---|---|---|---|"
+    PAIRS=11 compare connections /s with_rules 1000 1
+}
