@@ -28,7 +28,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("dns", &["domain", "env"]),
     ("front", &["domain", "env"]),
     ("agent", &["domain", "env", "wire", "identity", "transport", "runtime", "overlay"]),
-    ("app", &["domain", "state", "health", "env", "raft"]),
+    ("app", &["domain", "state", "health", "env", "raft", "dispatcher"]),
     ("api", &["domain", "state", "health", "env", "raft", "dispatcher", "app"]),
     ("values", &["domain"]),
     ("manifest", &["domain", "values"]),

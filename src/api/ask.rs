@@ -38,6 +38,11 @@ impl Params {
         self.0.get(name).map(String::as_str)
     }
 
+    /// A parameter, unless it is empty.
+    pub(super) fn given(&self, name: &str) -> Option<&str> {
+        self.get(name).filter(|text| !text.is_empty())
+    }
+
     /// A boolean as Docker reads most of them: true for anything but the words for false.
     pub(super) fn flag(&self, name: &str) -> bool {
         let value = self.get(name).map(|value| value.trim().to_ascii_lowercase());
@@ -85,13 +90,6 @@ pub(super) struct Ask {
     pub(super) is_own_client: bool,
     /// Who asks, with the header `Idempotency-Key`.
     pub(super) by: Requester,
-}
-
-impl Ask {
-    /// What this daemon does by itself, or to finish what it has let somebody begin.
-    pub(super) fn of_daemon() -> Self {
-        Self { by: Requester::daemon(), ..Self::default() }
-    }
 }
 
 impl<S: Sync> FromRequestParts<S> for Ask {

@@ -14,14 +14,13 @@ use super::error::Error;
 use super::events::EventHub;
 use super::hands::RemoteCommands;
 use super::local_images::UnknownImages;
-use super::standby;
-use super::switches::{self, SwitchesInHand};
 use super::{ApiControl, ApiDeps, images, map};
 use crate::app::audit::Recent;
+use crate::app::volumes::standby;
+use crate::app::volumes::switches::{self, SwitchesInHand};
 use crate::app::{App, Freshness, rebalance};
 use crate::env::Scope;
 use crate::raft::Store;
-use crate::state::Change;
 
 pub(super) use crate::app::Read;
 
@@ -38,7 +37,6 @@ pub(super) struct Ctx {
     pub(super) commands: RemoteCommands,
     pub(super) issuers: Issuers,
     pub(super) paces: Paces,
-    pub(super) switches: SwitchesInHand,
     pub(super) scope: Scope,
 }
 
@@ -52,14 +50,15 @@ impl Ctx {
             env: deps.env.clone(),
             control: Arc::<dyn ApiControl>::clone(&deps.control),
             store: deps.store.clone(),
+            dispatcher: deps.dispatcher.clone(),
             engine: Arc::new(engine.clone()),
             recent: Recent::default(),
+            switches: SwitchesInHand::default(),
             scope: scope.clone(),
         };
         let (deps, unknown_images) = (Arc::new(deps), UnknownImages::default());
         let (commands, issuers) = (RemoteCommands::default(), Issuers::default());
         let paces = Paces::default();
-        let switches = SwitchesInHand::default();
         let ctx = Self {
             app,
             deps,
@@ -71,12 +70,11 @@ impl Ctx {
             commands,
             issuers,
             paces,
-            switches,
             scope,
         };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
-        ctx.scope.spawn("second-copies", standby::run(ctx.clone()));
-        ctx.scope.spawn("switches", switches::run(ctx.clone()));
+        ctx.scope.spawn("second-copies", standby::run(ctx.app.clone()));
+        ctx.scope.spawn("switches", switches::run(ctx.app.clone()));
         ctx.scope.spawn("rebalance", rebalance::run(ctx.app.clone()));
         ctx.scope.spawn("images", images::keep_room(ctx.clone()));
         ctx
@@ -95,15 +93,6 @@ impl Ctx {
     /// Reads a view with everything that was committed before the request, as changes need it.
     pub(super) async fn read_to_change(&self) -> Result<Read, Error> {
         Ok(self.app.read_to_change().await?)
-    }
-
-    /// Changes the newest state, for handlers that decide by themselves.
-    pub(super) async fn change(
-        &self,
-        ask: &Ask,
-        decide: impl FnMut(&Read) -> Result<Vec<Change>, Error> + Send,
-    ) -> Result<(), Error> {
-        self.app.change_or(&ask.by, decide).await
     }
 }
 

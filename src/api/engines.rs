@@ -32,7 +32,7 @@ impl Ctx {
         let answer = match is_here {
             true => self.engine.pass(request, None).await?,
             false => {
-                let connection = self.dispatcher()?.lines().engine(node).await?;
+                let connection = self.app.lines()?.engine(node).await?;
                 self.engine.forward_over(connection, request, None).await?
             }
         };

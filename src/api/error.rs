@@ -10,6 +10,7 @@ use http::StatusCode;
 use super::log_source::LogError;
 use crate::app::node_control::ControlError;
 use crate::app::{self, Fault};
+use crate::dispatcher::LineError;
 
 pub(super) use crate::app::Code;
 
@@ -104,6 +105,7 @@ impl From<app::Error> for Error {
             Fault::Unsupported => StatusCode::NOT_IMPLEMENTED,
             Fault::Timeout => StatusCode::GATEWAY_TIMEOUT,
             Fault::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
+            Fault::Broken => StatusCode::BAD_GATEWAY,
             Fault::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.message)
@@ -112,6 +114,12 @@ impl From<app::Error> for Error {
 
 impl From<ControlError> for Error {
     fn from(error: ControlError) -> Self {
+        app::Error::from(error).into()
+    }
+}
+
+impl From<LineError> for Error {
+    fn from(error: LineError) -> Self {
         app::Error::from(error).into()
     }
 }

@@ -190,7 +190,7 @@ async fn forward(
     if target.is_command && request.method() == Method::POST {
         request = judged(ctx, request).await?;
     }
-    let connection = ctx.dispatcher()?.lines().engine(target.node).await?;
+    let connection = ctx.app.lines()?.engine(target.node).await?;
     let answer = ctx.engine.forward_over(connection, request, None).await?;
     if !target.is_command || !answer.status().is_success() {
         return Ok(answer);

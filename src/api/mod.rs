@@ -57,18 +57,12 @@ mod server;
 mod service_logs;
 mod service_spec;
 mod services;
-mod standby;
 mod status;
 mod swarm;
-mod switches;
 mod system;
 mod tasks;
-mod transfers;
 mod unsaid;
 mod usage;
-mod volume_backups;
-mod volume_space;
-mod volume_users;
 mod volumes;
 
 use crate::app::{lookup, node_control};

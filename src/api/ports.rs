@@ -59,7 +59,7 @@ pub(super) async fn open(
     let read = ctx.read(&ask).await?;
     let task = reached(&read.view, &ask.by.caller, &text)?;
     let node = task.node.ok_or_else(|| Error::unavailable("the task has no node yet"))?;
-    let mut port = ctx.dispatcher()?.lines().port(node, task.id, port).await?;
+    let mut port = ctx.app.lines()?.port(node, task.id, port).await?;
     let client = hyper::upgrade::on(&mut request);
     ctx.scope.spawn("forwarded port", async move {
         let joined = async {

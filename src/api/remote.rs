@@ -9,27 +9,6 @@ use super::ask::Ask;
 use super::context::Ctx;
 use super::error::Error;
 use super::lookup;
-use crate::dispatcher::{Dispatcher, LineError};
-
-impl Ctx {
-    /// The dispatcher of this manager, which leads to all nodes.
-    pub(super) fn dispatcher(&self) -> Result<Dispatcher, Error> {
-        let dispatcher = self.deps.dispatcher.borrow().clone();
-        dispatcher
-            .ok_or_else(|| Error::unavailable("this manager is starting: try again in a moment"))
-    }
-}
-
-impl From<LineError> for Error {
-    fn from(error: LineError) -> Self {
-        let status = match &error {
-            LineError::Away(_) => StatusCode::SERVICE_UNAVAILABLE,
-            LineError::Refused(_) => StatusCode::CONFLICT,
-            LineError::Broken(_) => StatusCode::BAD_GATEWAY,
-        };
-        Self::new(status, error.to_string())
-    }
-}
 
 /// Any request below `/x/v1/nodes/{id}/engine/`.
 pub(super) async fn engine(
@@ -46,7 +25,7 @@ pub(super) async fn engine(
         return Err(Error::new(StatusCode::FORBIDDEN, text));
     }
     *request.uri_mut() = below(request.uri()).ok_or_else(Error::no_route)?;
-    let connection = ctx.dispatcher()?.lines().engine(node).await?;
+    let connection = ctx.app.lines()?.engine(node).await?;
     ctx.engine.forward_over(connection, request, None).await
 }
 

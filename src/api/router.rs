@@ -19,8 +19,8 @@ use super::error::Error;
 use super::{
     access, attachments, autoscale, backups, blank, dashboard, events, explain, hands, images, map,
     metrics, network_rules, networks, nodes, payloads, ports, rebalance, recovery, registry_auth,
-    remote, rest, room, routes, service_logs, services, status, swarm, system, tasks, transfers,
-    usage, volume_backups, volume_space, volumes,
+    remote, rest, room, routes, service_logs, services, status, swarm, system, tasks, usage,
+    volumes,
 };
 use crate::env::{Answered, Env, Wanted};
 
@@ -302,15 +302,15 @@ fn volume_routes() -> Routes {
         .route("/x/v1/images", get(images::list))
         .route("/x/v1/images/remove", post(images::remove))
         .route("/x/v1/volumes", get(volumes::list))
-        .route("/x/v1/volumes/unused", get(volume_space::unused))
-        .route("/x/v1/volumes/remove", post(volume_space::remove))
+        .route("/x/v1/volumes/unused", get(volumes::unused))
+        .route("/x/v1/volumes/remove", post(volumes::remove))
         .route("/x/v1/volumes/detach", post(volumes::detach))
         .route("/x/v1/volumes/use", post(volumes::adopt))
-        .route("/x/v1/volumes/{name}/copy", post(transfers::copy))
-        .route("/x/v1/volumes/{name}/move", post(transfers::relocate))
-        .route("/x/v1/volumes/{name}/backup", post(volume_backups::back_up))
-        .route("/x/v1/volumes/{name}/restore", post(volume_backups::restore))
-        .route("/x/v1/volumes/{name}/snapshot", post(volume_backups::snapshot))
+        .route("/x/v1/volumes/{name}/copy", post(volumes::transfers::copy))
+        .route("/x/v1/volumes/{name}/move", post(volumes::transfers::relocate))
+        .route("/x/v1/volumes/{name}/backup", post(volumes::backups::back_up))
+        .route("/x/v1/volumes/{name}/restore", post(volumes::backups::restore))
+        .route("/x/v1/volumes/{name}/snapshot", post(volumes::backups::snapshot))
 }
 
 fn user_routes() -> Routes {

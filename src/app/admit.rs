@@ -3,7 +3,7 @@
 
 use super::error::{Code, Error};
 use super::{App, lookup};
-use crate::domain::admission::Leads;
+use crate::domain::admission::{Leads, SpecPolicy};
 use crate::domain::container::{PullOptions, RegistryAuth};
 use crate::domain::job::LABEL_SCHEDULE;
 use crate::domain::network_rule::LABEL_RULES;
@@ -166,6 +166,11 @@ fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
     Err(Error::control(Code::InvalidArgument, text))
 }
 
+/// What the cluster lets its users have of the hosts.
+pub(super) fn policy(state: &State) -> SpecPolicy {
+    state.cluster.as_ref().map(|it| it.spec.spec_policy()).unwrap_or_default()
+}
+
 /// Checks the host access that a spec demands against the cluster's policy. A container spec that
 /// the service already runs is not judged again, so that a stricter policy does not block scaling.
 /// Returns how far the spec's mounts may lead.
@@ -184,7 +189,7 @@ pub(super) fn admit(
     if let Some(text) = state.other_volume(spec) {
         return Err(Error::control(Code::FailedPrecondition, text));
     }
-    let policy = state.cluster.as_ref().map(|it| it.spec.spec_policy()).unwrap_or_default();
+    let policy = policy(state);
     let violations = policy.violations(spec);
     let (never, grantable): (Vec<_>, Vec<_>) =
         violations.iter().partition(|violation| violation.grant.is_none());

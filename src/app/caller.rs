@@ -42,6 +42,22 @@ impl Caller {
         Err(Error::forbidden(text))
     }
 
+    /// Checks that the caller has a right for the whole cluster. It is for what no proposal judges: what is done on nodes,
+    /// or in the daemon's name.
+    ///
+    /// # Errors
+    /// What it takes.
+    pub(super) fn has(&self, right: Right) -> Result<(), Error> {
+        match self {
+            Self::Nobody => Err(Error::forbidden(Stranger::Nobody.to_string())),
+            Self::Root => Ok(()),
+            Self::Account(account) => {
+                let judged = account.may(right, None, None);
+                judged.map_err(|lacking| Error::forbidden(lacking.to_string()))
+            }
+        }
+    }
+
     /// Checks that the caller may deploy a service.
     ///
     /// # Errors

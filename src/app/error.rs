@@ -1,6 +1,7 @@
 //! Why a use case gives no result. `api` turns this into the answers that Docker's clients expect.
 
 use super::node_control::ControlError;
+use crate::dispatcher::LineError;
 use crate::raft::{ProposeError, ReadError};
 use crate::state::Rejection;
 
@@ -41,6 +42,8 @@ pub(crate) enum Fault {
     Timeout,
     /// The disks of the managers are full.
     NoSpace,
+    /// The connection to another node has broken off.
+    Broken,
     /// An error of this program.
     Internal,
     /// An error of the cluster's control, by its code.
@@ -94,6 +97,10 @@ impl Error {
         Self::control(Code::Unavailable, NO_LEADER)
     }
 
+    pub(crate) fn no_dispatcher() -> Self {
+        Self::unavailable("this manager is starting: try again in a moment")
+    }
+
     /// Whether another client has changed or created the object since it was read.
     pub(super) fn is_overtaken(&self) -> bool {
         matches!(
@@ -139,6 +146,17 @@ impl From<ReadError> for Error {
         match error {
             ReadError::NoLeader | ReadError::Timeout => Self::no_leader(),
         }
+    }
+}
+
+impl From<LineError> for Error {
+    fn from(error: LineError) -> Self {
+        let fault = match &error {
+            LineError::Away(_) => Fault::Unavailable,
+            LineError::Refused(_) => Fault::Conflict,
+            LineError::Broken(_) => Fault::Broken,
+        };
+        Self::new(fault, error.to_string())
     }
 }
 

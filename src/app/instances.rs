@@ -49,7 +49,7 @@ fn admit(state: &State, at: SocketAddrV4, check: Option<&Check>) -> Result<(), E
         );
         return Err(Error::invalid(text));
     }
-    let policy = state.cluster.as_ref().map(|it| it.spec.spec_policy()).unwrap_or_default();
+    let policy = super::admit::policy(state);
     let is_command = check.is_some_and(|check| matches!(check.test, Test::Command(_)));
     if is_command && policy.leads() != Leads::Anywhere {
         let text = "Healthcheck.Test: a command on the managers is not permitted by the policy of this swarm; whoever answers for the hosts may permit it: swarm policy allow docker-socket bind-mount=/";

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::error::Error;
 use crate::domain::task::Slot;
-use crate::domain::{Config, NetworkId, Node, Secret, Service, Task, Timestamp};
+use crate::domain::{Config, NetworkId, Node, NodeId, Secret, Service, Task, Timestamp};
 use crate::state::{State, Table};
 
 /// The most matches that the error for an ambiguous text lists.
@@ -76,6 +76,14 @@ pub(crate) fn node<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Node>, Er
             }
         },
     )
+}
+
+/// The node that a text names; all nodes without one.
+pub(super) fn node_or_all(state: &State, text: Option<&str>) -> Result<Vec<NodeId>, Error> {
+    match text {
+        Some(text) => Ok(vec![node(state, text)?.id]),
+        None => Ok(state.nodes.values().map(|node| node.id).collect()),
+    }
 }
 
 /// Finds a service; a service that is being removed counts as absent.

@@ -25,6 +25,7 @@ pub(crate) mod places;
 pub(crate) mod rebalance;
 pub(crate) mod scaling;
 pub(crate) mod services;
+pub(crate) mod volumes;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -37,6 +38,8 @@ use self::audit::Recent;
 pub(crate) use self::caller::{Caller, Requester};
 pub(crate) use self::error::{Code, Error, Fault};
 use self::node_control::{ControlError, NodeControl, Participation};
+use self::volumes::switches::SwitchesInHand;
+use crate::dispatcher::{Dispatcher, NodeLines};
 use crate::domain::node::Role;
 use crate::domain::{RequestId, Revision};
 use crate::env::{Env, Scope};
@@ -72,9 +75,12 @@ pub(crate) struct App {
     pub(crate) control: Arc<dyn NodeControl>,
     /// The replicated state; present while this node is a manager.
     pub(crate) store: watch::Receiver<Option<Store>>,
+    /// What leads to all nodes; present while this node is a manager.
+    pub(crate) dispatcher: watch::Receiver<Option<Dispatcher>>,
     pub(crate) engine: Arc<dyn LocalEngine>,
     /// What the audit log does not repeat.
     pub(crate) recent: Recent,
+    pub(crate) switches: SwitchesInHand,
     pub(crate) scope: Scope,
 }
 
@@ -120,6 +126,16 @@ impl App {
             }
             Participation::Pending | Participation::Active => Error::unavailable(IS_WORKER),
         })
+    }
+
+    /// The dispatcher of this manager.
+    pub(crate) fn dispatcher(&self) -> Result<Dispatcher, Error> {
+        self.dispatcher.borrow().clone().ok_or_else(Error::no_dispatcher)
+    }
+
+    /// The lines to the agents and engines of all nodes.
+    pub(crate) fn lines(&self) -> Result<NodeLines, Error> {
+        Ok(self.dispatcher()?.lines())
     }
 
     /// Reads a view that is as fresh as the request demands.
@@ -183,17 +199,8 @@ impl App {
     pub(crate) async fn change(
         &self,
         by: &Requester,
-        decide: impl FnMut(&Read) -> Result<Vec<Change>, Error> + Send,
+        mut decide: impl FnMut(&Read) -> Result<Vec<Change>, Error> + Send,
     ) -> Result<(), Error> {
-        self.change_or(by, decide).await
-    }
-
-    /// The same for those who have errors of their own.
-    pub(crate) async fn change_or<E: From<Error>>(
-        &self,
-        by: &Requester,
-        mut decide: impl FnMut(&Read) -> Result<Vec<Change>, E> + Send,
-    ) -> Result<(), E> {
         let mut attempt = 1;
         loop {
             let read = self.read_to_change().await?;
@@ -203,7 +210,7 @@ impl App {
             }
             match self.propose(&read.store, by, changes).await {
                 Err(error) if attempt < ATTEMPTS && error.is_overtaken() => attempt += 1,
-                outcome => return Ok(outcome.map(|_| ())?),
+                outcome => return outcome.map(|_| ()),
             }
         }
     }

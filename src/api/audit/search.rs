@@ -97,7 +97,7 @@ impl Wanted {
 pub(in crate::api) async fn list(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
     let wanted = Wanted::of(&ask)?;
     let read = ctx.read(&ask).await?;
-    let log = ctx.dispatcher()?.audit();
+    let log = ctx.app.dispatcher()?.audit();
     let take = move |found: &mut Vec<Value>, record: &AuditRecord| wanted.take(found, record);
     let found = log.search(read.view.clone(), Vec::new(), take).await;
     let mut found = found.map_err(|error| unreadable(&error))?;
@@ -112,7 +112,7 @@ fn unreadable(error: &std::io::Error) -> Error {
 /// `GET /x/v1/audit/verify`: the copy of each manager.
 pub(in crate::api) async fn verify(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
-    let log = ctx.dispatcher()?.audit();
+    let log = ctx.app.dispatcher()?.audit();
     let (own, others) = futures::future::join(log.check(), log.check_others()).await;
     let own = own.map_err(|error| error.to_string());
     let state = ctx.deps.control.state();

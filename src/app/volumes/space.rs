@@ -3,44 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::State;
-use axum::response::Response;
-use bytes::Bytes;
 use futures::future::join_all;
-use http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 
-use super::ask::{self, Ask};
-use super::context::{Ctx, Read, json as answer};
-use super::error::Error;
-use super::volume_users::users;
-use super::{lookup, schemas};
+use super::users::users;
+use crate::app::{App, Error, Fault, Read, Requester, lookup};
 use crate::dispatcher::VolumeSpace;
+use crate::domain::access::Right;
 use crate::domain::node::Reachability;
 use crate::domain::{Claim, NodeId};
 use crate::health::name_of;
 use crate::health::volumes::{VolumeRow, find, volumes};
 use crate::state::{Change, Expect, ObjectKey, View};
 
-/// The volume that goes.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeRemovalWish {
-    /// `NAME` or `NODE/NAME`.
-    volume: String,
-    /// Whether it is no error that there is no such volume.
-    #[serde(default)]
-    force: bool,
-}
-
 /// What nodes say of their volumes; nodes that are away say nothing.
-pub(super) type Spaces = BTreeMap<(NodeId, String), VolumeSpace>;
+pub(crate) type Spaces = BTreeMap<(NodeId, String), VolumeSpace>;
 
 /// Asks nodes how much is in their volumes, or in one of them.
-pub(super) async fn spaces(ctx: &Ctx, view: &View, nodes: &[NodeId], volume: &str) -> Spaces {
-    let Ok(dispatcher) = ctx.dispatcher() else { return Spaces::new() };
-    let (lines, mut nodes) = (dispatcher.lines(), nodes.to_vec());
+pub(crate) async fn spaces(app: &App, view: &View, nodes: &[NodeId], volume: &str) -> Spaces {
+    let Ok(lines) = app.lines() else { return Spaces::new() };
+    let mut nodes = nodes.to_vec();
     nodes.sort_unstable();
     nodes.dedup();
     let is_heard = |id: &NodeId| {
@@ -72,16 +53,25 @@ fn original<'a>(view: &'a View, node: NodeId, name: &str) -> Option<&'a Arc<Clai
     })
 }
 
-/// `GET /x/v1/volumes/unused`: the volumes without a name that no container refers to; with `all`
-/// also named ones, but for the data of services that exist.
-pub(super) async fn unused(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
-    let read = ctx.read(&ask).await?;
-    let (view, all) = (&read.view, ask.params.flag("all"));
-    let nodes: Vec<_> = match ask.params.get("node").filter(|text| !text.is_empty()) {
-        Some(text) => vec![lookup::node(view, text)?.id],
-        None => view.nodes.values().map(|node| node.id).collect(),
-    };
-    let spaces = spaces(&ctx, view, &nodes, "").await;
+/// A volume that no container refers to, and no service returns to.
+#[derive(Debug)]
+pub(crate) struct IdleVolume {
+    pub(crate) node: NodeId,
+    pub(crate) name: String,
+    /// Whether the engine has made up its name.
+    pub(crate) is_anonymous: bool,
+    /// The places of services whose data it had, such as `db.1`.
+    pub(crate) owners: Vec<String>,
+    pub(crate) bytes: Option<u64>,
+}
+
+/// The volumes that nobody needs, of one node or of all.
+pub(crate) async fn unused(
+    app: &App,
+    view: &View,
+    node: Option<&str>,
+) -> Result<Vec<IdleVolume>, Error> {
+    let spaces = spaces(app, view, &lookup::node_or_all(view, node)?, "").await;
     let found = spaces.into_iter().filter(|(_, space)| space.idle).filter_map(|(key, space)| {
         let (node, name) = key;
         let is_anonymous = name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit());
@@ -90,38 +80,36 @@ pub(super) async fn unused(State(ctx): State<Ctx>, ask: Ask) -> Result<Response,
             && original(view, node, &name).is_none();
         let owners: Vec<_> =
             claims.iter().map(|it| format!("{}.{}", it.service, it.slot)).collect();
-        (is_free && (all || is_anonymous)).then(|| {
-            json!({
-                "Node": node.to_string(),
-                "Hostname": view.node(node).map(|node| name_of(node)),
-                "Name": name,
-                "Anonymous": is_anonymous,
-                "Services": owners,
-                "Size": space.bytes,
-            })
-        })
+        is_free.then_some(IdleVolume { node, name, is_anonymous, owners, bytes: space.bytes })
     });
-    Ok(read.json(&found.collect()))
+    Ok(found.collect())
 }
 
-/// `POST /x/v1/volumes/remove`.
-pub(super) async fn remove(
-    State(ctx): State<Ctx>,
-    ask: Ask,
-    body: Bytes,
-) -> Result<Response, Error> {
-    let wish: VolumeRemovalWish = ask::typed(ask::json(&body, schemas::VOLUME_REMOVAL)?)?;
-    let read = ctx.read(&ask).await?;
-    let (node, name) = match meant(&read, &wish.volume) {
-        Err(error) if wish.force && error.status == StatusCode::NOT_FOUND => {
-            return Ok(answer(StatusCode::OK, &json!({})));
-        }
+/// The volume that goes.
+#[derive(Debug)]
+pub(crate) struct VolumeRemovalWish {
+    /// `NAME` or `NODE/NAME`.
+    pub(crate) volume: String,
+    /// Whether it is no error that there is no such volume.
+    pub(crate) force: bool,
+}
+
+/// Removes a volume from its node, unless a service needs it.
+pub(crate) async fn remove(
+    app: &App,
+    by: &Requester,
+    read: &Read,
+    wish: &VolumeRemovalWish,
+) -> Result<(), Error> {
+    by.caller.has(Right::Admin)?;
+    let (node, name) = match meant(read, &wish.volume) {
+        Err(error) if wish.force && error.fault == Fault::Missing => return Ok(()),
         other => other?,
     };
     check(&read.view, node, &name)?;
-    ctx.dispatcher()?.lines().discard(node, &name).await?;
+    app.lines()?.discard(node, &name).await?;
     // No service returns to what is gone.
-    ctx.change(&ask, |read| {
+    app.change(by, |read| {
         let claims =
             read.view.claims_on(node, &name).filter(|claim| !is_awaited(&read.view, claim));
         let void = claims.map(|claim| Change::Delete {
@@ -130,8 +118,7 @@ pub(super) async fn remove(
         });
         Ok(void.collect())
     })
-    .await?;
-    Ok(answer(StatusCode::OK, &json!({})))
+    .await
 }
 
 /// The volume that a user names. Nodes do not report those without a name.
@@ -143,7 +130,7 @@ fn meant(read: &Read, text: &str) -> Result<(NodeId, String), Error> {
             Some((node, name)) if name.len() == 64 => {
                 Ok((lookup::node(&read.view, node)?.id, name.to_owned()))
             }
-            _ => Err(Error::new(StatusCode::NOT_FOUND, reason)),
+            _ => Err(Error::missing(reason)),
         },
     }
 }
@@ -151,7 +138,7 @@ fn meant(read: &Read, text: &str) -> Result<(NodeId, String), Error> {
 /// Refuses the removal of data that a service needs.
 fn check(view: &View, node: NodeId, name: &str) -> Result<(), Error> {
     let host = view.node(node).map(|it| name_of(it)).unwrap_or_default();
-    let refused = |text| Err(Error::new(StatusCode::CONFLICT, text));
+    let refused = |text| Err(Error::conflict(text));
     if let Some((service, _)) = users(view, name).iter().find(|(_, home)| *home == node) {
         return refused(format!(
             "volume {name} of {host} is in use by {service}: first `swarm service rm {service}`, or let it run without this volume"

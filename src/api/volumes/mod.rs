@@ -1,7 +1,9 @@
 //! `/x/v1/volumes`: the volumes of all nodes, and to which of them a service returns. Docker's
 //! `/volumes` stays that of this host's engine, since programs mount what it lists.
 
-use std::sync::Arc;
+pub(super) mod backups;
+mod steps;
+pub(super) mod transfers;
 
 use axum::extract::State;
 use axum::response::Response;
@@ -11,24 +13,35 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::ask::{self, Ask};
-use super::context::{Ctx, Read, json as answer};
+use super::context::{Ctx, json as answer};
 use super::error::Error;
 use super::filter::FilterMap;
 use super::schemas;
-use super::volume_space::{Spaces, spaces};
-use crate::dispatcher::CopyFate;
+use crate::app::volumes::claims::{self, named};
+use crate::app::volumes::space::{self, IdleVolume, Spaces, VolumeRemovalWish, spaces};
+use crate::domain::Timestamp;
 use crate::domain::volume::BackupState;
-use crate::domain::{Claim, Format, Timestamp};
 use crate::health::name_of;
-use crate::health::volumes::{VolumeRow, VolumeState, find, volumes};
-use crate::state::{Change, Expect, Object, View};
+use crate::health::volumes::{VolumeRow, volumes};
+use crate::state::View;
 
 /// The volume that a request is about.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Named {
+struct Named {
     /// `NAME` or `NODE/NAME`.
     volume: String,
+}
+
+/// The volume that goes.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct VolumeRemovalBody {
+    /// `NAME` or `NODE/NAME`.
+    volume: String,
+    /// Whether it is no error that there is no such volume.
+    #[serde(default)]
+    force: bool,
 }
 
 /// `GET /x/v1/volumes`, with `size` also how much is in them; with `volume=NODE/NAME` one of them.
@@ -45,12 +58,12 @@ pub(super) async fn list(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, E
     });
     if let Some(text) = ask.params.get("volume") {
         let row = named(&rows, text)?;
-        let spaces = spaces(&ctx, &read.view, &[row.node], &row.name).await;
+        let spaces = spaces(&ctx.app, &read.view, &[row.node], &row.name).await;
         return Ok(read.json(&shown(&read.view, row, Some(&spaces))));
     }
     let nodes: Vec<_> = rows.iter().map(|row| row.node).collect();
     let spaces = match ask.params.flag("size") {
-        true => Some(spaces(&ctx, &read.view, &nodes, "").await),
+        true => Some(spaces(&ctx.app, &read.view, &nodes, "").await),
         false => None,
     };
     Ok(read.json(&rows.iter().map(|row| shown(&read.view, row, spaces.as_ref())).collect()))
@@ -86,10 +99,6 @@ fn shown(view: &View, row: &VolumeRow, spaces: Option<&Spaces>) -> Value {
     shown
 }
 
-fn named<'a>(rows: &'a [VolumeRow], text: &str) -> Result<&'a VolumeRow, Error> {
-    find(rows, text).map_err(|text| Error::new(StatusCode::NOT_FOUND, text))
-}
-
 /// `POST /x/v1/volumes/detach`: the service begins with an empty volume on another node.
 pub(super) async fn detach(
     State(ctx): State<Ctx>,
@@ -97,20 +106,7 @@ pub(super) async fn detach(
     body: Bytes,
 ) -> Result<Response, Error> {
     let wish: Named = ask::typed(ask::json(&body, schemas::VOLUME)?)?;
-    ctx.change(&ask, |read| {
-        let (row, claims) = claimed(read, &wish.volume)?;
-        if claims.is_empty() {
-            let text = format!("no service has its data in volume {} of {}", row.name, row.host);
-            return Err(Error::new(StatusCode::CONFLICT, text));
-        }
-        let since = read.view.clock;
-        let detached = |claim: &Arc<Claim>| Change::Put {
-            object: Object::Claim(Arc::new(Claim { detached: true, since, ..(**claim).clone() })),
-            expect: Expect::At(claim.meta.revision),
-        };
-        Ok(claims.iter().filter(|it| !it.detached).map(detached).collect())
-    })
-    .await?;
+    claims::detach(&ctx.app, &ask.by, &wish.volume).await?;
     Ok(answer(StatusCode::OK, &json!({})))
 }
 
@@ -122,49 +118,38 @@ pub(super) async fn adopt(
 ) -> Result<Response, Error> {
     let wish: Named = ask::typed(ask::json(&body, schemas::VOLUME)?)?;
     let read = ctx.read(&ask).await?;
-    let (row, _) = claimed(&read, &wish.volume)?;
-    let lines = ctx.dispatcher().ok().map(|it| it.lines());
-    if let Some(lines) = &lines {
-        lines.adopt(row.node, &row.name, CopyFate::Spare).await?;
-    }
-    ctx.change(&ask, |read| {
-        let (row, claims) = claimed(read, &wish.volume)?;
-        let refused = |text| Err(Error::new(StatusCode::CONFLICT, text));
-        if claims.iter().any(|it| !it.detached) {
-            return Ok(Vec::new());
-        }
-        if matches!(row.state, VolumeState::Empty | VolumeState::Missing | VolumeState::Removed) {
-            let (host, state) = (&row.host, row.state.as_str());
-            return refused(format!("volume {} of {host} is {state}: no data is there", row.name));
-        }
-        let mut from = read.view.claims.values().filter(|it| it.volume == row.name);
-        let Some(first) = from.next() else {
-            return refused(format!("no service has its data in a volume {}", row.name));
-        };
-        if let Some(other) = from.find(|it| it.node != first.node) {
-            return refused(format!(
-                "volume {} has data of several tasks, on {} and {}: they cannot share one copy",
-                row.name, first.host, other.host
-            ));
-        }
-        let node = read.view.node(row.node).ok_or_else(|| Error::not_found("node", &row.host))?;
-        Ok(read.view.move_claims(&row.name, first.node, node, |_| None))
-    })
-    .await?;
-    if let Some(lines) = &lines {
-        lines.adopt(row.node, &row.name, CopyFate::Used).await?;
-    }
+    claims::adopt(&ctx.app, &ask.by, &read, &wish.volume).await?;
     Ok(answer(StatusCode::OK, &json!({})))
 }
 
-/// The volume that a user names, and the claims on it.
-fn claimed(read: &Read, text: &str) -> Result<(VolumeRow, Vec<Arc<Claim>>), Error> {
-    if !read.view.format().has(Format::CLAIMS) {
-        let text = "all managers must be upgraded first: `swarm status` says which are not";
-        return Err(Error::new(StatusCode::CONFLICT, text));
-    }
-    let rows = volumes(&read.view);
-    let row = named(&rows, text)?.clone();
-    let claims = read.view.claims_on(row.node, &row.name).map(Arc::clone).collect();
-    Ok((row, claims))
+/// `GET /x/v1/volumes/unused`: the volumes without a name that no container refers to; with `all`
+/// also named ones, but for the data of services that exist.
+pub(super) async fn unused(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
+    let read = ctx.read(&ask).await?;
+    let (view, all) = (&read.view, ask.params.flag("all"));
+    let found = space::unused(&ctx.app, view, ask.params.given("node")).await?;
+    let shown = |it: IdleVolume| {
+        json!({
+            "Node": it.node.to_string(),
+            "Hostname": view.node(it.node).map(|node| name_of(node)),
+            "Name": it.name,
+            "Anonymous": it.is_anonymous,
+            "Services": it.owners,
+            "Size": it.bytes,
+        })
+    };
+    Ok(read.json(&found.into_iter().filter(|it| all || it.is_anonymous).map(shown).collect()))
+}
+
+/// `POST /x/v1/volumes/remove`.
+pub(super) async fn remove(
+    State(ctx): State<Ctx>,
+    ask: Ask,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let VolumeRemovalBody { volume, force } =
+        ask::typed(ask::json(&body, schemas::VOLUME_REMOVAL)?)?;
+    let read = ctx.read(&ask).await?;
+    space::remove(&ctx.app, &ask.by, &read, &VolumeRemovalWish { volume, force }).await?;
+    Ok(answer(StatusCode::OK, &json!({})))
 }

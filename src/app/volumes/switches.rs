@@ -12,14 +12,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use serde_json::json;
-use tokio::sync::mpsc;
-
-use super::ask::Ask;
-use super::context::{Ctx, Read};
-use super::error::Error;
-use super::transfers::{Purpose, Steps, Transfer};
-use super::volume_users::{Carrier, LedService, lead, lead_back};
+use super::steps::{Steps, WorkStep};
+use super::transfers::{Purpose, Transfer};
+use super::users::{Carrier, LedService, lead, lead_back};
+use crate::app::{App, Error, Read, Requester};
 use crate::dispatcher::{CopyFate, LineError, PassKind, VolumeFerry, VolumeRoute};
 use crate::domain::node::{Reachability, Role};
 use crate::domain::volume::VolumeSwitch;
@@ -41,7 +37,7 @@ const REST: Duration = Duration::from_secs(5);
 
 /// The moves that this manager works at: volumes, with their new nodes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SwitchesInHand(Arc<Mutex<BTreeSet<(String, NodeId)>>>);
+pub(crate) struct SwitchesInHand(Arc<Mutex<BTreeSet<(String, NodeId)>>>);
 
 /// A move that this manager works at until this value is dropped.
 #[derive(Debug)]
@@ -80,33 +76,32 @@ impl Transfer {
     /// Lets the service stop, brings the rest over, and lets the service start there.
     pub(super) async fn switch(&self, ferry: VolumeFerry) -> Result<(), Error> {
         let VolumeRoute { volume, from, to, .. } = &self.route;
-        let clock = &self.ctx.deps.env.clock;
+        let clock = &self.app.env.clock;
         let began = clock.instant();
-        let in_hand = self.ctx.switches.take(volume, *to);
+        let in_hand = self.app.switches.take(volume, *to);
         let switched = async {
-            let services = lead(&self.ctx, volume, (*from, *to), Some(self.carrier()?)).await?;
-            let names: Vec<_> = services.iter().map(|it| &it.name).collect();
-            self.steps.tell(json!({ "Step": "switching", "Services": names }));
+            let services = lead(&self.app, volume, (*from, *to), Some(self.carrier()?)).await?;
+            let names = services.iter().map(|it| it.name.clone()).collect();
+            self.steps.tell(WorkStep::Switching(names));
             self.finish(Some(ferry), &services).await
         };
         let switched = switched.await;
         drop(in_hand);
         if let Err(error) = switched {
             // Perhaps the leader was lost: then a manager goes on by itself.
-            let view = self.ctx.store()?.view();
+            let view = self.app.store()?.view();
             if switch_of(&view, volume, *to).is_none() {
                 return Err(error);
             }
-            self.steps.tell(json!({ "Step": "interrupted", "Message": error.message }));
-            await_end(&self.ctx, volume, *to).await?;
+            self.steps.tell(WorkStep::Interrupted(error));
+            await_end(&self.app, volume, *to).await?;
         }
-        let pause = u64::try_from(clock.instant().since(began).as_millis()).unwrap_or(u64::MAX);
-        self.steps.tell(json!({ "Step": "moved", "Pause": pause }));
+        self.steps.tell(WorkStep::Moved(clock.instant().since(began)));
         Ok(())
     }
 
     fn carrier(&self) -> Result<Carrier, Error> {
-        let by = self.ctx.deps.control.state().node.ok_or_else(Error::no_leader)?;
+        let by = self.app.control.state().node.ok_or_else(Error::no_leader)?;
         Ok(Carrier { by, rate: self.rate })
     }
 
@@ -117,7 +112,7 @@ impl Transfer {
         services: &[LedService],
     ) -> Result<(), Error> {
         let VolumeRoute { volume, from, to, .. } = &self.route;
-        let clock = &self.ctx.deps.env.clock;
+        let clock = &self.app.env.clock;
         let limit = if services.is_empty() { IDLE_LIMIT } else { STOP_LIMIT };
         let (mut ferry, mut tries) = (ferry, 0);
         let error = loop {
@@ -150,7 +145,7 @@ impl Transfer {
             }
             CopyArrival::Partial => {
                 let way = (*from, *to);
-                lead_back(&self.ctx, services, volume, way, self.carrier()?).await?;
+                lead_back(&self.app, services, volume, way, self.carrier()?).await?;
                 let text =
                     format!("{error}; the data stays where it was, and the copy can go on later");
                 Err(Error::unavailable(text))
@@ -173,7 +168,7 @@ impl Transfer {
 
     async fn arrival(&self) -> CopyArrival {
         let VolumeRoute { volume, to, .. } = &self.route;
-        let (Ok(lines), Ok(store)) = (self.lines(), self.ctx.store()) else {
+        let (Ok(lines), Ok(store)) = (self.lines(), self.app.store()) else {
             return CopyArrival::Unknown;
         };
         match lines.adopt(*to, volume, CopyFate::Spare).await {
@@ -187,7 +182,7 @@ impl Transfer {
     /// Removes the note about the move, which is at its end.
     async fn forget(&self) {
         let VolumeRoute { volume, to, .. } = &self.route;
-        let done = note(&self.ctx, volume, *to, |_| None).await;
+        let done = note(&self.app, volume, *to, |_| None).await;
         // The service runs again. Who finds the note will see that nothing is left to do.
         if let Err(error) = done {
             tracing::debug!(volume, %error, "the note about a move stays for now");
@@ -207,7 +202,7 @@ fn switch_of<'a>(view: &'a View, volume: &'a str, to: NodeId) -> Option<&'a Volu
 
 /// Changes the notes about a move.
 async fn note(
-    ctx: &Ctx,
+    app: &App,
     volume: &str,
     to: NodeId,
     change: impl Fn(&VolumeSwitch) -> Option<VolumeSwitch> + Send + Sync,
@@ -223,7 +218,7 @@ async fn note(
         });
         Ok(changed.collect())
     };
-    ctx.change(&Ask::of_daemon(), changes).await
+    app.change(&Requester::daemon(), changes).await
 }
 
 /// Whether a service stands still since its volume moves to a node.
@@ -232,12 +227,12 @@ pub(super) fn is_switching(view: &View, volume: &str, to: NodeId) -> bool {
 }
 
 /// Waits until a move that another manager works at is at its end.
-pub(super) async fn await_end(ctx: &Ctx, volume: &str, to: NodeId) -> Result<(), Error> {
-    let clock = &ctx.deps.env.clock;
+pub(super) async fn await_end(app: &App, volume: &str, to: NodeId) -> Result<(), Error> {
+    let clock = &app.env.clock;
     let ended = async {
         loop {
             clock.sleep(PAUSE).await;
-            let Ok(store) = ctx.store() else { continue };
+            let Ok(store) = app.store() else { continue };
             let view = store.view();
             if !is_switching(&view, volume, to) {
                 return view.claims_on(to, volume).next().is_some();
@@ -267,12 +262,11 @@ fn falls_to(view: &State, switch: &VolumeSwitch, (own, leads): (NodeId, bool)) -
 }
 
 /// Brings moves to an end at which nobody works any more.
-pub(super) async fn run(ctx: Ctx) {
-    let clock = &ctx.deps.env.clock;
+pub(crate) async fn run(app: App) {
+    let clock = &app.env.clock;
     loop {
         clock.sleep(LOOK).await;
-        let (Some(store), Some(own)) =
-            (ctx.deps.store.borrow().clone(), ctx.deps.control.state().node)
+        let (Some(store), Some(own)) = (app.store.borrow().clone(), app.control.state().node)
         else {
             continue;
         };
@@ -282,48 +276,48 @@ pub(super) async fn run(ctx: Ctx) {
             if !switch.is_some_and(|it| falls_to(&view, it, (own, leads))) {
                 continue;
             }
-            let Some(in_hand) = ctx.switches.take(&claim.volume, claim.node) else { continue };
+            let Some(in_hand) = app.switches.take(&claim.volume, claim.node) else { continue };
             // Each by itself: one whose nodes do not answer must not let the other services wait.
-            ctx.scope.spawn("switch", go_on(ctx.clone(), Arc::clone(claim), own, in_hand));
+            app.scope.spawn("switch", go_on(app.clone(), Arc::clone(claim), own, in_hand));
         }
     }
 }
 
 /// Brings one move to an end, or leaves it to the next look.
-async fn go_on(ctx: Ctx, claim: Arc<Claim>, own: NodeId, in_hand: SwitchInHand) {
+async fn go_on(app: App, claim: Arc<Claim>, own: NodeId, in_hand: SwitchInHand) {
     let Some(switch) = &claim.switch else { return };
     tracing::info!(volume = claim.volume, host = claim.host, "a move goes on");
-    if let Err(error) = resume(&ctx, &claim, switch, own).await {
+    if let Err(error) = resume(&app, &claim, switch, own).await {
         tracing::warn!(volume = claim.volume, %error, "a move is not at its end");
-        ctx.deps.env.clock.sleep(REST).await;
+        app.env.clock.sleep(REST).await;
     }
     drop(in_hand);
 }
 
-async fn resume(ctx: &Ctx, claim: &Claim, switch: &VolumeSwitch, own: NodeId) -> Result<(), Error> {
+async fn resume(app: &App, claim: &Claim, switch: &VolumeSwitch, own: NodeId) -> Result<(), Error> {
     let (volume, to) = (&claim.volume, claim.node);
     let VolumeSwitch { from, by, rate, .. } = *switch;
     // Whoever was lost may return, and then finds that it is not his any more.
     let taken = |it: &VolumeSwitch| {
         Some(VolumeSwitch { by: if it.by == by { own } else { it.by }, ..it.clone() })
     };
-    note(ctx, volume, to, taken).await?;
-    let view = ctx.read_to_change().await?.view;
+    note(app, volume, to, taken).await?;
+    let view = app.read_to_change().await?.view;
     if switch_of(&view, volume, to).is_none_or(|it| it.by != own) {
         return Ok(());
     }
     let (labels, images) = (Labels::new(), Vec::new());
     let route = VolumeRoute { volume: volume.clone(), from, to, labels, images };
     // Nobody reads the steps.
-    let (steps, _unread) = mpsc::channel(1);
-    let (ctx, purpose) = (ctx.clone(), Purpose::Move);
-    let transfer = Transfer { ctx, route, purpose, rate, steps: Steps(steps) };
+    let (steps, _unread) = Steps::new();
+    let (app, purpose) = (app.clone(), Purpose::Move);
+    let transfer = Transfer { app, route, purpose, rate, steps };
     if transfer.arrival().await == CopyArrival::Whole {
         transfer.forget().await;
         return Ok(());
     }
     // Services that share the volume may not have been told yet.
-    lead(&transfer.ctx, volume, (from, to), Some(transfer.carrier()?)).await?;
+    lead(&transfer.app, volume, (from, to), Some(transfer.carrier()?)).await?;
     let led = view.claims_on(to, volume).filter_map(|it| {
         let before = it.switch.as_ref()?.constraints.clone();
         Some(LedService { name: it.service.clone(), before })

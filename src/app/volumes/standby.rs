@@ -1,15 +1,11 @@
-//! Second copies of volumes that are kept up to date: `POST /x/v1/volumes/{name}/copy?every=SECONDS`
-//! notes the wish, and the leading manager copies what has changed, again and again.
+//! Second copies of volumes that are kept up to date: a claim has the wish, and the leading manager copies what has changed,
+//! again and again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::StatusCode;
-
-use super::ask::Ask;
-use super::context::{Ctx, Read};
-use super::error::Error;
 use super::transfers::renew;
+use crate::app::{App, Error, Read, Requester};
 use crate::dispatcher::VolumeRoute;
 use crate::domain::volume::Standby;
 use crate::domain::{Claim, Labels, NodeId, Timestamp};
@@ -23,13 +19,11 @@ const RETRY: u64 = 60;
 const EVERY_MIN: u64 = 60;
 
 /// Reads the wished time between two copies; `None` if the copy is made once.
-pub(super) fn interval(ask: &Ask) -> Result<Option<u64>, Error> {
-    let Some(text) = ask.params.get("every").filter(|text| !text.is_empty()) else {
-        return Ok(None);
-    };
+pub(super) fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
+    let Some(text) = text else { return Ok(None) };
     match text.parse() {
         Ok(every) if every == 0 || every >= EVERY_MIN => Ok(Some(every)),
-        _ => Err(Error::bad_request(format!(
+        _ => Err(Error::invalid(format!(
             "every: expected at least {EVERY_MIN} seconds, or 0 to copy no more"
         ))),
     }
@@ -37,18 +31,18 @@ pub(super) fn interval(ask: &Ask) -> Result<Option<u64>, Error> {
 
 /// Notes that a copy is kept up to date from now on, or with an interval of 0 no longer.
 pub(super) async fn keep(
-    ctx: &Ctx,
+    app: &App,
     (volume, from): (&str, NodeId),
     wish: &Standby,
 ) -> Result<(), Error> {
     let standby = (wish.every > 0).then_some(wish);
-    ctx.change(&Ask::of_daemon(), |read| {
+    app.change(&Requester::daemon(), |read| {
         let changes: Vec<_> = noted(read, volume, from, standby).collect();
         if changes.is_empty() {
             let text = format!(
                 "no service has its data in volume {volume}: only such a volume has a copy that is kept up to date"
             );
-            return Err(Error::new(StatusCode::CONFLICT, text));
+            return Err(Error::conflict(text));
         }
         Ok(changes)
     })
@@ -68,12 +62,12 @@ fn noted<'a>(
 }
 
 /// Makes copies when they are due, while this manager leads.
-pub(super) async fn run(ctx: Ctx) {
-    let clock = &ctx.deps.env.clock;
+pub(crate) async fn run(app: App) {
+    let clock = &app.env.clock;
     let mut failed: Vec<(String, Timestamp)> = Vec::new();
     loop {
         clock.sleep(LOOK).await;
-        let store = ctx.deps.store.borrow().clone();
+        let store = app.store.borrow().clone();
         let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
         let now = clock.now();
         failed.retain(|(_, at)| now.since(*at).as_secs() < RETRY);
@@ -96,7 +90,7 @@ pub(super) async fn run(ctx: Ctx) {
                 labels: Labels::new(),
                 images: Vec::new(),
             };
-            let (copied, error) = match renew(&ctx, route, standby.rate).await {
+            let (copied, error) = match renew(&app, route, standby.rate).await {
                 Ok(()) => (begun, String::new()),
                 Err(error) => {
                     tracing::warn!(volume, %error, "the second copy of a volume gets older");
@@ -112,7 +106,7 @@ pub(super) async fn run(ctx: Ctx) {
                     let same = read.view.claims_on(from, &volume).any(is_same);
                     Ok(noted(read, &volume, from, Some(&told)).filter(|_| same).collect())
                 };
-                let noted = ctx.change(&Ask::of_daemon(), changes).await;
+                let noted = app.change(&Requester::daemon(), changes).await;
                 if let Err(error) = noted {
                     tracing::warn!(volume, %error, "the age of a second copy is not noted");
                 }

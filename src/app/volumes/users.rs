@@ -3,13 +3,7 @@
 
 use std::sync::Arc;
 
-use http::StatusCode;
-
-use super::ask::Ask;
-use super::context::{Ctx, Read};
-use super::error::Error;
-use super::lookup;
-use crate::app::services;
+use crate::app::{App, Error, Fault, Read, Requester, lookup, services};
 use crate::domain::container::{MountKind, RegistryAuth};
 use crate::domain::placement::Constraint;
 use crate::domain::policy::UpdateOrder;
@@ -95,7 +89,7 @@ pub(super) fn holder(view: &View, name: &str, but: Option<NodeId>) -> Result<Nod
     nodes.dedup();
     match nodes.as_slice() {
         [one] => Ok(*one),
-        [] => Err(Error::bad_request(format!(
+        [] => Err(Error::invalid(format!(
             "no other node has a volume {name}: `swarm volume ls` lists them"
         ))),
         several => {
@@ -103,7 +97,7 @@ pub(super) fn holder(view: &View, name: &str, but: Option<NodeId>) -> Result<Nod
             let names: Vec<_> = names.map(|node| format!("{}/{name}", name_of(node))).collect();
             let text =
                 format!("several nodes have a volume {name}: say which: {}", names.join(", "));
-            Err(Error::bad_request(text))
+            Err(Error::invalid(text))
         }
     }
 }
@@ -119,12 +113,12 @@ pub(super) fn check(view: &View, volume: &str, node: NodeId) -> Result<(), Error
         let spec = &version.spec;
         let order = spec.update_config.as_ref().and_then(|it| it.order);
         if !matches!(spec.replicas(), Some(0 | 1)) {
-            return Err(Error::bad_request(format!(
+            return Err(Error::invalid(format!(
                 "{name} has not just one task, so it cannot follow one volume: copy the volume instead"
             )));
         }
         if order == Some(UpdateOrder::StartFirst) {
-            return Err(Error::bad_request(format!(
+            return Err(Error::invalid(format!(
                 "{name} starts new tasks before it stops old ones, so two would use the volume; first: swarm service update --update-order stop-first {name}"
             )));
         }
@@ -150,12 +144,12 @@ pub(super) fn images(
 /// Leads the services that a volume belongs to from one node to another, with their claims on it.
 /// `carrier` brings the data over, unless it is there already.
 pub(super) async fn lead(
-    ctx: &Ctx,
+    app: &App,
     volume: &str,
     (from, to): (NodeId, NodeId),
     carrier: Option<Carrier>,
 ) -> Result<Vec<LedService>, Error> {
-    let view = ctx.read_to_change().await?.view;
+    let view = app.read_to_change().await?.view;
     let from = lookup::node(&view, &from.to_string())?;
     let to = lookup::node(&view, &to.to_string())?;
     let way = ClaimWay { volume, from: from.id, to: to.id, carrier, returns: false };
@@ -167,12 +161,12 @@ pub(super) async fn lead(
             before.clone_from(&placement.constraints);
             placement.constraints = led(&before, from, &only_on(&view, to));
         };
-        edit(ctx, &name, Some(way), follow).await?;
+        edit(app, &name, Some(way), follow).await?;
         all.push(LedService { name, before });
     }
     if all.is_empty() {
         // A removed service finds its data when it is created again.
-        ctx.change(&Ask::of_daemon(), |read| way.changes(read)).await?;
+        app.change(&Requester::daemon(), |read| way.changes(read)).await?;
     }
     Ok(all)
 }
@@ -183,7 +177,7 @@ pub(super) async fn lead(
 /// # Errors
 /// Also when another manager than `carrier` goes on with the move.
 pub(super) async fn lead_back(
-    ctx: &Ctx,
+    app: &App,
     services: &[LedService],
     volume: &str,
     (from, to): (NodeId, NodeId),
@@ -194,24 +188,24 @@ pub(super) async fn lead_back(
         let return_home = |spec: &mut ServiceSpec| {
             spec.task_template.placement.get_or_insert_default().constraints.clone_from(before);
         };
-        match edit(ctx, name, Some(way), return_home).await {
+        match edit(app, name, Some(way), return_home).await {
             // The service was removed meanwhile; the claims return below.
-            Err(error) if error.status == StatusCode::NOT_FOUND => {}
+            Err(error) if error.fault == Fault::Missing => {}
             outcome => outcome?,
         }
     }
-    ctx.change(&Ask::of_daemon(), |read| way.changes(read)).await
+    app.change(&Requester::daemon(), |read| way.changes(read)).await
 }
 
 /// Replaces the tasks of a service.
-pub(super) async fn restart(ctx: &Ctx, name: &str) -> Result<(), Error> {
-    edit(ctx, name, None, |spec| spec.task_template.force_update += 1).await
+pub(super) async fn restart(app: &App, name: &str) -> Result<(), Error> {
+    edit(app, name, None, |spec| spec.task_template.force_update += 1).await
 }
 
 /// Changes the spec of a service, and lets the claims on a volume follow it from a node to another
 /// in the same moment: a task that starts in between would go back.
 async fn edit(
-    ctx: &Ctx,
+    app: &App,
     name: &str,
     way: Option<ClaimWay<'_>>,
     mut edit: impl FnMut(&mut ServiceSpec) + Send,
@@ -227,7 +221,7 @@ async fn edit(
         }
         Ok(changes)
     };
-    ctx.change(&Ask::of_daemon(), changes).await
+    app.change(&Requester::daemon(), changes).await
 }
 
 impl ClaimWay<'_> {

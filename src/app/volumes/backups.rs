@@ -1,0 +1,179 @@
+//! Backups and snapshots of volumes, and the way back. Nodes make them, at places that the policy permits.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::steps::{self, ToldSteps, WorkStep};
+use super::users::{holder, lead, owners, restart};
+use crate::app::admit::policy;
+use crate::app::{App, Caller, Error, lookup};
+use crate::dispatcher::{BackupWish, RestoreWish};
+use crate::domain::NodeId;
+use crate::domain::access::Right;
+use crate::domain::admission::Access;
+use crate::domain::backup_plan::is_bucket;
+use crate::domain::retention::Keep;
+use crate::state::View;
+
+/// How long a service may take to stop: longer than any usual grace period.
+const STOP_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// How long containers that nobody stops may keep a volume.
+const IDLE_LIMIT: Duration = Duration::from_secs(10);
+
+/// The node that is meant: the one that the user names, else the one with the volume.
+pub(crate) fn place(view: &View, volume: &str, node: Option<&str>) -> Result<NodeId, Error> {
+    match node {
+        Some(text) => Ok(lookup::node(view, text)?.id),
+        None => holder(view, volume, None),
+    }
+}
+
+/// The content of a secret with the keys of an object store; empty if none is named.
+pub(crate) fn credentials(
+    caller: &Caller,
+    view: &View,
+    secret: Option<&str>,
+) -> Result<Bytes, Error> {
+    caller.has(Right::Admin)?;
+    let Some(name) = secret else { return Ok(Bytes::new()) };
+    let secret = view.secrets_named(name).ok_or_else(|| Error::not_found("secret", name))?;
+    Ok(Bytes::copy_from_slice(secret.data.expose()))
+}
+
+/// Begins a backup.
+pub(crate) fn back_up(
+    app: &App,
+    caller: &Caller,
+    view: &View,
+    node: NodeId,
+    wish: BackupWish,
+) -> Result<ToldSteps, Error> {
+    caller.has(Right::Admin)?;
+    wish.keep.parse::<Keep>().map_err(Error::invalid)?;
+    if wish.directory.is_empty() == wish.command.is_empty() {
+        return Err(Error::invalid(
+            "say where the backup goes: a directory of the node, s3://BUCKET/PREFIX, or a command that reads it",
+        ));
+    }
+    if !wish.directory.is_empty() && !is_bucket(&wish.directory) {
+        judge(view, &wish.directory, Access::Write)?;
+    }
+    if !wish.command.is_empty() && !policy(view).docker_socket {
+        let text = "the policy of the swarm keeps commands off its hosts; to permit them: swarm policy allow docker-socket";
+        return Err(Error::forbidden(text));
+    }
+    let lines = app.lines()?;
+    Ok(steps::begin(app, |steps| async move {
+        steps.tell(WorkStep::Reading);
+        let stored = lines.back_up(node, wish).await?;
+        steps.tell(WorkStep::Stored { file: stored.file, bytes: stored.bytes });
+        Ok(())
+    }))
+}
+
+/// Begins to copy a volume into a new one on its node.
+pub(crate) fn snapshot(
+    app: &App,
+    caller: &Caller,
+    node: NodeId,
+    volume: String,
+    copy: String,
+) -> Result<ToldSteps, Error> {
+    caller.has(Right::Admin)?;
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it);
+    let begins_well = copy.chars().next().is_some_and(|it| it.is_ascii_alphanumeric());
+    if !begins_well || !copy.chars().all(is_plain) {
+        let text = "as: expected a name for the new volume: letters, digits, dots, hyphens and underscores";
+        return Err(Error::invalid(text));
+    }
+    let lines = app.lines()?;
+    Ok(steps::begin(app, |steps| async move {
+        steps.tell(WorkStep::Reading);
+        lines.snapshot(node, &volume, &copy).await?;
+        steps.tell(WorkStep::Copied);
+        Ok(())
+    }))
+}
+
+/// A backup or snapshot that the policy lets a node read.
+#[derive(Debug)]
+pub(crate) struct BackupSource(String);
+
+impl BackupSource {
+    /// Reads a user's text.
+    pub(crate) fn new(view: &View, file: &str) -> Result<Self, Error> {
+        if !is_bucket(file) {
+            if file.is_empty() || (file.contains('/') && !file.starts_with('/')) {
+                return Err(Error::invalid(
+                    "file: expected the path of a backup on the node or of its directory, s3://BUCKET/PREFIX, or a snapshot's name",
+                ));
+            }
+            if file.starts_with('/') {
+                judge(view, file, Access::Read)?;
+            }
+        }
+        Ok(Self(file.to_owned()))
+    }
+}
+
+/// What a volume gets back, and on which node.
+#[derive(Debug)]
+pub(crate) struct VolumeReturn {
+    pub(crate) volume: String,
+    pub(crate) node: NodeId,
+    pub(crate) source: BackupSource,
+    /// Empty if there is none.
+    pub(crate) passphrase: Bytes,
+    /// What [`credentials`] gives.
+    pub(crate) credentials: Bytes,
+}
+
+/// Begins to restore a volume. Its services stop when the backup is unpacked, and start on that.
+pub(crate) fn restore(app: &App, caller: &Caller, wish: VolumeReturn) -> Result<ToldSteps, Error> {
+    caller.has(Right::Admin)?;
+    let VolumeReturn { volume, node, source: BackupSource(file), passphrase, credentials } = wish;
+    let wish = RestoreWish { volume: volume.clone(), file, passphrase, credentials };
+    let (lines, own) = (app.lines()?, app.clone());
+    Ok(steps::begin(app, |steps| async move {
+        steps.tell(WorkStep::Unpacking);
+        let mut unpacked = lines.unpack(node, wish).await?;
+        unpacked.close().await?;
+        let services = let_go(&own, &volume, node).await?;
+        let limit = if services.is_empty() { IDLE_LIMIT } else { STOP_LIMIT };
+        steps.tell(WorkStep::Switching(services));
+        let exchanged = own.env.clock.timeout(limit, unpacked.exchanged()).await;
+        let in_use = |_| Error::unavailable("containers still use the volume: stop them first");
+        let former = exchanged.map_err(in_use)??;
+        steps.tell(WorkStep::Restored(former));
+        Ok(())
+    }))
+}
+
+/// Refuses paths of hosts that services may not mount either.
+fn judge(view: &View, path: &str, access: Access) -> Result<(), Error> {
+    policy(view).bind(path, access).map_err(|violation| {
+        let way =
+            violation.grant.as_ref().map(|it| format!("; to permit it: swarm policy allow {it}"));
+        let text = format!("{violation} by the policy of this swarm{}", way.unwrap_or_default());
+        Error::forbidden(text)
+    })
+}
+
+/// Lets the tasks that use a volume stop: those on its node start again there, others come to it.
+/// Returns the names of their services.
+async fn let_go(app: &App, volume: &str, node: NodeId) -> Result<Vec<String>, Error> {
+    let mut services = Vec::new();
+    let view = app.read_to_change().await?.view;
+    let owners = owners(&view, volume);
+    for (service, home) in &owners {
+        if *home == node {
+            restart(app, service).await?;
+            services.push(service.clone());
+        } else if !owners.contains(&(service.clone(), node)) {
+            let led = lead(app, volume, (*home, node), None).await?;
+            services.extend(led.into_iter().map(|it| it.name));
+        }
+    }
+    Ok(services)
+}
