@@ -72,7 +72,7 @@ async fn gather(
     let nodes: BTreeSet<NodeId> = tasks.filter_map(|task| task.node).collect();
     let asked = nodes.into_iter().map(|node| {
         let path = path.as_str();
-        async move { (node, ctx.ask_engine(node, Method::GET, path).await) }
+        async move { (node, ctx.engines.ask(node, Method::GET, path).await) }
     });
     let mut asked = futures::stream::iter(asked).buffer_unordered(AT_ONCE);
     let mut all = Vec::new();

@@ -10,15 +10,16 @@ use super::access::{Issuers, Paces};
 use super::alarms::{self, Alarms};
 use super::ask::Ask;
 use super::engine::Engine;
+use super::engines::Engines;
 use super::error::Error;
 use super::events::EventHub;
 use super::hands::RemoteCommands;
-use super::local_images::UnknownImages;
-use super::{ApiControl, ApiDeps, images, map};
+use super::{ApiControl, ApiDeps, map};
 use crate::app::audit::Recent;
+use crate::app::local_images::UnknownImages;
 use crate::app::volumes::standby;
 use crate::app::volumes::switches::{self, SwitchesInHand};
-use crate::app::{App, Freshness, rebalance};
+use crate::app::{App, Freshness, images, rebalance};
 use crate::env::Scope;
 use crate::raft::Store;
 
@@ -30,10 +31,10 @@ pub(super) struct Ctx {
     pub(super) app: App,
     pub(super) deps: Arc<ApiDeps>,
     pub(super) engine: Engine,
+    pub(super) engines: Arc<Engines>,
     pub(super) events: EventHub,
     pub(super) alarms: Alarms,
     pub(super) maps: map::Shown,
-    pub(super) unknown_images: UnknownImages,
     pub(super) commands: RemoteCommands,
     pub(super) issuers: Issuers,
     pub(super) paces: Paces,
@@ -46,27 +47,31 @@ impl Ctx {
         let engine = Engine::new(deps.engine.clone(), deps.env.clone(), scope.clone());
         let events = EventHub::start(&deps, &scope);
         let (alarms, maps) = (Alarms::default(), map::Shown::default());
+        let deps = Arc::new(deps);
+        let engines = Arc::new(Engines { own: engine.clone(), deps: Arc::clone(&deps) });
         let app = App {
             env: deps.env.clone(),
             control: Arc::<dyn ApiControl>::clone(&deps.control),
             store: deps.store.clone(),
             dispatcher: deps.dispatcher.clone(),
             engine: Arc::new(engine.clone()),
+            images: Arc::<Engines>::clone(&engines),
+            unknown_images: UnknownImages::default(),
             recent: Recent::default(),
             switches: SwitchesInHand::default(),
             scope: scope.clone(),
         };
-        let (deps, unknown_images) = (Arc::new(deps), UnknownImages::default());
         let (commands, issuers) = (RemoteCommands::default(), Issuers::default());
         let paces = Paces::default();
         let ctx = Self {
             app,
             deps,
             engine,
+            engines,
             events,
             alarms,
             maps,
-            unknown_images,
+
             commands,
             issuers,
             paces,
@@ -76,7 +81,7 @@ impl Ctx {
         ctx.scope.spawn("second-copies", standby::run(ctx.app.clone()));
         ctx.scope.spawn("switches", switches::run(ctx.app.clone()));
         ctx.scope.spawn("rebalance", rebalance::run(ctx.app.clone()));
-        ctx.scope.spawn("images", images::keep_room(ctx.clone()));
+        ctx.scope.spawn("images", images::keep_room(ctx.app.clone(), Arc::clone(&ctx.deps.usage)));
         ctx
     }
 

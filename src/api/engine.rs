@@ -284,6 +284,13 @@ impl LocalEngine for Engine {
             Some(found.get("Name")?.as_str()?.to_owned())
         })
     }
+
+    fn image_id<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let found = self.question(&format!("/images/{}/json", url::escape(name)), None).await?;
+            Some(found.get("Id")?.as_str()?.to_owned())
+        })
+    }
 }
 
 /// The path, without the client's version prefix, with the engine's prefix.

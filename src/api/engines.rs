@@ -1,23 +1,36 @@
 //! Questions to the container engine of any node.
 
+use std::sync::Arc;
+
 use axum::body::Body;
+use futures::future::BoxFuture;
 use http::{Method, Request};
 use serde_json::Value;
 
-use super::context::Ctx;
-use super::engine::refusal;
+use super::ApiDeps;
+use super::engine::{Engine, refusal};
 use super::error::Error;
-use crate::domain::NodeId;
+use crate::app::images::ImageStores;
+use crate::app::{self, Fault};
+use crate::domain::stored_image::StoredImage;
+use crate::domain::{NodeId, url};
 
 /// The longest answer that is read, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-impl Ctx {
+/// The engines of all nodes.
+#[derive(Debug)]
+pub(super) struct Engines {
+    pub(super) own: Engine,
+    pub(super) deps: Arc<ApiDeps>,
+}
+
+impl Engines {
     /// Asks a node's engine and reads its whole answer as JSON.
     ///
     /// # Errors
     /// Within seconds if the node is away; the engine's own words if it refuses.
-    pub(super) async fn ask_engine(
+    pub(super) async fn ask(
         &self,
         node: NodeId,
         method: Method,
@@ -30,10 +43,12 @@ impl Ctx {
             .map_err(|error| Error::internal(error.to_string()))?;
         let is_here = self.deps.control.state().node == Some(node);
         let answer = match is_here {
-            true => self.engine.pass(request, None).await?,
+            true => self.own.pass(request, None).await?,
             false => {
-                let connection = self.app.lines()?.engine(node).await?;
-                self.engine.forward_over(connection, request, None).await?
+                let dispatcher = self.deps.dispatcher.borrow().clone();
+                let lines = dispatcher.ok_or_else(app::Error::no_dispatcher)?.lines();
+                let connection = lines.engine(node).await?;
+                self.own.forward_over(connection, request, None).await?
             }
         };
         if !answer.status().is_success() {
@@ -42,5 +57,50 @@ impl Ctx {
         let bytes = axum::body::to_bytes(answer.into_body(), ANSWER_BYTES_MAX).await;
         let bytes = bytes.map_err(|error| Error::bad_gateway(&error))?;
         serde_json::from_slice(&bytes).map_err(|error| Error::bad_gateway(&error))
+    }
+}
+
+impl ImageStores for Engines {
+    fn images(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, app::Error>> {
+        Box::pin(async move {
+            let images = self.ask(node, Method::GET, "/images/json").await.map_err(passed_on)?;
+            serde_json::from_value(images).map_err(|error| passed_on(Error::bad_gateway(&error)))
+        })
+    }
+
+    fn in_use(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<String>, app::Error>> {
+        Box::pin(async move {
+            let containers = self.ask(node, Method::GET, "/containers/json?all=1").await;
+            let containers = containers.map_err(passed_on)?;
+            let all = containers.as_array().into_iter().flatten();
+            // An engine may tell an image's id or its name.
+            let images = all.flat_map(|it| [&it["ImageID"], &it["Image"]]);
+            Ok(images.filter_map(Value::as_str).map(str::to_owned).collect())
+        })
+    }
+
+    fn remove<'a>(&'a self, node: NodeId, name: &'a str) -> BoxFuture<'a, Result<(), app::Error>> {
+        Box::pin(async move {
+            let path = format!("/images/{}", url::escape(name));
+            self.ask(node, Method::DELETE, &path).await.map(drop).map_err(passed_on)
+        })
+    }
+}
+
+/// An error that reaches the client as it is, through a use case.
+fn passed_on(error: Error) -> app::Error {
+    app::Error::new(Fault::Engine(error.status.as_u16()), error.message)
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+
+    use super::*;
+
+    #[test]
+    fn an_engines_refusal_reaches_the_client_as_it_is() {
+        let refusal = Error::new(StatusCode::CONFLICT, "image is being used");
+        assert_eq!(Error::from(passed_on(refusal.clone())), refusal);
     }
 }

@@ -106,6 +106,7 @@ impl From<app::Error> for Error {
             Fault::Timeout => StatusCode::GATEWAY_TIMEOUT,
             Fault::NoSpace => StatusCode::INSUFFICIENT_STORAGE,
             Fault::Broken => StatusCode::BAD_GATEWAY,
+            Fault::Engine(code) => StatusCode::from_u16(code).unwrap_or(StatusCode::BAD_GATEWAY),
             Fault::Internal => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.message)

@@ -32,7 +32,6 @@ pub(crate) mod fuzz;
 mod hands;
 mod images;
 mod instances;
-mod local_images;
 mod log_merge;
 mod log_source;
 mod map;
@@ -65,6 +64,7 @@ mod unsaid;
 mod usage;
 mod volumes;
 
+pub use crate::app::usage::UsageSource;
 use crate::app::{lookup, node_control};
 pub use log_source::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
 
@@ -75,7 +75,6 @@ pub use node_control::{
     RestoreRequest, Run,
 };
 pub use server::{Handle, LocalApi, RemoteApi, ServeError, serve};
-pub use usage::UsageSource;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -15,6 +15,6 @@ pub(super) async fn renew(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, 
     let missing = "X-Registry-Auth: credentials with their `serveraddress` are expected";
     let auth = ask.registry_auth.ok_or_else(|| Error::bad_request(missing))?;
     let registry = auth.registry().ok_or_else(|| Error::bad_request(missing))?;
-    let services = credentials::renew(&ctx.app, &registry, &auth).await?;
+    let services = credentials::renew(&ctx.app, &ask.by.caller, &registry, &auth).await?;
     Ok(json(StatusCode::OK, &json!({ "Services": services })))
 }

@@ -146,7 +146,7 @@ fn decode_update(
         }
     };
     let credentials = ask.registry_auth.clone().map_or(known, PullCredentials::New);
-    let is_newest_wanted = ctx.has_asked_in_vain(&spec.task_template.container_spec.image);
+    let is_newest_wanted = ctx.app.has_asked_in_vain(&spec.task_template.container_spec.image);
     Ok(ServiceUpdate { spec, credentials, is_newest_wanted })
 }
 

@@ -11,12 +11,13 @@ use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::context::{Ctx, json};
+use super::convert;
 use super::error::Error;
 use super::node_control::{LocalState, Participation};
 use super::router::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN};
-use super::{convert, local_images};
-use crate::app::Caller;
+use crate::app::{Caller, local_images};
 use crate::domain::node::Role;
+use crate::domain::url;
 
 /// The longest wait for a registry. Without an answer clients continue with a warning and an image
 /// without digest, which replaces all tasks of a service whose image had one: so slow registries
@@ -197,8 +198,10 @@ pub(super) async fn distribution(
             DISTRIBUTION_LIMIT.as_secs()
         ))),
     };
-    if !answer.as_ref().is_ok_and(|answer| answer.status().is_success()) {
-        local_images::not_found(&ctx, &path).await;
+    let is_found = answer.as_ref().is_ok_and(|answer| answer.status().is_success());
+    let image = path.strip_prefix("/distribution/").and_then(|it| it.strip_suffix("/json"));
+    if let Some(image) = image.filter(|_| !is_found) {
+        local_images::not_found(&ctx.app, &url::unescape(image)).await;
     }
     answer
 }

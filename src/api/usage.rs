@@ -2,21 +2,17 @@
 //! themselves answer.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
-use tokio::sync::watch;
 
 use super::ask::{Ask, Params};
 use super::context::Ctx;
 use super::error::Error;
 use super::events::timestamp;
 use super::lookup;
-use crate::dispatcher::Dispatcher;
 use crate::domain::resources::Limits;
 use crate::domain::usage::{About, Bill, NodeUsage, Usage, UsageQuery};
 use crate::domain::{Node, NodeId, ServiceId, Task, TaskId, Timestamp};
@@ -25,24 +21,6 @@ use crate::state::State as Replicated;
 
 /// The number of past readings of each node and task, unless the client sets the step between them.
 const READINGS: u32 = 60;
-
-/// A source of the resource usage of nodes and tasks.
-#[async_trait]
-pub trait UsageSource: Send + Sync + Debug {
-    /// Returns readings in the order of nodes and time. Nodes that do not answer are missing.
-    async fn usage(&self, query: &UsageQuery) -> Vec<NodeUsage>;
-}
-
-#[async_trait]
-impl UsageSource for watch::Receiver<Option<Dispatcher>> {
-    async fn usage(&self, query: &UsageQuery) -> Vec<NodeUsage> {
-        let dispatcher = self.borrow().clone();
-        match dispatcher {
-            Some(dispatcher) => dispatcher.usage().ask(query).await,
-            None => Vec::new(),
-        }
-    }
-}
 
 /// `GET /x/v1/usage`.
 pub(super) async fn usage(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {

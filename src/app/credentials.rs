@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use super::admit::{needs, set_registry_auth};
 use super::error::{Error, Fault};
-use super::{App, Requester};
+use super::{App, Caller, Requester};
+use crate::domain::access::Right;
 use crate::domain::container::RegistryAuth;
 use crate::domain::registry::registry_of;
 use crate::domain::{Format, ServiceId, ServiceSpec, SpecVersion};
@@ -16,9 +17,11 @@ use crate::state::{Change, Expect, Object, State};
 /// Exchanges the credentials for a registry. Returns the names of the services that use them.
 pub(crate) async fn renew(
     app: &App,
+    caller: &Caller,
     registry: &str,
     auth: &RegistryAuth,
 ) -> Result<Vec<String>, Error> {
+    caller.has(Right::Admin)?;
     let view = app.read_to_change().await?.view;
     needs(&view, Format::CREDENTIALS, "new credentials for running services")?;
     // Each change is a request of its own, so the key of the client's request does not fit.

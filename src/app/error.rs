@@ -44,6 +44,8 @@ pub(crate) enum Fault {
     NoSpace,
     /// The connection to another node has broken off.
     Broken,
+    /// An engine refuses or fails, with a code that its clients know.
+    Engine(u16),
     /// An error of this program.
     Internal,
     /// An error of the cluster's control, by its code.

@@ -12,7 +12,9 @@ mod caller;
 pub(crate) mod cluster;
 pub(crate) mod credentials;
 mod error;
+pub(crate) mod images;
 pub(crate) mod instances;
+pub(crate) mod local_images;
 pub(crate) mod lookup;
 pub(crate) mod names;
 pub(crate) mod network_rules;
@@ -25,6 +27,7 @@ pub(crate) mod places;
 pub(crate) mod rebalance;
 pub(crate) mod scaling;
 pub(crate) mod services;
+pub(crate) mod usage;
 pub(crate) mod volumes;
 
 use std::fmt::Debug;
@@ -37,6 +40,8 @@ use tokio::sync::watch;
 use self::audit::Recent;
 pub(crate) use self::caller::{Caller, Requester};
 pub(crate) use self::error::{Code, Error, Fault};
+use self::images::ImageStores;
+use self::local_images::UnknownImages;
 use self::node_control::{ControlError, NodeControl, Participation};
 use self::volumes::switches::SwitchesInHand;
 use crate::dispatcher::{Dispatcher, NodeLines};
@@ -66,6 +71,9 @@ const WAS_DEMOTED: &str = "This node has just been demoted to a worker, and it i
 pub(crate) trait LocalEngine: Send + Sync + Debug {
     /// The name of a network that the engine has; `None` if it has none or does not answer.
     fn network_name<'a>(&'a self, text: &'a str) -> BoxFuture<'a, Option<String>>;
+
+    /// The id of an image that the engine has; `None` as above.
+    fn image_id<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<String>>;
 }
 
 /// What use cases work with. Cheap to clone.
@@ -78,6 +86,8 @@ pub(crate) struct App {
     /// What leads to all nodes; present while this node is a manager.
     pub(crate) dispatcher: watch::Receiver<Option<Dispatcher>>,
     pub(crate) engine: Arc<dyn LocalEngine>,
+    pub(crate) images: Arc<dyn ImageStores>,
+    pub(crate) unknown_images: UnknownImages,
     /// What the audit log does not repeat.
     pub(crate) recent: Recent,
     pub(crate) switches: SwitchesInHand,

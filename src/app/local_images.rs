@@ -1,17 +1,15 @@
 //! Images without a registry: when a client asks for the newest one, tasks that run an older build are replaced.
 //!
 //! Docker's clients ask the registry before they send an update that names an image, and send the name alone if no registry
-//! answers. Such an update looks like one that keeps the image. So the API remembers for which images a client has just asked
-//! in vain.
+//! answers. Such an update looks like one that keeps the image. So this manager remembers for which images a client has just
+//! asked in vain.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use serde_json::Value;
-
-use super::context::Ctx;
-use crate::domain::{NodeId, url};
+use super::App;
+use crate::domain::NodeId;
 use crate::env::Instant;
 use crate::state::State;
 
@@ -22,7 +20,7 @@ const NEWS_LIMIT: Duration = Duration::from_secs(3);
 
 /// The images that clients have asked registries for in vain. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnknownImages(Arc<Mutex<BTreeMap<String, Instant>>>);
+pub(crate) struct UnknownImages(Arc<Mutex<BTreeMap<String, Instant>>>);
 
 impl UnknownImages {
     fn remember(&self, image: &str, now: Instant) {
@@ -37,24 +35,14 @@ impl UnknownImages {
     }
 }
 
-/// Notes that no registry knows an image (`path` is that of the request), and waits until the managers know what this host
-/// has under its name.
-pub(super) async fn not_found(ctx: &Ctx, path: &str) {
-    let Some(image) = path.strip_prefix("/distribution/").and_then(|it| it.strip_suffix("/json"))
-    else {
-        return;
-    };
-    let image = url::unescape(image);
-    ctx.unknown_images.remember(&image, ctx.deps.env.clock.instant());
-    let Some((store, node)) = ctx.store().ok().zip(ctx.deps.control.state().node) else { return };
-    let path = format!("/images/{}/json", url::escape(&image));
-    let found = ctx.engine.question(&path, None).await;
-    let Some(id) = found.as_ref().and_then(|it| it.get("Id")).and_then(Value::as_str) else {
-        return;
-    };
+/// Notes that no registry knows an image, and waits until the managers know what this host has under its name.
+pub(crate) async fn not_found(app: &App, image: &str) {
+    app.unknown_images.remember(image, app.env.clock.instant());
+    let Some((store, node)) = app.store().ok().zip(app.control.state().node) else { return };
+    let Some(id) = app.engine.image_id(image).await else { return };
     let mut views = store.watch();
-    let told = views.wait_for(|view| is_told(view, node, &image, id));
-    if ctx.deps.env.clock.timeout(NEWS_LIMIT, told).await.is_err() {
+    let told = views.wait_for(|view| is_told(view, node, image, &id));
+    if app.env.clock.timeout(NEWS_LIMIT, told).await.is_err() {
         tracing::debug!(image, "the managers do not know this host's image yet");
     }
 }
@@ -70,9 +58,9 @@ fn is_told(state: &State, node: NodeId, image: &str, id: &str) -> bool {
     users.filter_map(|it| images.get(&it.name)).all(|known| known.id == id)
 }
 
-impl Ctx {
+impl App {
     /// Whether a client has just asked for the newest build of an image that no registry has.
-    pub(super) fn has_asked_in_vain(&self, image: &str) -> bool {
-        self.unknown_images.has(image, self.deps.env.clock.instant())
+    pub(crate) fn has_asked_in_vain(&self, image: &str) -> bool {
+        self.unknown_images.has(image, self.env.clock.instant())
     }
 }

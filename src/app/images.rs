@@ -1,0 +1,174 @@
+//! The images on all nodes, and the removal of those that nobody needs.
+//!
+//! The leading manager removes them by itself on nodes whose disk is fuller than the cluster's spec allows.
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+
+use super::usage::UsageSource;
+use super::{App, Caller, Error, lookup};
+use crate::domain::NodeId;
+use crate::domain::access::Right;
+use crate::domain::node::Reachability;
+use crate::domain::stored_image::{ImageNeed, StoredImage};
+use crate::domain::usage::{About, UsageQuery};
+use crate::state::View;
+
+/// The engines that are asked at a time.
+const AT_ONCE: usize = 32;
+/// How often it is looked whose disk is too full.
+const LOOK: Duration = Duration::from_secs(300);
+
+/// What the engines of all nodes are asked about their images.
+pub(crate) trait ImageStores: Send + Sync + Debug {
+    fn images(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, Error>>;
+
+    /// The ids or names of the images that a node's containers have, also those that have ended.
+    fn in_use(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<String>, Error>>;
+
+    /// Removes a name of an image, and the image with its last one.
+    fn remove<'a>(&'a self, node: NodeId, name: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+}
+
+/// An image of a node, and why it is there.
+#[derive(Debug)]
+pub(crate) struct ImageRow {
+    pub(crate) node: NodeId,
+    pub(crate) image: StoredImage,
+    pub(crate) need: Option<ImageNeed>,
+}
+
+/// What nodes have said of their images.
+#[derive(Debug, Default)]
+pub(crate) struct ImageSurvey {
+    pub(crate) rows: Vec<ImageRow>,
+    /// The nodes that have not answered, and why.
+    pub(crate) silent: Vec<(NodeId, Error)>,
+}
+
+/// The images of one node, or of all.
+pub(crate) async fn list(
+    app: &App,
+    caller: &Caller,
+    view: &View,
+    node: Option<&str>,
+) -> Result<ImageSurvey, Error> {
+    caller.has(Right::Run)?;
+    let services = &images_of_services(view);
+    let nodes = lookup::node_or_all(view, node)?.into_iter();
+    let asked = nodes.map(|id| async move { (id, of_node(app, view, services, id).await) });
+    let mut asked = futures::stream::iter(asked).buffer_unordered(AT_ONCE);
+    let mut survey = ImageSurvey::default();
+    while let Some((id, found)) = asked.next().await {
+        match found {
+            Ok(found) => survey.rows.extend(found),
+            Err(error) => survey.silent.push((id, error)),
+        }
+    }
+    Ok(survey)
+}
+
+/// The images that services run, or would after a rollback.
+fn images_of_services(view: &View) -> Vec<&str> {
+    let specs = view.specs.values().map(|version| &version.spec.task_template);
+    let images: BTreeSet<&str> =
+        specs.flat_map(|task| task.containers().map(|it| it.image.as_str())).collect();
+    images.into_iter().collect()
+}
+
+/// The images of a node, judged by those of all services.
+async fn of_node(
+    app: &App,
+    view: &View,
+    services: &[&str],
+    node: NodeId,
+) -> Result<Vec<ImageRow>, Error> {
+    let away = view.node(node).is_none_or(|it| it.status.reachability != Reachability::Reachable);
+    if away {
+        return Err(Error::unavailable("the node is down"));
+    }
+    let images = app.images.images(node).await?;
+    let in_use = app.images.in_use(node).await?;
+    let containers: BTreeSet<&str> = in_use.iter().map(String::as_str).collect();
+    let rows = images.into_iter().map(|image| {
+        let need = image.need(&containers, services);
+        ImageRow { node, image, need }
+    });
+    Ok(rows.collect())
+}
+
+/// Removes an image from a node by its id, unless somebody needs it.
+pub(crate) async fn remove(
+    app: &App,
+    caller: &Caller,
+    view: &View,
+    node: &str,
+    image: &str,
+) -> Result<(), Error> {
+    caller.has(Right::Run)?;
+    let node = lookup::node(view, node)?.id;
+    let rows = of_node(app, view, &images_of_services(view), node).await?;
+    let row = rows.iter().find(|row| row.image.id == image);
+    let row = row.ok_or_else(|| Error::not_found("image", image))?;
+    if let Some(need) = row.need {
+        let why = match need {
+            ImageNeed::Container => "a container has it",
+            ImageNeed::Service => "a service needs it",
+            ImageNeed::Built => "it was built there, and no registry is known to have it",
+        };
+        let text = format!("the image {image} stays: {why}");
+        return Err(Error::conflict(text));
+    }
+    discard(app, row).await
+}
+
+/// Removes an image by all its names. The engine refuses if a container has got it meanwhile.
+async fn discard(app: &App, row: &ImageRow) -> Result<(), Error> {
+    let tags = row.image.tags();
+    let names = if tags.is_empty() { vec![row.image.id.as_str()] } else { tags };
+    for name in names {
+        app.images.remove(row.node, name).await?;
+    }
+    Ok(())
+}
+
+/// Keeps the disks of all nodes below the limit in the cluster's spec, while this manager leads.
+pub(crate) async fn keep_room(app: App, usage: Arc<dyn UsageSource>) {
+    loop {
+        app.env.clock.sleep(LOOK).await;
+        let store = app.store.borrow().clone();
+        let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
+        let view = store.view();
+        let limit = view.cluster.as_ref().and_then(|it| it.spec.clean_above);
+        let Some(limit) = limit.filter(|limit| *limit > 0) else { continue };
+        let query = UsageQuery { about: About::Nodes, ..UsageQuery::default() };
+        let readings = usage.usage(&query).await;
+        let full = readings
+            .iter()
+            .filter(|reading| reading.disk.is_some_and(|disk| disk.percent() >= u64::from(limit)));
+        let full: BTreeSet<NodeId> = full.map(|reading| reading.node).collect();
+        for node in full {
+            if let Err(error) = clean(&app, &view, node).await {
+                tracing::warn!(node.id = %node, %error, "unused images stay on a full disk");
+            }
+        }
+    }
+}
+
+async fn clean(app: &App, view: &View, node: NodeId) -> Result<(), Error> {
+    let rows = of_node(app, view, &images_of_services(view), node).await?;
+    for row in rows.iter().filter(|row| row.need.is_none()) {
+        match discard(app, row).await {
+            Ok(()) => {
+                tracing::info!(node.id = %node, image = ?row.image.tags(), "removed an unused image")
+            }
+            Err(error) => tracing::debug!(node.id = %node, %error, "an image stays"),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,27 @@
+//! Where readings of what nodes and tasks use come from: the nodes themselves answer.
+
+use std::fmt::Debug;
+
+use async_trait::async_trait;
+use tokio::sync::watch;
+
+use crate::dispatcher::Dispatcher;
+use crate::domain::usage::{NodeUsage, UsageQuery};
+
+/// A source of the resource usage of nodes and tasks.
+#[async_trait]
+pub trait UsageSource: Send + Sync + Debug {
+    /// Returns readings in the order of nodes and time. Nodes that do not answer are missing.
+    async fn usage(&self, query: &UsageQuery) -> Vec<NodeUsage>;
+}
+
+#[async_trait]
+impl UsageSource for watch::Receiver<Option<Dispatcher>> {
+    async fn usage(&self, query: &UsageQuery) -> Vec<NodeUsage> {
+        let dispatcher = self.borrow().clone();
+        match dispatcher {
+            Some(dispatcher) => dispatcher.usage().ask(query).await,
+            None => Vec::new(),
+        }
+    }
+}
