@@ -12,9 +12,9 @@ use super::context::{Ctx, json};
 use super::error::Error;
 use super::node_control::{NodeAddresses, RecoverRequest, Recovery, RestoreRequest, Run};
 use super::swarm::availability;
+use crate::app::backups;
 use crate::domain::base64;
 use crate::domain::secret::Sensitive;
-use crate::raft::archive;
 
 /// The largest backup that is accepted, in bytes: the state itself is kept below 50 MB.
 pub(super) const ARCHIVE_BYTES_MAX: usize = 256 << 20;
@@ -29,12 +29,7 @@ pub(super) async fn backup(
 ) -> Result<Response, Error> {
     let secret = passphrase(&headers)?;
     let read = ctx.read(&ask).await?;
-    let env = ctx.deps.env.clone();
-    let work = move || archive::write(&read.view, secret.expose(), env.clock.now(), &*env.entropy);
-    let written = ctx.scope.blocking(work).await;
-    let (_, file) = written
-        .ok_or_else(|| Error::internal("the backup could not be written"))?
-        .map_err(|error| Error::bad_request(error.to_string()))?;
+    let file = backups::write(&ctx.app, &ask.by.caller, read.view, secret).await?;
     let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((StatusCode::OK, kind, file).into_response())
 }

@@ -8,6 +8,7 @@
 pub(crate) mod accounts;
 pub(crate) mod admit;
 pub(crate) mod audit;
+pub(crate) mod backups;
 mod caller;
 pub(crate) mod cluster;
 pub(crate) mod credentials;
