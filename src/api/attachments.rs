@@ -2,7 +2,7 @@
 //! that users create by hand, in networks of the cluster.
 //!
 //! The engine knows only the bridges below those networks. The cluster first assigns the container
-//! an address in each network (`domain::attachment`); then the request is rewritten for the engine.
+//! an address in each network (`app::attachments`); then the request is rewritten for the engine.
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, State};
@@ -13,16 +13,12 @@ use serde_json::{Map, Value, json};
 use super::ask::Ask;
 use super::context::Ctx;
 use super::error::Error;
-use super::node_control::{ControlError, Participation};
 use super::router::{ApiVersion, BODY_BYTES_MAX, RequestedVersion, VersionPrefix};
+use crate::app::attachments::{self, KnownContainer, bridge, is_engines, is_known, release, take};
 use crate::domain::TaskId;
 use crate::domain::attachment::{AttachmentAddress, LABEL, WantedPlace};
-use crate::domain::network::BRIDGE_PREFIX;
 use crate::domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
 use crate::domain::url::escape;
-
-/// The networks that every engine has on its own.
-const ENGINES: [&str; 4] = ["default", "bridge", "host", "none"];
 
 /// `POST /containers/create`.
 pub(super) async fn create(
@@ -34,7 +30,7 @@ pub(super) async fn create(
     let (parts, body, wanted) = read(request).await?;
     let name = ask.params.get("name").unwrap_or_default();
     let container = TaskId::from_bytes(ctx.deps.env.entropy.id()).to_string();
-    let places = take(&ctx, &container, &wishes(&wanted, name), version).await?;
+    let places = take(&ctx.app, &ask.by.caller, &container, &wishes(&wanted, name)).await?;
     if places.is_empty() {
         return ctx.engine.forward(Request::from_parts(parts, Body::from(body)), version).await;
     }
@@ -49,6 +45,7 @@ pub(super) async fn create(
 pub(super) async fn connect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
+    ask: Ask,
     axum::Extension(RequestedVersion(version)): VersionPrefix,
     request: Request<Body>,
 ) -> Result<Response, Error> {
@@ -56,9 +53,9 @@ pub(super) async fn connect(
     let places = match inspect(&ctx, &wanted, version).await {
         Some(found) if !is_engines(&text) => {
             let name = found["Name"].as_str().unwrap_or_default();
-            let known = found["Config"]["Labels"][LABEL].as_str().or_else(|| found["Id"].as_str());
+            let id = found["Config"]["Labels"][LABEL].as_str().or_else(|| found["Id"].as_str());
             let wish = wish(&text, &wanted["EndpointConfig"], name);
-            let places = take(&ctx, known.unwrap_or_default(), &[wish], version).await?;
+            let places = take(&ctx.app, &ask.by.caller, id.unwrap_or_default(), &[wish]).await?;
             places.into_iter().next().map(|place| (place, found))
         }
         // The engine reports that the container does not exist.
@@ -87,20 +84,20 @@ pub(super) async fn disconnect(
     let ours = bridge(&ours.unwrap_or_else(|| text.clone()));
     let networks = &found["NetworkSettings"]["Networks"];
     if !networks[&text].is_null() || networks[&ours].is_null() {
-        if found.is_null() || is_known(&ctx, &text, version).await {
+        if found.is_null() || is_known(&ctx.app, &text).await {
             return ctx.engine.forward(Request::from_parts(parts, Body::from(body)), version).await;
         }
         let name = wanted["Container"].as_str().unwrap_or_default();
         let text = format!("container {name} is not connected to network {text}");
         return Err(Error::new(StatusCode::NOT_FOUND, text));
     }
-    refuse_task(&found, &format!("--network-rm {text}"))?;
+    known(&found).may_leave(&text)?;
     let path = format!("/networks/{}/disconnect", escape(&ours));
     let answer = ctx.engine.forward(moved(parts, &path, Body::from(body))?, version).await?;
     let addr = networks[&ours]["IPAMConfig"]["IPv4Address"].as_str();
     if let (true, Some(addr)) = (answer.status().is_success(), addr.and_then(|it| it.parse().ok()))
     {
-        ctx.deps.control.detach(&[addr]).await;
+        release(&ctx.app, &[addr]).await;
     }
     Ok(answer)
 }
@@ -129,39 +126,14 @@ async fn inspect(ctx: &Ctx, wanted: &Value, version: Option<ApiVersion>) -> Opti
     ctx.engine.question(&format!("/containers/{}/json", escape(name)), version).await
 }
 
-/// Whether the engine has a network of its own with this name.
-async fn is_known(ctx: &Ctx, network: &str, version: Option<ApiVersion>) -> bool {
-    let path = format!("/networks/{}", escape(network));
-    is_engines(network) || ctx.engine.question(&path, version).await.is_some()
-}
-
-fn is_engines(network: &str) -> bool {
-    network.is_empty() || ENGINES.contains(&network) || network.starts_with("container:")
-}
-
-/// Reserves addresses in the wanted networks that are the cluster's. If no manager answers, a
-/// network that the engine knows counts as the engine's own.
-async fn take(
-    ctx: &Ctx,
-    container: &str,
-    wanted: &[WantedPlace],
-    version: Option<ApiVersion>,
-) -> Result<Vec<AttachmentAddress>, Error> {
-    let control = &ctx.deps.control;
-    if wanted.is_empty() || control.state().participation == Participation::Inactive {
-        return Ok(Vec::new());
+/// What rules need of the engine's description of a container.
+fn known(found: &Value) -> KnownContainer<'_> {
+    let networks = found["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
+    KnownContainer {
+        name: found["Name"].as_str().unwrap_or_default(),
+        service: found["Config"]["Labels"][LABEL_SERVICE_NAME].as_str(),
+        networks: networks.filter(|(_, it)| !it.is_null()).map(|(name, _)| name.as_str()).collect(),
     }
-    let error = match control.attach(container, wanted).await {
-        Ok(places) => return Ok(places),
-        Err(refused @ ControlError::Refused(_)) => return Err(refused.into()),
-        Err(error) => error,
-    };
-    for it in wanted {
-        if !is_known(ctx, &it.network, version).await {
-            return Err(error.into());
-        }
-    }
-    Ok(Vec::new())
 }
 
 /// Forwards a rewritten request, and releases the addresses unless the engine's answer is a success.
@@ -177,7 +149,7 @@ async fn forward(
     };
     if !answer.as_ref().is_ok_and(|answer| answer.status().is_success()) {
         let addrs: Vec<_> = places.iter().map(|place| place.addr).collect();
-        ctx.deps.control.detach(&addrs).await;
+        release(&ctx.app, &addrs).await;
     }
     answer
 }
@@ -197,20 +169,10 @@ fn wishes(wanted: &Value, name: &str) -> Vec<WantedPlace> {
     wishes
 }
 
-/// A container's request for a network, in which the container's name and the given aliases resolve
-/// to it.
+/// A container's request for a network, with the aliases in its endpoint settings.
 fn wish(network: &str, endpoint: &Value, name: &str) -> WantedPlace {
     let given = endpoint["Aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let names = [name.trim_start_matches('/')].into_iter().chain(given);
-    let mut aliases: Vec<_> = names.filter(|it| !it.is_empty()).map(ToOwned::to_owned).collect();
-    aliases.sort();
-    aliases.dedup();
-    WantedPlace { network: network.to_owned(), aliases }
-}
-
-/// The name of the engine's bridge below a cluster network.
-fn bridge(network: &str) -> String {
-    format!("{BRIDGE_PREFIX}{network}")
+    attachments::wish(network, name, given)
 }
 
 /// Rewrites the request for a new container for this node's engine.
@@ -244,27 +206,10 @@ fn created(
 
 /// Rewrites the request to connect a container to a network for this node's engine.
 fn joined(place: &AttachmentAddress, found: &Value, mut wanted: Value) -> Result<Value, Error> {
-    let network = &place.network;
-    refuse_task(found, &format!("--network-add {network}"))?;
-    if !found["NetworkSettings"]["Networks"][bridge(network)].is_null() {
-        let name = found["Name"].as_str().unwrap_or_default().trim_start_matches('/');
-        let text = format!("endpoint with name {name} already exists in network {network}");
-        return Err(Error::new(StatusCode::FORBIDDEN, text));
-    }
+    known(found).may_join(&place.network)?;
     let given = wanted["EndpointConfig"].take();
     wanted["EndpointConfig"] = endpoint(place, given)?;
     Ok(wanted)
-}
-
-/// Refuses to connect or disconnect a service's task, whose networks are those of its service.
-fn refuse_task(found: &Value, flag: &str) -> Result<(), Error> {
-    let Some(service) = found["Config"]["Labels"][LABEL_SERVICE_NAME].as_str() else {
-        return Ok(());
-    };
-    let text = format!(
-        "this container is a task of service {service}: use `docker service update {flag} {service}`"
-    );
-    Err(Error::new(StatusCode::FORBIDDEN, text))
 }
 
 /// The endpoint settings of a container in the engine's network, with the address that the cluster
@@ -272,13 +217,8 @@ fn refuse_task(found: &Value, flag: &str) -> Result<(), Error> {
 fn endpoint(place: &AttachmentAddress, given: Value) -> Result<Value, Error> {
     let mut endpoint = if given.is_object() { given } else { json!({}) };
     for (member, flag) in [("IPv4Address", "--ip"), ("IPv6Address", "--ip6")] {
-        let own = &endpoint["IPAMConfig"][member];
-        if own.as_str().is_some_and(|addr| !addr.is_empty()) {
-            let network = &place.network;
-            let text =
-                format!("the swarm gives out the addresses of network {network}: leave {flag} out");
-            return Err(Error::bad_request(text));
-        }
+        let own = endpoint["IPAMConfig"][member].as_str().unwrap_or_default();
+        attachments::refuse_own_address(&place.network, flag, own)?;
     }
     endpoint["IPAMConfig"] = json!({ "IPv4Address": place.addr.to_string() });
     if let Some(addr) = place.ipv6 {

@@ -7,6 +7,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod admit;
+pub(crate) mod attachments;
 pub(crate) mod audit;
 pub(crate) mod backups;
 mod caller;
