@@ -8,17 +8,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::Body;
 use axum::response::Response;
-use http::{Method, Request, StatusCode, Uri};
+use http::{Method, Request, Uri};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::context::Ctx;
 use super::error::Error;
-use super::lookup;
 use super::router::ApiVersion;
 use crate::app::Caller;
+use crate::app::reach::{self, task};
+use crate::domain::NodeId;
 use crate::domain::companion::engine_name;
-use crate::domain::{NodeId, Task, TaskState};
 use crate::state::View;
 
 /// What can be asked of containers on other nodes, by the last part of the path.
@@ -121,52 +121,6 @@ fn find(ctx: &Ctx, uri: &Uri) -> Option<Target> {
     }
 }
 
-/// The task that a name means: that of a container, or any one of a service that serves.
-pub(super) fn serving<'a>(view: &'a View, name: &str) -> Result<&'a Arc<Task>, Error> {
-    let of_service = || {
-        let service = lookup::service(view, name).ok()?;
-        view.tasks_of(service.id).find(|task| task.status.serves())
-    };
-    let found = task(view, name).filter(|task| task.status.state == TaskState::Running);
-    found.or_else(of_service).ok_or_else(|| {
-        let text = format!("no task of {name} runs: `swarm service ps` shows what there is");
-        Error::new(StatusCode::NOT_FOUND, text)
-    })
-}
-
-/// The task whose container a name means: `SERVICE.SLOT`, also with the task's id behind it, the
-/// task's id, or the beginning of the container's id.
-fn task<'a>(view: &'a View, name: &str) -> Option<&'a Arc<Task>> {
-    let has_container = |task: &&Arc<Task>| {
-        task.status.container.as_ref().is_some_and(|container| !container.id.is_empty())
-    };
-    // Of several tasks of a place the one that runs is meant, else the last one.
-    let rank = |task: &&Arc<Task>| (task.status.state == TaskState::Running, task.meta.created_at);
-    let by_place = || {
-        let of = |service: &str, place: &str| {
-            let service = view.service_named(service)?;
-            let tasks = view.tasks_of(service.id).filter(|task| task.slot.to_string() == place);
-            tasks.filter(has_container).max_by_key(rank)
-        };
-        let (head, last) = name.rsplit_once('.')?;
-        of(head, last).or_else(|| {
-            let (service, place) = head.rsplit_once('.')?;
-            let task = view.task(last.parse().ok()?)?;
-            let is_of = view.service_named(service)?.id == task.service;
-            (is_of && task.slot.to_string() == place).then_some(task)
-        })
-    };
-    let by_container = || {
-        let is_id = name.len() >= 12 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let is_of = |task: &&Arc<Task>| {
-            task.status.container.as_ref().is_some_and(|container| container.id.starts_with(name))
-        };
-        view.tasks.values().filter(|_| is_id).find(is_of)
-    };
-    let by_id = || view.task(name.parse().ok()?).filter(has_container);
-    by_place().or_else(by_container).or_else(by_id)
-}
-
 /// The name of the task whose container is meant, and its stack.
 pub(super) fn title(view: &View, name: &str) -> Option<(String, String)> {
     let task = task(view, &crate::domain::url::unescape(name))?;
@@ -213,10 +167,8 @@ async fn judged(ctx: &Ctx, request: Request<Body>) -> Result<Request<Body>, Erro
     let command: CommandSpec =
         serde_json::from_slice(&bytes).map_err(|error| Error::bad_request(error.to_string()))?;
     let store = ctx.store()?;
-    let policy = store.view().cluster.as_ref().map(|it| it.spec.spec_policy()).unwrap_or_default();
-    if command.privileged && !policy.docker_socket {
-        let text = "the policy of the swarm permits no privileged commands on other nodes; to permit them: swarm policy allow docker-socket";
-        return Err(Error::new(StatusCode::FORBIDDEN, text));
+    if command.privileged {
+        reach::privileges(&store.view())?;
     }
     let bytes = serde_json::to_vec(&command).map_err(|error| Error::internal(error.to_string()))?;
     parts.headers.remove(http::header::CONTENT_LENGTH);

@@ -1,7 +1,5 @@
 //! `/x/v1/ports/{id}/{port}`: a raw connection to a port of a task, wherever it runs.
 
-use std::sync::Arc;
-
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -13,25 +11,7 @@ use serde_json::{Value, json};
 use super::ask::Ask;
 use super::context::Ctx;
 use super::error::Error;
-use super::hands;
-use crate::app::Caller;
-use crate::domain::Task;
-use crate::domain::validate::ENGINE_NETWORKS;
-use crate::state::View;
-
-/// The task that a name means, if the caller may reach its ports.
-fn reached<'a>(view: &'a View, caller: &Caller, text: &str) -> Result<&'a Arc<Task>, Error> {
-    let task = hands::serving(view, text)?;
-    caller.deploys(view, task.service)?;
-    let spec = view.spec(task.service, task.spec);
-    let host = ENGINE_NETWORKS[0];
-    let mut networks = spec.iter().flat_map(|it| &it.spec.task_template.networks);
-    if networks.any(|network| network.target == host) {
-        // Its ports are those of the host, with all that listens there for the host alone.
-        caller.reaches_engines()?;
-    }
-    Ok(task)
-}
+use crate::app::reach;
 
 /// Says which task a name leads to now.
 pub(super) async fn find(
@@ -40,7 +20,7 @@ pub(super) async fn find(
     ask: Ask,
 ) -> Result<Json<Value>, Error> {
     let read = ctx.read(&ask).await?;
-    let task = reached(&read.view, &ask.by.caller, &text)?;
+    let task = reach::ports(&read.view, &ask.by.caller, &text)?;
     let service = read.view.service(task.service).map(|it| it.name.as_str()).unwrap_or_default();
     Ok(Json(json!({ "Name": format!("{service}.{}", task.slot) })))
 }
@@ -57,7 +37,7 @@ pub(super) async fn open(
         return Err(Error::bad_request(text));
     }
     let read = ctx.read(&ask).await?;
-    let task = reached(&read.view, &ask.by.caller, &text)?;
+    let task = reach::ports(&read.view, &ask.by.caller, &text)?;
     let node = task.node.ok_or_else(|| Error::unavailable("the task has no node yet"))?;
     let mut port = ctx.app.lines()?.port(node, task.id, port).await?;
     let client = hyper::upgrade::on(&mut request);

@@ -3,12 +3,12 @@
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use http::{Request, StatusCode, Uri};
+use http::{Request, Uri};
 
 use super::ask::Ask;
 use super::context::Ctx;
 use super::error::Error;
-use super::lookup;
+use crate::app::reach;
 
 /// Any request below `/x/v1/nodes/{id}/engine/`.
 pub(super) async fn engine(
@@ -18,12 +18,7 @@ pub(super) async fn engine(
     mut request: Request<Body>,
 ) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
-    let node = lookup::node(&read.view, &text)?.id;
-    let policy = read.view.cluster.as_ref().map(|it| it.spec.spec_policy()).unwrap_or_default();
-    if !policy.docker_socket {
-        let text = "the policy of the swarm keeps the engines of other nodes closed; to open them: swarm policy allow docker-socket";
-        return Err(Error::new(StatusCode::FORBIDDEN, text));
-    }
+    let node = reach::engine(&read.view, &ask.by.caller, &text)?;
     *request.uri_mut() = below(request.uri()).ok_or_else(Error::no_route)?;
     let connection = ctx.app.lines()?.engine(node).await?;
     ctx.engine.forward_over(connection, request, None).await

@@ -26,6 +26,7 @@ pub(crate) mod node_control;
 pub(crate) mod nodes;
 pub(crate) mod payloads;
 pub(crate) mod places;
+pub(crate) mod reach;
 pub(crate) mod rebalance;
 pub(crate) mod scaling;
 pub(crate) mod services;

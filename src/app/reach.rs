@@ -1,0 +1,93 @@
+//! Who gets at containers, ports and engines on other nodes, and which container a name means.
+
+use std::sync::Arc;
+
+use super::admit::policy;
+use super::{Caller, Error, lookup};
+use crate::domain::validate::ENGINE_NETWORKS;
+use crate::domain::{NodeId, Task, TaskState};
+use crate::state::View;
+
+/// The node whose engine a user wants to speak with, if the policy opens it.
+pub(crate) fn engine(view: &View, caller: &Caller, node: &str) -> Result<NodeId, Error> {
+    caller.reaches_engines()?;
+    let node = lookup::node(view, node)?.id;
+    if !policy(view).docker_socket {
+        let text = "the policy of the swarm keeps the engines of other nodes closed; to open them: swarm policy allow docker-socket";
+        return Err(Error::forbidden(text));
+    }
+    Ok(node)
+}
+
+/// Checks that commands in the containers of other nodes may be privileged.
+pub(crate) fn privileges(view: &View) -> Result<(), Error> {
+    if !policy(view).docker_socket {
+        let text = "the policy of the swarm permits no privileged commands on other nodes; to permit them: swarm policy allow docker-socket";
+        return Err(Error::forbidden(text));
+    }
+    Ok(())
+}
+
+/// The task that a name means, if the caller may reach its ports.
+pub(crate) fn ports<'a>(
+    view: &'a View,
+    caller: &Caller,
+    text: &str,
+) -> Result<&'a Arc<Task>, Error> {
+    let task = serving(view, text)?;
+    caller.deploys(view, task.service)?;
+    let spec = view.spec(task.service, task.spec);
+    let host = ENGINE_NETWORKS[0];
+    let mut networks = spec.iter().flat_map(|it| &it.spec.task_template.networks);
+    if networks.any(|network| network.target == host) {
+        // Its ports are those of the host, with all that listens there for the host alone.
+        caller.reaches_engines()?;
+    }
+    Ok(task)
+}
+
+/// The task that a name means: that of a container, or any one of a service that serves.
+fn serving<'a>(view: &'a View, name: &str) -> Result<&'a Arc<Task>, Error> {
+    let of_service = || {
+        let service = lookup::service(view, name).ok()?;
+        view.tasks_of(service.id).find(|task| task.status.serves())
+    };
+    let found = task(view, name).filter(|task| task.status.state == TaskState::Running);
+    found.or_else(of_service).ok_or_else(|| {
+        let text = format!("no task of {name} runs: `swarm service ps` shows what there is");
+        Error::missing(text)
+    })
+}
+
+/// The task whose container a name means: `SERVICE.SLOT`, also with the task's id behind it, the
+/// task's id, or the beginning of the container's id.
+pub(crate) fn task<'a>(view: &'a View, name: &str) -> Option<&'a Arc<Task>> {
+    let has_container = |task: &&Arc<Task>| {
+        task.status.container.as_ref().is_some_and(|container| !container.id.is_empty())
+    };
+    // Of several tasks of a place the one that runs is meant, else the last one.
+    let rank = |task: &&Arc<Task>| (task.status.state == TaskState::Running, task.meta.created_at);
+    let by_place = || {
+        let of = |service: &str, place: &str| {
+            let service = view.service_named(service)?;
+            let tasks = view.tasks_of(service.id).filter(|task| task.slot.to_string() == place);
+            tasks.filter(has_container).max_by_key(rank)
+        };
+        let (head, last) = name.rsplit_once('.')?;
+        of(head, last).or_else(|| {
+            let (service, place) = head.rsplit_once('.')?;
+            let task = view.task(last.parse().ok()?)?;
+            let is_of = view.service_named(service)?.id == task.service;
+            (is_of && task.slot.to_string() == place).then_some(task)
+        })
+    };
+    let by_container = || {
+        let is_id = name.len() >= 12 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_of = |task: &&Arc<Task>| {
+            task.status.container.as_ref().is_some_and(|container| container.id.starts_with(name))
+        };
+        view.tasks.values().filter(|_| is_id).find(is_of)
+    };
+    let by_id = || view.task(name.parse().ok()?).filter(has_container);
+    by_place().or_else(by_container).or_else(by_id)
+}
