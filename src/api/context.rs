@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 
-use super::access::{Issuers, Paces};
+use super::access::{Paces, ProviderWeb};
 use super::alarms::{self, Alarms};
 use super::ask::Ask;
 use super::engine::Engine;
@@ -17,6 +17,7 @@ use super::hands::RemoteCommands;
 use super::{ApiControl, ApiDeps, map};
 use crate::app::audit::Recent;
 use crate::app::local_images::UnknownImages;
+use crate::app::logins::issuers::Issuers;
 use crate::app::volumes::standby;
 use crate::app::volumes::switches::{self, SwitchesInHand};
 use crate::app::{App, Freshness, images, rebalance};
@@ -36,7 +37,6 @@ pub(super) struct Ctx {
     pub(super) alarms: Alarms,
     pub(super) maps: map::Shown,
     pub(super) commands: RemoteCommands,
-    pub(super) issuers: Issuers,
     pub(super) paces: Paces,
     pub(super) scope: Scope,
 }
@@ -57,26 +57,14 @@ impl Ctx {
             engine: Arc::new(engine.clone()),
             images: Arc::<Engines>::clone(&engines),
             unknown_images: UnknownImages::default(),
+            providers: Arc::new(ProviderWeb(Arc::clone(&deps.control))),
+            issuers: Issuers::default(),
             recent: Recent::default(),
             switches: SwitchesInHand::default(),
             scope: scope.clone(),
         };
-        let (commands, issuers) = (RemoteCommands::default(), Issuers::default());
-        let paces = Paces::default();
-        let ctx = Self {
-            app,
-            deps,
-            engine,
-            engines,
-            events,
-            alarms,
-            maps,
-
-            commands,
-            issuers,
-            paces,
-            scope,
-        };
+        let (commands, paces) = (RemoteCommands::default(), Paces::default());
+        let ctx = Self { app, deps, engine, engines, events, alarms, maps, commands, paces, scope };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
         ctx.scope.spawn("second-copies", standby::run(ctx.app.clone()));
         ctx.scope.spawn("switches", switches::run(ctx.app.clone()));

@@ -314,7 +314,7 @@ fn volume_routes() -> Routes {
 }
 
 fn user_routes() -> Routes {
-    use access::{code_flow, exchange, login, providers, users};
+    use access::{code_flow, login, providers, users};
     Routes::default()
         .route("/x/v1/users", get(users::list).post(users::create))
         .route("/x/v1/users/{name}", delete(users::remove))
@@ -329,7 +329,7 @@ fn user_routes() -> Routes {
         .route("/x/v1/login/{provider}", get(code_flow::begin))
         .route("/x/v1/login/{provider}/done", get(code_flow::end))
         .route("/x/v1/logout", post(login::logout))
-        .route("/x/v1/token", post(exchange::exchange))
+        .route("/x/v1/token", post(login::exchange))
         .route("/x/v1/me", get(login::me))
         .route("/", get(dashboard::begin))
         .route("/ui/", get(dashboard::page))

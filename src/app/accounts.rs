@@ -9,7 +9,7 @@ use super::node_control::CertifiedClient;
 use super::{App, Read, Requester, admit};
 use crate::domain::access::{
     AccessKey, AccessSpec, Account, ClaimGrant, Entitlement, KEY_LIFE_MAX, KeyKind, LoginProvider,
-    RoleGrant,
+    Right, RoleGrant,
 };
 use crate::domain::cluster::{Authority, ClusterSpec};
 use crate::domain::secret::Sensitive;
@@ -217,29 +217,26 @@ fn is_host(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok() || text.len() <= 253 && text.split('.').all(is_part)
 }
 
-/// Checks a new provider, whose word leads nowhere yet, before it is asked who it is.
-pub(crate) async fn draft_provider(
-    app: &App,
-    new: &LoginProvider,
-    address: Option<String>,
-) -> Result<ApiPort, Error> {
-    let read = app.read_to_change().await?;
-    access(&read.view).add_provider(new.clone()).map_err(Error::invalid)?;
-    ApiPort::find(app, &read, address)
-}
-
-/// Adds a provider that was checked.
+/// Adds a provider whose word leads nowhere yet. It must answer now, as a typing error would show only when somebody is not
+/// let in.
 pub(crate) async fn add_provider(
     app: &App,
     by: &Requester,
     new: &LoginProvider,
-    port: &ApiPort,
-) -> Result<(), Error> {
+    address: Option<String>,
+) -> Result<ApiPort, Error> {
+    by.caller.has(Right::Admin)?;
+    let read = app.read_to_change().await?;
+    access(&read.view).add_provider(new.clone()).map_err(Error::invalid)?;
+    let port = ApiPort::find(app, &read, address)?;
+    let told = app.ask_issuer(&new.issuer, Duration::ZERO).await;
+    told.map_err(|error| Error::invalid(format!("issuer: {error}")))?;
     let add = |access: &mut AccessSpec| {
         port.write(access)?;
         access.add_provider(new.clone())
     };
-    change(app, by, add).await
+    change(app, by, add).await?;
+    Ok(port)
 }
 
 /// Removes a provider, and ends its logins.

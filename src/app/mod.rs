@@ -17,6 +17,7 @@ mod error;
 pub(crate) mod images;
 pub(crate) mod instances;
 pub(crate) mod local_images;
+pub(crate) mod logins;
 pub(crate) mod lookup;
 pub(crate) mod names;
 pub(crate) mod network_rules;
@@ -45,6 +46,7 @@ pub(crate) use self::caller::{Caller, Requester};
 pub(crate) use self::error::{Code, Error, Fault};
 use self::images::ImageStores;
 use self::local_images::UnknownImages;
+use self::logins::issuers::{Issuers, ProviderLine};
 use self::node_control::{ControlError, NodeControl, Participation};
 use self::volumes::switches::SwitchesInHand;
 use crate::dispatcher::{Dispatcher, NodeLines};
@@ -91,6 +93,8 @@ pub(crate) struct App {
     pub(crate) engine: Arc<dyn LocalEngine>,
     pub(crate) images: Arc<dyn ImageStores>,
     pub(crate) unknown_images: UnknownImages,
+    pub(crate) providers: Arc<dyn ProviderLine>,
+    pub(crate) issuers: Issuers,
     /// What the audit log does not repeat.
     pub(crate) recent: Recent,
     pub(crate) switches: SwitchesInHand,

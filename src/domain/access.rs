@@ -2,8 +2,10 @@
 //! recognise them. Root at a manager's socket needs no account.
 
 mod deploy;
+mod issuer;
 mod jwt;
 mod key;
+mod login;
 mod provider;
 
 use std::fmt;
@@ -12,8 +14,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use deploy::{SHARED, STACK, owns, stack_of};
-pub use jwt::{IssuerKey, Jwt, JwtDemand, SignatureKey, is_jwt, issuer_keys};
+pub use issuer::IssuerDocument;
+pub use jwt::{IssuerKey, Jwt, JwtClaims, JwtDemand, SignatureKey, is_jwt, issuer_keys};
 pub use key::{AccessKey, KeyKind, Stranger};
+pub use login::{BegunLogin, BrowserLogin, Sealable};
 pub use provider::{
     ClaimGrant, Credential, Entitlement, LoginProvider, ProvidedLogin, is_safe_address,
 };

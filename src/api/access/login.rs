@@ -1,8 +1,4 @@
-//! Logins of browsers. The cookie holds the digest of the token that was shown, sealed with a key that
-//! all managers have: nothing is stored, and the login ends with the token.
-//!
-//! Browsers send a cookie to every port of a host, so a service there could collect it. Therefore the
-//! cookie alone opens nothing: its page shows another half, which only pages of this port can read.
+//! Logins of browsers: the cookie and the header with their two halves, and for which requests these count.
 
 use std::time::Duration;
 
@@ -10,72 +6,23 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 
 use super::super::ask::{self, Ask};
 use super::super::context::{Ctx, json};
 use super::super::error::Error;
-use super::digest;
-use crate::app::Caller;
-use crate::domain::access::{
-    AccessRole, AccessSpec, Credential, KeyKind, ProvidedLogin, RoleGrant,
-};
-use crate::domain::audit::Deed;
-use crate::domain::{Timestamp, base64};
-use crate::env::Entropy;
-use crate::env::seal::{self, SealKey};
+use super::ShownProof;
+use crate::app::logins::browser::{self, LIFE};
+use crate::app::logins::exchange;
+use crate::app::{Caller, Fault};
+use crate::domain::Timestamp;
+use crate::domain::access::{AccessRole, AccessSpec, Credential, RoleGrant};
 
 /// The cookie's name, and when browsers send it.
 pub(super) const COOKIE: (&str, &str) = ("__Host-swarm", "Strict");
 /// The header with the page's half.
 const PAGE: &str = "x-swarm-page";
-const PURPOSE: &[u8] = b"login";
-/// How long a login lasts.
-pub(super) const LIFE: Duration = Duration::from_secs(12 * 3_600);
-
-/// What a cookie holds.
-#[derive(Debug, Deserialize, Serialize)]
-struct BrowserLogin {
-    /// The digest of the token; "" if a provider has said who this is.
-    token: String,
-    /// What the provider has said.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    provided: Option<ProvidedLogin>,
-    /// The digest of the page's half.
-    page: String,
-    /// The end, in seconds.
-    until: u64,
-}
-
-/// The key of all cookies; absent until there is an account with a key, or a login provider.
-pub(super) fn sealing(access: &AccessSpec) -> Option<SealKey> {
-    let key = SealKey::new(&seal::digest(access.root_key.expose()));
-    (!access.root_pem.is_empty()).then(|| key.derive(b"swarm dashboard"))
-}
-
-const fn seconds(time: Timestamp) -> u64 {
-    time.0 / 1_000_000_000
-}
-
-/// The cookie's value and the page's half.
-pub(super) fn begin(
-    access: &AccessSpec,
-    entropy: &(dyn Entropy + 'static),
-    shown: Credential,
-    now: Timestamp,
-) -> Option<(String, String)> {
-    let half = base64::encode_url(&entropy.key()).trim_end_matches('=').to_owned();
-    let until = seconds(now.after(LIFE));
-    let (token, provided) = match shown {
-        Credential::Key(_, digest) => (digest, None),
-        Credential::Provided(login) => (String::new(), Some(login)),
-    };
-    let login = BrowserLogin { token, provided, page: digest(half.as_bytes()), until };
-    let plain = serde_json::to_vec(&login).ok()?;
-    let sealed = sealing(access)?.seal(entropy, PURPOSE, &plain);
-    Some((base64::encode(&sealed), half))
-}
 
 /// Whether a page of another address has made the request. Other clients send no such headers.
 pub(super) fn is_foreign(headers: &HeaderMap) -> bool {
@@ -111,14 +58,7 @@ pub(super) fn token(
     headers: &HeaderMap,
     now: Timestamp,
 ) -> Option<Credential> {
-    let plain = sealing(access)?.open(PURPOSE, &base64::decode(cookie).ok()?).ok()?;
-    let login: BrowserLogin = serde_json::from_slice(&plain).ok()?;
-    let half = headers.get(PAGE)?.as_bytes();
-    let shown = match login.provided {
-        Some(provided) => Credential::Provided(provided),
-        None => Credential::Key(KeyKind::Token, login.token),
-    };
-    (digest(half) == login.page && seconds(now) < login.until).then_some(shown)
+    browser::open(access, cookie, headers.get(PAGE)?.as_bytes(), now)
 }
 
 #[derive(Deserialize)]
@@ -138,29 +78,27 @@ pub(in crate::api) async fn login(
         return Err(Error::forbidden("pages of other addresses may not log in here"));
     }
     let LoginKey { token } = ask::typed(ask::json(&body, &[])?)?;
-    let token = digest(token.trim().as_bytes());
-    let read = ctx.read_to_change().await?;
-    let now = ctx.deps.env.clock.now().max(read.view.clock);
-    let access = read.view.cluster.as_ref().and_then(|it| it.spec.access.clone());
-    let access = access.unwrap_or_default();
-    let mut author = ask.by.author.unwrap_or_default();
-    author.key = token.get(..12).unwrap_or_default().to_owned();
-    let account = match access.recognise(KeyKind::Token, &token, now) {
-        Ok(account) => account,
-        Err(stranger) => {
-            let deed = Deed { action: "login".into(), what: "user".into(), ..Deed::default() };
-            ctx.app.was_refused(&author, deed);
-            ctx.slow_down(&author.from).await;
-            return Err(Error::new(StatusCode::UNAUTHORIZED, stranger.to_string()));
-        }
+    let author = ask.by.author.unwrap_or_default();
+    let done = browser::log_in(&ctx.app, author.clone(), &token).await;
+    if done.as_ref().is_err_and(|error| error.fault == Fault::Unauthorised) {
+        ctx.slow_down(&author.from).await;
+    }
+    let (name, halves) = done?;
+    let answer = json(StatusCode::OK, &json!({ "Name": name, "Page": halves.page }));
+    Ok(with_cookie(answer, COOKIE, &halves.cookie, LIFE))
+}
+
+/// `POST /x/v1/token`: a token for an hour in exchange for a provider's.
+pub(in crate::api) async fn exchange(
+    State(ctx): State<Ctx>,
+    headers: HeaderMap,
+) -> Result<Response, Error> {
+    let Some(ShownProof::Token(text)) = super::token(&headers) else {
+        let text = "Authorization: only the identity token of a provider is exchanged (`swarm provider --help`)";
+        return Err(Error::bad_request(text));
     };
-    author.who.clone_from(&account.name);
-    let shown = Credential::Key(KeyKind::Token, token);
-    let (cookie, half) = begin(&access, &*ctx.deps.env.entropy, shown, now)
-        .ok_or_else(|| Error::internal("the login cannot be sealed"))?;
-    ctx.app.has_logged_in(&author);
-    let answer = json(StatusCode::OK, &json!({ "Name": account.name, "Page": half }));
-    Ok(with_cookie(answer, COOKIE, &cookie, LIFE))
+    let (token, until) = exchange::exchange(&ctx.app, &text).await?;
+    Ok(json(StatusCode::CREATED, &json!({ "Token": token, "Until": until.to_string() })))
 }
 
 /// `POST /x/v1/logout`: the browser forgets its cookie.
@@ -195,33 +133,12 @@ pub(in crate::api) async fn me(ask: Ask) -> Response {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::secret::Sensitive;
-    use crate::env::OsEntropy;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
         let of = |(name, value): &(&'static str, &str)| {
             (header::HeaderName::from_static(name), value.parse().unwrap())
         };
         pairs.iter().map(of).collect()
-    }
-
-    #[test]
-    fn a_login_takes_both_halves_and_ends() {
-        let mut access = AccessSpec {
-            root_pem: "x".to_owned(),
-            root_key: Sensitive::new(b"key"),
-            ..AccessSpec::default()
-        };
-        let now = Timestamp(5_000_000_000);
-        let shown = Credential::Key(KeyKind::Token, "aa".to_owned());
-        let (cookie, half) = begin(&access, &OsEntropy, shown.clone(), now).unwrap();
-        let whole = headers(&[(PAGE, &half)]);
-        assert_eq!(token(&access, &cookie, &whole, now), Some(shown));
-        assert_eq!(token(&access, &cookie, &headers(&[]), now), None);
-        assert_eq!(token(&access, &cookie, &headers(&[(PAGE, "x")]), now), None);
-        assert_eq!(token(&access, &cookie, &whole, now.after(LIFE)), None);
-        access.root_key = Sensitive::new(b"another");
-        assert_eq!(token(&access, &cookie, &whole, now), None);
     }
 
     #[test]

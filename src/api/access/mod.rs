@@ -6,7 +6,6 @@
 //! `App::propose`, with their content.
 
 pub(super) mod code_flow;
-pub(super) mod exchange;
 mod issuers;
 pub(super) mod login;
 mod pace;
@@ -29,7 +28,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 
 pub use issuers::ApiControl;
-pub(super) use issuers::Issuers;
+pub(super) use issuers::ProviderWeb;
 pub(super) use pace::Paces;
 use relayed::RelayedRead;
 pub(super) use visit::Visit;
@@ -40,6 +39,7 @@ use super::error::Error;
 use crate::app::Caller;
 use crate::app::accounts::digest;
 use crate::app::audit::Author;
+use crate::app::logins::{exchange, key_id};
 use crate::domain::access::{
     AccessRole, Account, AccountOrigin, Credential, KeyKind, Right, RoleGrant, Stranger, is_jwt,
 };
@@ -233,7 +233,9 @@ async fn admit(
     let access = view.cluster.as_ref().and_then(|it| it.spec.access.clone()).unwrap_or_default();
     let shown = match shown {
         Some(ShownProof::Known(shown)) => Ok(shown),
-        Some(ShownProof::Token(text)) => ctx.identify(&access, &text, now).await,
+        Some(ShownProof::Token(text)) => {
+            ctx.app.identify(&access, &text, now).await.map(Credential::Provided)
+        }
         Some(ShownProof::Sealed(text)) => exchange::open(&access, &text),
         None => {
             let by_login = cookie.and_then(|it| login::token(&access, it, &parts.headers, now));
@@ -274,15 +276,6 @@ enum ShownProof {
     Token(String),
     /// One that was made in exchange for it.
     Sealed(String),
-}
-
-/// The name of what somebody has shown, for the audit log.
-fn key_id(shown: &Credential) -> String {
-    let whole = match shown {
-        Credential::Key(_, digest) => digest.clone(),
-        Credential::Provided(login) => digest(login.name().as_bytes()),
-    };
-    whole.get(..12).unwrap_or_default().to_owned()
 }
 
 /// The key that a request shows: its token, else the certificate of its connection.

@@ -1,7 +1,5 @@
 //! `/x/v1/providers`: who else says who somebody is, and what that leads to.
 
-use std::time::Duration;
-
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
@@ -44,8 +42,7 @@ struct NewProvider {
     address: Option<String>,
 }
 
-/// `POST /x/v1/providers`: a provider whose word leads nowhere yet. It must answer now, as a typing error would show only
-/// when somebody is not let in.
+/// `POST /x/v1/providers`: a provider whose word leads nowhere yet.
 pub(in crate::api) async fn create(
     State(ctx): State<Ctx>,
     ask: Ask,
@@ -60,10 +57,7 @@ pub(in crate::api) async fn create(
         secret: Sensitive::new(wish.secret.as_bytes()),
         ..LoginProvider::default()
     };
-    let port = accounts::draft_provider(&ctx.app, &new, wish.address).await?;
-    let told = ctx.ask_issuer(&new.issuer, Duration::ZERO).await;
-    told.map_err(|error| Error::bad_request(format!("issuer: {error}")))?;
-    accounts::add_provider(&ctx.app, &ask.by, &new, &port).await?;
+    let port = accounts::add_provider(&ctx.app, &ask.by, &new, wish.address).await?;
     let mut shown = json!({ "Name": new.name });
     show_port(&ctx, &port, &mut shown);
     Ok(json(StatusCode::CREATED, &shown))

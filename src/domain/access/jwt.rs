@@ -110,8 +110,11 @@ pub struct Jwt<'a> {
     /// The signature.
     pub signature: Vec<u8>,
     /// What the issuer says.
-    pub claims: Map<String, Value>,
+    pub claims: JwtClaims,
 }
+
+/// What an issuer says of somebody, by the names of the claims.
+pub type JwtClaims = Map<String, Value>;
 
 /// What a token must say.
 #[derive(Clone, Copy, Debug)]
