@@ -1,7 +1,7 @@
 //! The Docker Engine API for swarm mode, so that stock clients work. Requests for the rest of that
 //! API are forwarded to this node's engine.
 //!
-//! A request passes through `server` (socket) → `router` (version prefix, paths) → a handler, which
+//! A request passes through `server` (socket) → `router` (version prefix, the paths of `table`) → a handler, which
 //! decodes the request (`member_names`, serde into the domain's specs), calls a use case (`app`) and encodes
 //! what comes of it (`convert`). `engine` gets requests that do not concern the cluster.
 //!
@@ -59,6 +59,7 @@ mod services;
 mod status;
 mod swarm;
 mod system;
+mod table;
 mod tasks;
 mod unsaid;
 mod usage;

@@ -1,5 +1,6 @@
-//! The routes from paths to handlers, the version prefix, and the headers of every answer.
+//! The router that is made from the table of routes, the version prefix, and the headers of every answer.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -9,19 +10,15 @@ use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, any, delete, get, post};
+use axum::routing::{MethodRouter, any};
 use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use tower::ServiceExt;
 
 use super::container_list::TaskContainers;
 use super::context::Ctx;
 use super::error::Error;
-use super::{
-    access, attachments, autoscale, backups, blank, dashboard, events, explain, hands, images, map,
-    metrics, network_rules, networks, nodes, payloads, ports, rebalance, recovery, registry_auth,
-    remote, rest, room, routes, service_logs, services, status, swarm, system, tasks, usage,
-    volumes,
-};
+use super::table::{self, TableRoute};
+use super::{access, blank, hands};
 use crate::env::{Answered, Env, Wanted};
 
 /// The largest request body that the API itself reads: a config of 1000 KiB in base 64, with room.
@@ -80,7 +77,7 @@ pub(super) struct Api {
 impl Api {
     pub(super) fn new(ctx: Ctx) -> Self {
         let env = ctx.deps.env.clone();
-        let routes = all_routes();
+        let routes = Routes::all();
         let paths = routes.paths();
         let others = guarded(&ctx, "", any(pass_through)).with_state(ctx.clone());
         let router = routes
@@ -96,7 +93,7 @@ impl Api {
     pub(super) fn to_watch(ctx: Ctx) -> Self {
         let env = ctx.deps.env.clone();
         let nothing = async || Error::no_route();
-        let routes = watch_routes();
+        let routes = Routes::monitored();
         let paths = routes.paths();
         let router = routes.guarded(&ctx).method_not_allowed_fallback(nothing).fallback(nothing);
         Self { router: router.with_state(ctx), paths, env }
@@ -132,30 +129,30 @@ impl Api {
     }
 }
 
-/// The routes that this API answers itself: paths and what serves them.
-#[derive(Debug, Default)]
-pub(super) struct Routes(Vec<(&'static str, MethodRouter<Ctx>)>);
+/// The routes that an API answers itself.
+#[derive(Debug)]
+struct Routes(Vec<&'static TableRoute>);
 
 impl Routes {
-    pub(super) fn route(mut self, path: &'static str, serve: MethodRouter<Ctx>) -> Self {
-        self.0.push((path, serve));
-        self
+    fn all() -> Self {
+        Self(table::all().iter().collect())
     }
 
-    fn merge(mut self, other: Self) -> Self {
-        self.0.extend(other.0);
-        self
+    fn monitored() -> Self {
+        Self(table::all().iter().filter(|route| route.is_monitored).collect())
     }
 
-    pub(super) fn paths(&self) -> Arc<[&'static str]> {
-        self.0.iter().map(|(path, _)| *path).collect()
+    /// Each path once, as every request is compared with them.
+    fn paths(&self) -> Arc<[&'static str]> {
+        let mut seen = BTreeSet::new();
+        self.0.iter().map(|route| route.path()).filter(|path| seen.insert(*path)).collect()
     }
 
     /// The router, with the gate in front of every handler.
     fn guarded(self, ctx: &Ctx) -> Router<Ctx> {
-        let add =
-            |router: Router<Ctx>, (path, serve)| router.route(path, guarded(ctx, path, serve));
-        self.0.into_iter().fold(Router::new(), add)
+        self.0.into_iter().fold(Router::new(), |router, route| {
+            router.route(route.path(), guarded(ctx, route.path(), route.handler()))
+        })
     }
 }
 
@@ -197,151 +194,6 @@ fn answered(status: StatusCode) -> Answered {
         400..500 => Answered::Refused,
         _ => Answered::Failed,
     }
-}
-
-/// All routes of the API on the socket.
-pub(super) fn all_routes() -> Routes {
-    let routes = Routes::default()
-        .route("/_ping", get(system::ping))
-        .route("/version", get(system::version))
-        .route("/info", get(system::info))
-        .route("/events", get(events::stream))
-        .route("/distribution/{*rest}", get(system::distribution))
-        .route("/x/v1/status", get(status::status))
-        .route("/x/v1/map", get(map::stream))
-        .route("/x/v1/routes", get(routes::list))
-        .route("/x/v1/rebalance", get(rebalance::plan).post(rebalance::start))
-        .route("/x/v1/registry-auth", post(registry_auth::renew))
-        .route("/x/v1/ports/{id}/{port}", get(ports::find).post(ports::open))
-        .route("/x/v1/usage", get(usage::usage))
-        .route("/x/v1/usage/bills", get(usage::bills))
-        .route("/x/v1/usage/links", get(usage::links))
-        .route("/x/v1/network/refused", get(network_rules::refused))
-        .route("/x/v1/network/rules", get(network_rules::list))
-        .route("/x/v1/network/test", get(network_rules::test))
-        .route("/x/v1/nodes/{id}/engine/{*path}", any(remote::engine))
-        .route("/containers/create", post(attachments::create))
-        .route("/networks/{id}/connect", post(attachments::connect))
-        .route("/networks/{id}/disconnect", post(attachments::disconnect));
-    [
-        watch_routes(),
-        recovery_routes(),
-        swarm_routes(),
-        object_routes(),
-        volume_routes(),
-        user_routes(),
-        audit_routes(),
-        rest::router(),
-    ]
-    .into_iter()
-    .fold(routes, Routes::merge)
-}
-
-fn watch_routes() -> Routes {
-    Routes::default()
-        .route("/healthz", get(status::healthz))
-        .route("/readyz", get(status::readyz))
-        .route("/metrics", get(metrics::page))
-}
-
-fn recovery_routes() -> Routes {
-    let restore = post(recovery::restore).layer(DefaultBodyLimit::max(recovery::ARCHIVE_BYTES_MAX));
-    Routes::default()
-        .route("/x/v1/backup", post(recovery::backup))
-        .route("/x/v1/backups", get(backups::list))
-        .route("/x/v1/restore", restore)
-        .route("/x/v1/recover", post(recovery::recover))
-        .route("/x/v1/meet", post(recovery::meet))
-}
-
-fn swarm_routes() -> Routes {
-    Routes::default()
-        .route("/swarm", get(swarm::inspect))
-        .route("/swarm/init", post(swarm::init))
-        .route("/swarm/join", post(swarm::join))
-        .route("/swarm/leave", post(swarm::leave))
-        .route("/swarm/update", post(swarm::update))
-        .route("/swarm/unlockkey", get(swarm::unlock_key))
-        .route("/swarm/unlock", post(swarm::unlock))
-        .route("/nodes", get(nodes::list))
-        .route("/nodes/{id}", get(nodes::inspect).delete(nodes::remove))
-        .route("/nodes/{id}/update", post(nodes::update))
-}
-
-fn object_routes() -> Routes {
-    Routes::default()
-        .route("/services", get(services::list))
-        .route("/services/create", post(services::create))
-        .route("/services/{id}", get(services::inspect).delete(services::remove))
-        .route("/services/{id}/update", post(services::update))
-        .route("/services/{id}/logs", get(service_logs::of_service))
-        .route("/x/v1/services/{id}/autoscale", post(autoscale::set).delete(autoscale::end))
-        .route("/x/v1/services/{id}/rules", post(network_rules::add).delete(network_rules::remove))
-        .route("/x/v1/services/{id}/rollback", post(services::roll_back))
-        .route("/x/v1/services/{id}/room", get(room::of_service))
-        .route("/x/v1/services/{id}/explain", get(explain::of_service))
-        .route("/tasks", get(tasks::list))
-        .route("/tasks/{id}", get(tasks::inspect))
-        .route("/tasks/{id}/logs", get(service_logs::of_task))
-        .route("/secrets", get(payloads::list_secrets))
-        .route("/secrets/create", post(payloads::create_secret))
-        .route("/secrets/{id}", get(payloads::inspect_secret).delete(payloads::remove_secret))
-        .route("/secrets/{id}/update", post(payloads::update_secret))
-        .route("/configs", get(payloads::list_configs))
-        .route("/configs/create", post(payloads::create_config))
-        .route("/configs/{id}", get(payloads::inspect_config).delete(payloads::remove_config))
-        .route("/configs/{id}/update", post(payloads::update_config))
-        .route("/networks", get(networks::list))
-        .route("/networks/create", post(networks::create))
-        .route("/networks/prune", post(networks::prune))
-        .route("/networks/{id}", get(networks::inspect).delete(networks::remove))
-}
-
-fn volume_routes() -> Routes {
-    Routes::default()
-        .route("/x/v1/images", get(images::list))
-        .route("/x/v1/images/remove", post(images::remove))
-        .route("/x/v1/volumes", get(volumes::list))
-        .route("/x/v1/volumes/unused", get(volumes::unused))
-        .route("/x/v1/volumes/remove", post(volumes::remove))
-        .route("/x/v1/volumes/detach", post(volumes::detach))
-        .route("/x/v1/volumes/use", post(volumes::adopt))
-        .route("/x/v1/volumes/{name}/copy", post(volumes::transfers::copy))
-        .route("/x/v1/volumes/{name}/move", post(volumes::transfers::relocate))
-        .route("/x/v1/volumes/{name}/backup", post(volumes::backups::back_up))
-        .route("/x/v1/volumes/{name}/restore", post(volumes::backups::restore))
-        .route("/x/v1/volumes/{name}/snapshot", post(volumes::backups::snapshot))
-}
-
-fn user_routes() -> Routes {
-    use access::{code_flow, login, providers, users};
-    Routes::default()
-        .route("/x/v1/users", get(users::list).post(users::create))
-        .route("/x/v1/users/{name}", delete(users::remove))
-        .route("/x/v1/users/{name}/update", post(users::update))
-        .route("/x/v1/users/{name}/keys", post(users::create_key))
-        .route("/x/v1/users/{name}/keys/{key}", delete(users::remove_key))
-        .route("/x/v1/users/{name}/may", get(users::may))
-        .route("/x/v1/providers", get(providers::list).post(providers::create))
-        .route("/x/v1/providers/{name}", delete(providers::remove))
-        .route("/x/v1/providers/{name}/update", post(providers::update))
-        .route("/x/v1/login", get(code_flow::choices).post(login::login))
-        .route("/x/v1/login/{provider}", get(code_flow::begin))
-        .route("/x/v1/login/{provider}/done", get(code_flow::end))
-        .route("/x/v1/logout", post(login::logout))
-        .route("/x/v1/token", post(login::exchange))
-        .route("/x/v1/me", get(login::me))
-        .route("/", get(dashboard::begin))
-        .route("/ui/", get(dashboard::page))
-        .route("/ui/{file}", get(dashboard::file))
-}
-
-fn audit_routes() -> Routes {
-    use super::audit::search;
-    Routes::default()
-        .route("/x/v1/audit", get(search::list))
-        .route("/x/v1/audit/verify", get(search::verify))
-        .route("/x/v1/audit/limits", get(search::limits).post(search::limit))
 }
 
 /// Forwards all requests without a route to an engine: that of the node on which a task's container
@@ -413,7 +265,7 @@ mod tests {
 
     #[test]
     fn requests_are_counted_by_what_they_want() {
-        let ours = all_routes().paths();
+        let ours = Routes::all().paths();
         let of = |method: Method, path| wanted(&ours, &method, path);
         assert_eq!(of(Method::GET, "/v1.41/services"), Wanted::Read);
         assert_eq!(of(Method::POST, "/services/create"), Wanted::Write);

@@ -29,6 +29,7 @@ pub(crate) mod payloads;
 pub(crate) mod places;
 pub(crate) mod reach;
 pub(crate) mod rebalance;
+pub(crate) mod rights;
 pub(crate) mod scaling;
 pub(crate) mod services;
 pub(crate) mod usage;

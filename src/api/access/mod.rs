@@ -12,7 +12,6 @@ mod pace;
 pub(super) mod providers;
 mod relayed;
 mod shown;
-mod table;
 pub(super) mod users;
 mod visit;
 
@@ -36,6 +35,7 @@ pub(super) use visit::Visit;
 use super::audit::Call;
 use super::context::Ctx;
 use super::error::Error;
+use super::table;
 use crate::app::Caller;
 use crate::app::accounts::digest;
 use crate::app::audit::Author;

@@ -7,7 +7,7 @@ use http::{HeaderMap, Method, Request, StatusCode, Uri};
 use super::super::context::Ctx;
 use super::super::node_control::Participation;
 use super::super::router::RequestedVersion;
-use super::table;
+use super::super::table;
 use crate::domain::access::Right;
 
 /// A read that this node cannot answer by itself.

@@ -7,7 +7,8 @@ use http::header;
 use serde_json::{Map, Value};
 
 use super::super::error::Error;
-use super::table::{self, CallRow, Listed, Whose};
+use super::super::table::CallRow;
+use crate::app::rights::{self, Listed, Whose};
 use crate::domain::ServiceId;
 use crate::domain::access::{Account, Right, STACK};
 use crate::state::State;
@@ -77,7 +78,7 @@ fn filter(account: &Account, state: &State, (row, id): (CallRow, &str), value: &
         }),
         (Whose::One(kind), value) => {
             // The call was judged by the same object.
-            if !table::stack(state, kind, id).is_ok_and(|stack| changes(Some(stack))) {
+            if !rights::stack(state, kind, id).is_ok_and(|stack| changes(Some(stack))) {
                 hide(value);
             }
         }

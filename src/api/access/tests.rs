@@ -1,4 +1,4 @@
-//! The table of calls: all routes are in it, and who may make which is in a golden file.
+//! The table of calls: the router serves what is in it, and who may make which is in a golden file.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,9 +7,9 @@ use axum::body::Body;
 use http::Method;
 use serde_json::json;
 
-use super::table::{CALLS, Listed, Whose};
-use crate::api::router::all_routes;
+use crate::api::table;
 use crate::api::tests::Bench;
+use crate::app::rights::{Listed, Whose};
 use crate::domain::access::{AccessRole, Account, Right, RoleGrant, STACK};
 use crate::domain::{Labels, ServiceSpec};
 use crate::state::State;
@@ -17,12 +17,12 @@ use crate::state::fixtures::{
     commit, config, create, network, secret, service, small, task, task_id, version,
 };
 
-/// Every route has a row, and every row a route. What has none takes an admin at run time.
+/// The gate finds a call's right by its method and path, so the router must take no others for a route's handler.
 #[tokio::test]
-async fn all_calls_are_in_the_table() {
+async fn the_router_takes_the_methods_of_the_table() {
     let bench = Bench::manager().await;
     let mut found = BTreeSet::new();
-    for path in all_routes().paths().iter() {
+    for path in table::all().iter().map(|route| route.path()) {
         let answer =
             bench.ask(Method::PATCH, &path.replace(['{', '}', '*'], ""), Body::empty()).await;
         // An answer to a method that a route does not take names those that it takes.
@@ -30,9 +30,24 @@ async fn all_calls_are_in_the_table() {
         let methods = methods.split(',').filter(|method| *method != "HEAD");
         found.extend(methods.map(|method| format!("{method} {path}")));
     }
-    let known: BTreeSet<_> = CALLS.iter().map(|row| format!("{} {}", row.0, row.1)).collect();
+    let known: BTreeSet<_> =
+        table::all().iter().map(|it| format!("{} {}", it.method(), it.path())).collect();
     assert_eq!(known.difference(&found).collect::<Vec<_>>(), [""; 0], "no such route");
     assert_eq!(found.difference(&known).collect::<Vec<_>>(), [""; 0], "no row for a route");
+}
+
+#[test]
+fn what_is_not_in_the_table_takes_an_admin() {
+    for (method, path) in [("GET", ""), ("GET", "/images/json"), ("PUT", "/services")] {
+        assert_eq!(table::row(method, path).2, Right::Admin, "{method} {path}");
+    }
+}
+
+#[test]
+fn the_address_for_monitoring_serves_health_and_metrics_alone() {
+    let open = table::all().iter().filter(|route| route.is_monitored);
+    let open: Vec<_> = open.map(|it| format!("{} {}", it.method(), it.path())).collect();
+    assert_eq!(open, ["GET /healthz", "GET /readyz", "GET /metrics"]);
 }
 
 fn of(role: AccessRole, stack: Option<&str>) -> Account {
@@ -77,7 +92,7 @@ fn who_may_make_which_call() {
     for (place, (name, _)) in callers.iter().enumerate() {
         writeln!(text, "{}{place} {name}", "  ".repeat(place)).unwrap();
     }
-    for row in CALLS {
+    for row in table::all().iter().map(|route| route.call) {
         let id = match row.3 {
             Whose::One(Listed::Task) => task_id(7).to_string(),
             Whose::One(Listed::Secret) => "secret1".to_owned(),

@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use super::super::ask::{self, Ask};
 use super::super::context::{Ctx, json};
 use super::super::error::Error;
-use super::table;
+use super::super::table::{self, CallRow};
 use crate::app::accounts::{self, AccountChange, ApiPort, KeySecret, KeyWish, access};
+use crate::app::rights;
 use crate::domain::Timestamp;
 use crate::domain::access::{AccessKey, Account, KeyKind, RoleGrant};
 
@@ -154,17 +155,9 @@ pub(in crate::api) async fn may(
     ask: Ask,
 ) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
-    let access = access(&read.view);
-    let account = access.account(&name).map_err(Error::bad_request)?;
     let [method, route, id] =
         ["method", "route", "id"].map(|name| ask.params.get(name).unwrap_or_default());
-    let path = table::CALLS.iter().find(|row| row.1 == route).map_or("", |row| row.1);
-    let judged = table::row(method, path).judge(&read.view, account, id);
-    let refused = match judged {
-        Ok(()) if account.disabled => format!("{name} is disabled: `swarm user enable {name}`"),
-        Ok(()) => String::new(),
-        Err(error) if error.status == StatusCode::FORBIDDEN => error.message,
-        Err(error) => return Err(error),
-    };
-    Ok(read.json(&json!({ "May": refused.is_empty(), "Reason": refused })))
+    let CallRow(_, _, right, whose) = table::row(method, route);
+    let refused = rights::obstacle(&read.view, &ask.by.caller, &name, (right, whose), id)?;
+    Ok(read.json(&json!({ "May": refused.is_none(), "Reason": refused.unwrap_or_default() })))
 }

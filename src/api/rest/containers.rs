@@ -21,7 +21,7 @@ use crate::health::name_of;
 use crate::state::State as Replicated;
 
 /// `GET /api/containers`.
-pub(super) async fn list(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
+pub(in crate::api) async fn list(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
     let with_ended = ask.params.switch("all")?;
     let all = tasks(&read.view).filter(|task| with_ended || task.is_live());
@@ -39,7 +39,7 @@ fn tasks(state: &Replicated) -> impl Iterator<Item = &Arc<Task>> {
 }
 
 /// `GET /api/containers/{id}`.
-pub(super) async fn inspect(
+pub(in crate::api) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -54,7 +54,7 @@ pub(super) async fn inspect(
 
 /// `POST /api/containers`: creates a service from the members of a container spec and a few of a
 /// service spec.
-pub(super) async fn create(
+pub(in crate::api) async fn create(
     State(ctx): State<Ctx>,
     ask: Ask,
     body: Bytes,
@@ -109,7 +109,7 @@ fn put(spec: &mut Value, place: &str, member: Value) {
 }
 
 /// `POST /api/containers/{id}/stop`.
-pub(super) async fn stop(
+pub(in crate::api) async fn stop(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -119,7 +119,7 @@ pub(super) async fn stop(
 }
 
 /// `POST /api/containers/{id}/start`.
-pub(super) async fn start(
+pub(in crate::api) async fn start(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -129,7 +129,7 @@ pub(super) async fn start(
 }
 
 /// `POST /api/containers/{id}/restart`.
-pub(super) async fn restart(
+pub(in crate::api) async fn restart(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -139,7 +139,7 @@ pub(super) async fn restart(
 }
 
 /// `POST /api/containers/{id}/pause`.
-pub(super) async fn pause(
+pub(in crate::api) async fn pause(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -149,7 +149,7 @@ pub(super) async fn pause(
 }
 
 /// `POST /api/containers/{id}/unpause` and `/resume`.
-pub(super) async fn resume(
+pub(in crate::api) async fn resume(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -165,7 +165,7 @@ struct ScaleRequest {
 }
 
 /// `POST /api/containers/{id}/scale`.
-pub(super) async fn scale(
+pub(in crate::api) async fn scale(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -181,7 +181,7 @@ pub(super) async fn scale(
 }
 
 /// `DELETE /api/containers/{id}`.
-pub(super) async fn remove(
+pub(in crate::api) async fn remove(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -191,7 +191,7 @@ pub(super) async fn remove(
 }
 
 /// `GET /api/health/containers`.
-pub(super) async fn health(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
+pub(in crate::api) async fn health(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
     let all = tasks(&read.view).filter(|it| it.is_live()).map(|task| health_of(&read.view, task));
     Ok(read.json(&all.collect()))
@@ -219,7 +219,7 @@ pub(super) fn health_of(state: &Replicated, task: &Task) -> Value {
 }
 
 /// An example body of [`create`].
-pub(super) fn example() -> Value {
+pub(in crate::api) fn example() -> Value {
     json!({
         "Name": "web",
         "Image": "nginx:1.27",
@@ -230,7 +230,7 @@ pub(super) fn example() -> Value {
 }
 
 /// An example item of [`health`].
-pub(super) fn healthy_example() -> Value {
+pub(in crate::api) fn healthy_example() -> Value {
     let (state, task) = example::state();
     health_of(&state, &task)
 }

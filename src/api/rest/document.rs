@@ -6,22 +6,28 @@ use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
-use super::{RestRoute, example, routes};
+use super::example;
 use crate::api::context::{Ctx, json};
+use crate::api::table::{self, TableRoute};
 
 /// The version of the OpenAPI format.
-pub(super) const VERSION: &str = "3.1.0";
+pub(in crate::api) const VERSION: &str = "3.1.0";
 
 /// `GET /api/openapi.json`.
-pub(super) async fn serve(State(_): State<Ctx>) -> Response {
-    json(StatusCode::OK, &document(&routes()))
+pub(in crate::api) async fn serve(State(_): State<Ctx>) -> Response {
+    json(StatusCode::OK, &document())
 }
 
-pub(super) fn document(routes: &[RestRoute]) -> Value {
+/// The routes that the document describes.
+pub(super) fn routes() -> impl Iterator<Item = &'static TableRoute> {
+    table::all().iter().filter(|route| !route.about.is_empty())
+}
+
+pub(super) fn document() -> Value {
     let mut paths = Map::new();
-    for route in routes {
-        let path = paths.entry(route.path).or_insert_with(|| json!({}));
-        path[route.method] = operation(route);
+    for route in routes() {
+        let path = paths.entry(route.path()).or_insert_with(|| json!({}));
+        path[route.method().to_ascii_lowercase()] = operation(route);
     }
     let failed = json!({
         "description": "What is wrong, and what helps",
@@ -39,17 +45,18 @@ pub(super) fn document(routes: &[RestRoute]) -> Value {
     })
 }
 
-fn operation(route: &RestRoute) -> Value {
-    let in_path = route.path.contains("{id}").then(|| {
+fn operation(route: &TableRoute) -> Value {
+    let in_path = route.path().contains("{id}").then(|| {
         json!({ "name": "id", "in": "path", "required": true, "schema": {"type": "string"},
                 "description": "a name, an ID or its beginning" })
     });
     let in_query = route.query.iter().map(|(name, about)| {
         json!({ "name": name, "in": "query", "schema": {"type": "string"}, "description": about })
     });
+    let (body, example) = ((route.body)(), (route.answer)());
     let mut answer = json!({ "description": "Done" });
-    if !route.answer.is_null() {
-        answer["content"] = content(&route.answer);
+    if !example.is_null() {
+        answer["content"] = content(&example);
     }
     let mut operation = json!({
         "summary": route.about,
@@ -57,16 +64,17 @@ fn operation(route: &RestRoute) -> Value {
         "parameters": in_path.into_iter().chain(in_query).collect::<Vec<_>>(),
         "responses": { "2XX": answer, "default": {"$ref": "#/components/responses/Error"} },
     });
-    if !route.body.is_null() {
-        operation["requestBody"] = json!({ "required": true, "content": content(&route.body) });
+    if !body.is_null() {
+        operation["requestBody"] = json!({ "required": true, "content": content(&body) });
     }
     operation
 }
 
 /// The operation's name for generated clients, such as `getContainersId`.
-fn operation_id(route: &RestRoute) -> String {
-    let words = route.path.split(|it: char| !it.is_ascii_alphanumeric()).filter(|it| *it != "api");
-    words.fold(route.method.to_owned(), |name, word| {
+fn operation_id(route: &TableRoute) -> String {
+    let words =
+        route.path().split(|it: char| !it.is_ascii_alphanumeric()).filter(|it| *it != "api");
+    words.fold(route.method().to_ascii_lowercase(), |name, word| {
         let (first, rest) = word.split_at(word.len().min(1));
         name + &first.to_ascii_uppercase() + rest
     })

@@ -17,7 +17,7 @@ use crate::domain::{
 use crate::state::{State, View};
 
 /// The id of every object in the examples, as users see it.
-pub(super) const ID: &str = "0000000000000000000000001";
+pub(in crate::api) const ID: &str = "0000000000000000000000001";
 const BYTES: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 const AT: Timestamp = Timestamp(1_767_225_600_000_000_000);
 
@@ -66,22 +66,22 @@ pub(super) fn state() -> (State, Task) {
     (state, task)
 }
 
-pub(super) fn task() -> Value {
+pub(in crate::api) fn task() -> Value {
     let (state, task) = state();
     convert::task(&state, &task, AT)
 }
 
-pub(super) fn service() -> Value {
+pub(in crate::api) fn service() -> Value {
     let (state, task) = state();
     let service = state.service(task.service);
     service.map(|service| convert::service(&state, service)).unwrap_or_default()
 }
 
-pub(super) fn map() -> Value {
+pub(in crate::api) fn map() -> Value {
     map::whole(&View::new(state().0))
 }
 
-pub(super) fn usage() -> Value {
+pub(in crate::api) fn usage() -> Value {
     let (state, task) = state();
     let used = Usage { nano_cpus: 500_000_000, memory: 64 << 20, pids: 3, ..Usage::default() };
     let node = NodeId::from_bytes(BYTES);
@@ -95,7 +95,7 @@ pub(super) fn usage() -> Value {
     usages::shown(&state, &UsageQuery::default(), &[reading])
 }
 
-pub(super) fn registration() -> Value {
+pub(in crate::api) fn registration() -> Value {
     let healthcheck = Healthcheck {
         test: vec!["HTTP".to_owned(), "/healthz".to_owned()],
         interval: Some(Nanos::from_secs(5)),

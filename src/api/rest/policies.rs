@@ -16,13 +16,13 @@ use crate::domain::Service;
 use crate::domain::autoscale::Autoscale;
 
 /// `GET /api/scaling/policies`.
-pub(super) async fn list(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
+pub(in crate::api) async fn list(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
     Ok(read.json(&read.view.services_of_users().filter_map(|service| shown(service)).collect()))
 }
 
 /// `GET /api/scaling/policies/{id}`.
-pub(super) async fn inspect(
+pub(in crate::api) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -43,7 +43,7 @@ fn shown(service: &Service) -> Option<Value> {
 }
 
 /// `POST /api/scaling/policies`: sets the policy of the service that the body names.
-pub(super) async fn create(
+pub(in crate::api) async fn create(
     State(ctx): State<Ctx>,
     ask: Ask,
     body: Bytes,
@@ -58,12 +58,12 @@ pub(super) async fn create(
 }
 
 /// An example policy without its service.
-pub(super) fn rule() -> Value {
+pub(in crate::api) fn rule() -> Value {
     json!(Autoscale { min: 2, cpu: Some(70), ..Autoscale::up_to(10) })
 }
 
 /// An example policy with its service.
-pub(super) fn example() -> Value {
+pub(in crate::api) fn example() -> Value {
     let mut policy = rule();
     policy["Service"] = "web".into();
     policy

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use http::Method;
+use serde_json::Value;
 
-use super::document::{document, schema};
+use super::document::{document, routes, schema};
 use super::*;
+use crate::api::table::{self, TableRoute};
 use crate::api::tests::{Bench, node_usage, put, running};
 use crate::state::Object;
 
@@ -32,28 +34,36 @@ fn fits(value: &Value, schema: &Value) -> bool {
     }
 }
 
+#[test]
+fn all_routes_below_api_are_described_and_no_others() {
+    for route in table::all() {
+        let is_described = !route.about.is_empty();
+        assert_eq!(is_described, route.path().starts_with("/api/"), "{:?}", route.call);
+    }
+}
+
 #[tokio::test]
 async fn every_documented_path_answers_as_it_says() {
     let bench = Bench::manager().await;
     let shown = bench.get("/api/openapi.json").await.json();
-    assert_eq!(shown, document(&routes()));
-    let mut routes = routes();
+    assert_eq!(shown, document());
+    let mut routes: Vec<_> = routes().copied().collect();
     // Routes that create objects come first and those that remove them last; a service with
     // autoscaling cannot be stopped.
-    let order = |route: &RestRoute| match (route.method, route.path) {
-        ("post", path) if !path.contains("{id}") => 0,
-        ("get", _) => 1,
-        ("put", "/api/scaling/policies/{id}") => 2,
-        ("delete", "/api/scaling/policies/{id}") => 3,
-        ("post", path) if path.ends_with("pause") || path.ends_with("resume") => 4,
-        ("post" | "put", _) => 5,
+    let order = |route: &TableRoute| match (route.method(), route.path()) {
+        ("POST", path) if !path.contains("{id}") => 0,
+        ("GET", _) => 1,
+        ("PUT", "/api/scaling/policies/{id}") => 2,
+        ("DELETE", "/api/scaling/policies/{id}") => 3,
+        ("POST", path) if path.ends_with("pause") || path.ends_with("resume") => 4,
+        ("POST" | "PUT", _) => 5,
         _ => 6,
     };
     routes.sort_by_key(order);
     let mut operations = BTreeSet::new();
     let mut has_task = false;
     for route in &routes {
-        let documented = &shown["paths"][route.path][route.method];
+        let documented = &shown["paths"][route.path()][route.method().to_lowercase()];
         assert!(operations.insert(documented["operationId"].as_str().unwrap().to_owned()));
         if order(route) == 1 && !std::mem::replace(&mut has_task, true) {
             let view = bench.store().view();
@@ -63,16 +73,17 @@ async fn every_documented_path_answers_as_it_says() {
         }
         // Containers, policies and metrics belong to the service `web`, the registered instance to
         // `db`.
-        let is_outside = route.path == "/api/services/{id}";
-        let path = route.path.replace("{id}", if is_outside { "db" } else { "web" });
-        let method = Method::from_bytes(route.method.to_uppercase().as_bytes()).unwrap();
-        let body = if route.body.is_null() { String::new() } else { route.body.to_string() };
+        let is_outside = route.path() == "/api/services/{id}";
+        let path = route.path().replace("{id}", if is_outside { "db" } else { "web" });
+        let method = Method::from_bytes(route.method().as_bytes()).unwrap();
+        let (body, example) = ((route.body)(), (route.answer)());
+        let body = if body.is_null() { String::new() } else { body.to_string() };
         let answer = bench.ask(method, &path, body).await;
-        let place = format!("{} {path}", route.method);
+        let place = format!("{} {path}", route.method());
         assert!(answer.status.is_success(), "{place}: {answer:?}");
-        if !route.answer.is_null() {
+        if !example.is_null() {
             let value = answer.json();
-            assert!(fits(&value, &schema(&route.answer)), "{place}: {value} is not as documented");
+            assert!(fits(&value, &schema(&example)), "{place}: {value} is not as documented");
             assert!(value != json!([]) && value != json!({}), "{place} says nothing");
         }
     }

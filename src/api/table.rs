@@ -1,0 +1,259 @@
+//! The one table of routes: what answers a call, which right it takes, and what the document of `/api` says of it.
+//!
+//! The router, the gate, the OpenAPI document and the tests are made from it. A call that is not here takes an admin.
+
+mod route;
+
+use axum::routing::{MethodFilter, any, on};
+use serde_json::json;
+
+pub(super) use self::route::{CallRow, TableRoute};
+use super::access::{code_flow, login, providers, users};
+use super::audit::search;
+use super::rest::{self, containers, document, example, policies};
+use super::volumes::{self, backups as volume_backups, transfers};
+use super::{
+    attachments, autoscale, backups, dashboard, events, explain, images, instances, map, metrics,
+    network_rules, networks, nodes, payloads, ports, rebalance, recovery, registry_auth, remote,
+    room, routes, service_logs, services, status, swarm, system, tasks, usage,
+};
+use crate::app::rights::Listed::{Config, Container, Network, Secret, Service, Task};
+use crate::app::rights::Whose::{Each, One, Swarm};
+use crate::domain::access::Right::{Admin, Ask, Deploy, Know, Root, Run, See};
+
+/// All routes.
+pub(super) const fn all() -> &'static [TableRoute] {
+    ROUTES
+}
+
+/// What a call takes. `path` is the route's; "" has none.
+pub(super) fn row(method: &str, path: &str) -> CallRow {
+    let method = if method == "HEAD" { "GET" } else { method };
+    let is_it = |row: &&CallRow| row.1 == path && (row.0 == method || row.0 == "ANY");
+    let found = ROUTES.iter().map(|route| &route.call).find(is_it);
+    found.copied().unwrap_or(CallRow("ANY", "", Admin, Swarm))
+}
+
+/// A route by its method, path, handler, right, and what it is about. `ANY` stands for all methods.
+///
+/// Handlers have a type each, so a constant can hold only a function that wraps one.
+macro_rules! route {
+    (ANY, $path:literal, $serve:path, $right:expr, $whose:expr) => {
+        TableRoute::new(CallRow("ANY", $path, $right, $whose), || any($serve))
+    };
+    ($method:ident, $path:literal, $serve:path, $right:expr, $whose:expr) => {
+        TableRoute::new(CallRow(stringify!($method), $path, $right, $whose), || {
+            on(MethodFilter::$method, $serve)
+        })
+    };
+}
+
+const FILTERS: &[(&str, &str)] =
+    &[("filters", "JSON as in Docker's API, such as {\"label\": [\"team=a\"]}")];
+const TIMES: &[(&str, &str)] = &[
+    ("since", "readings since then, in seconds since 1970; without it only the last one"),
+    ("step", "seconds between two readings"),
+];
+
+const STOP: &str = "Stops a container until it is started, or all of a service";
+const START: &str = "Starts a container, or as many of a service as there were before";
+const RESTART: &str = "Replaces a container, or all of a service by its update policy";
+const RESUME: &str = "Lets a paused container go on, or all of a service";
+
+const ROUTES: &[TableRoute] = &[
+    route!(GET, "/_ping", system::ping, Ask, Swarm),
+    route!(GET, "/healthz", status::healthz, Ask, Swarm).monitored(),
+    // The dashboard's page; what it shows takes a login.
+    route!(GET, "/", dashboard::begin, Ask, Swarm),
+    route!(GET, "/ui/", dashboard::page, Ask, Swarm),
+    route!(GET, "/ui/{file}", dashboard::file, Ask, Swarm),
+    route!(GET, "/x/v1/login", code_flow::choices, Ask, Swarm),
+    route!(POST, "/x/v1/login", login::login, Ask, Swarm),
+    route!(GET, "/x/v1/login/{provider}", code_flow::begin, Ask, Swarm),
+    route!(GET, "/x/v1/login/{provider}/done", code_flow::end, Ask, Swarm),
+    route!(POST, "/x/v1/logout", login::logout, Ask, Swarm),
+    route!(GET, "/x/v1/me", login::me, Know, Swarm),
+    route!(POST, "/x/v1/token", login::exchange, Know, Swarm),
+    route!(GET, "/version", system::version, Know, Swarm),
+    route!(GET, "/info", system::info, Know, Swarm),
+    route!(GET, "/swarm", swarm::inspect, Know, Swarm),
+    // Clients follow a service by its nodes, so these are hidden from nobody.
+    route!(GET, "/nodes", nodes::list, Know, Swarm),
+    route!(GET, "/nodes/{id}", nodes::inspect, Know, Swarm),
+    route!(GET, "/readyz", status::readyz, See, Swarm).monitored(),
+    route!(GET, "/metrics", metrics::page, See, Swarm).monitored(),
+    route!(GET, "/events", events::stream, See, Swarm),
+    route!(GET, "/x/v1/status", status::status, See, Swarm),
+    route!(GET, "/x/v1/map", map::stream, See, Each(Service)),
+    route!(GET, "/x/v1/routes", routes::list, See, Swarm),
+    route!(GET, "/x/v1/rebalance", rebalance::plan, See, Swarm),
+    route!(GET, "/x/v1/usage", usage::usage, See, Swarm),
+    route!(GET, "/x/v1/usage/bills", usage::bills, See, Swarm),
+    route!(GET, "/x/v1/usage/links", usage::links, See, Swarm),
+    route!(GET, "/x/v1/network/refused", network_rules::refused, See, Swarm),
+    route!(GET, "/x/v1/network/rules", network_rules::list, See, Swarm),
+    route!(GET, "/x/v1/network/test", network_rules::test, See, Swarm),
+    route!(GET, "/x/v1/images", images::list, Run, Swarm),
+    route!(POST, "/x/v1/images/remove", images::remove, Run, Swarm),
+    route!(GET, "/x/v1/volumes", volumes::list, See, Swarm),
+    route!(GET, "/x/v1/volumes/unused", volumes::unused, See, Swarm),
+    route!(GET, "/services", services::list, See, Each(Service)),
+    route!(GET, "/services/{id}", services::inspect, See, One(Service)),
+    route!(GET, "/services/{id}/logs", service_logs::of_service, See, One(Service)),
+    route!(GET, "/x/v1/services/{id}/room", room::of_service, See, One(Service)),
+    route!(GET, "/x/v1/services/{id}/explain", explain::of_service, See, One(Service)),
+    route!(GET, "/tasks", tasks::list, See, Each(Task)),
+    route!(GET, "/tasks/{id}", tasks::inspect, See, One(Task)),
+    route!(GET, "/tasks/{id}/logs", service_logs::of_task, See, One(Task)),
+    route!(GET, "/secrets", payloads::list_secrets, See, Each(Secret)),
+    route!(GET, "/secrets/{id}", payloads::inspect_secret, See, One(Secret)),
+    route!(GET, "/configs", payloads::list_configs, See, Each(Config)),
+    route!(GET, "/configs/{id}", payloads::inspect_config, See, One(Config)),
+    route!(GET, "/networks", networks::list, See, Each(Network)),
+    route!(GET, "/networks/{id}", networks::inspect, See, One(Network)),
+    route!(GET, "/api/openapi.json", document::serve, Know, Swarm)
+        .about("This document")
+        .gives(|| json!({ "openapi": document::VERSION })),
+    route!(GET, "/api/containers", containers::list, See, Each(Task))
+        .about("Lists containers: the tasks of the swarm")
+        .asks(&[("all", "true: those that have ended, too")])
+        .gives(|| json!([example::task()])),
+    route!(GET, "/api/containers/{id}", containers::inspect, See, One(Container))
+        .about("Shows a container")
+        .gives(example::task),
+    route!(GET, "/api/services", services::list, See, Each(Service))
+        .about("Lists services, those outside of the swarm included")
+        .asks(FILTERS)
+        .gives(|| json!([example::service()])),
+    route!(GET, "/api/services/map", rest::map, See, Swarm)
+        .about("Shows nodes, services and tasks as the dashboard has them")
+        .gives(example::map),
+    route!(GET, "/api/services/{id}", services::inspect, See, One(Service))
+        .about("Shows a service")
+        .gives(example::service),
+    route!(GET, "/api/scaling/policies", policies::list, See, Swarm)
+        .about("Lists the services that scale themselves")
+        .gives(|| json!([policies::example()])),
+    route!(GET, "/api/scaling/policies/{id}", policies::inspect, See, One(Service))
+        .about("Shows how a service scales itself")
+        .gives(policies::example),
+    route!(GET, "/api/health", status::status, See, Swarm)
+        .about("Says whether all is well, and what is not")
+        .gives(|| json!({ "Well": true, "Verdict": "", "Ready": true, "Alarms": [] })),
+    route!(GET, "/api/health/containers", containers::health, See, Swarm)
+        .about("Says how each container is")
+        .gives(|| json!([containers::healthy_example()])),
+    route!(GET, "/api/metrics", usage::usage, See, Swarm)
+        .about("Shows what nodes and containers use")
+        .asks(TIMES)
+        .gives(example::usage),
+    route!(GET, "/api/metrics/{id}", rest::metrics, See, One(Container))
+        .about("Shows what a container, or all of a service, use")
+        .asks(TIMES)
+        .gives(example::usage),
+    // Clients ask for an image's digest when they deploy. The manager then calls any registry that is named.
+    route!(GET, "/distribution/{*rest}", system::distribution, Deploy, Each(Service)),
+    route!(POST, "/services/create", services::create, Deploy, Each(Service)),
+    route!(POST, "/services/{id}/update", services::update, Deploy, One(Service)),
+    route!(DELETE, "/services/{id}", services::remove, Deploy, One(Service)),
+    route!(POST, "/x/v1/services/{id}/autoscale", autoscale::set, Deploy, One(Service)),
+    route!(DELETE, "/x/v1/services/{id}/autoscale", autoscale::end, Deploy, One(Service)),
+    route!(POST, "/x/v1/services/{id}/rules", network_rules::add, Deploy, One(Service)),
+    route!(DELETE, "/x/v1/services/{id}/rules", network_rules::remove, Deploy, One(Service)),
+    route!(POST, "/x/v1/services/{id}/rollback", services::roll_back, Deploy, One(Service)),
+    route!(POST, "/secrets/create", payloads::create_secret, Deploy, Each(Secret)),
+    route!(POST, "/secrets/{id}/update", payloads::update_secret, Deploy, One(Secret)),
+    route!(DELETE, "/secrets/{id}", payloads::remove_secret, Deploy, One(Secret)),
+    route!(POST, "/configs/create", payloads::create_config, Deploy, Each(Config)),
+    route!(POST, "/configs/{id}/update", payloads::update_config, Deploy, One(Config)),
+    route!(DELETE, "/configs/{id}", payloads::remove_config, Deploy, One(Config)),
+    route!(POST, "/networks/create", networks::create, Deploy, Each(Network)),
+    route!(DELETE, "/networks/{id}", networks::remove, Deploy, One(Network)),
+    route!(POST, "/api/containers", containers::create, Deploy, Each(Service))
+        .about("Makes a service with one container, or as many as Replicas says")
+        .takes(containers::example)
+        .gives(|| json!({ "ID": example::ID })),
+    route!(GET, "/x/v1/ports/{id}/{port}", ports::find, Deploy, One(Container)),
+    route!(POST, "/x/v1/ports/{id}/{port}", ports::open, Deploy, One(Container)),
+    route!(POST, "/api/containers/{id}/stop", containers::stop, Deploy, One(Container)).about(STOP),
+    route!(PUT, "/api/containers/{id}/stop", containers::stop, Deploy, One(Container)).about(STOP),
+    route!(POST, "/api/containers/{id}/start", containers::start, Deploy, One(Container))
+        .about(START),
+    route!(PUT, "/api/containers/{id}/start", containers::start, Deploy, One(Container))
+        .about(START),
+    route!(POST, "/api/containers/{id}/restart", containers::restart, Deploy, One(Container))
+        .about(RESTART),
+    route!(PUT, "/api/containers/{id}/restart", containers::restart, Deploy, One(Container))
+        .about(RESTART),
+    route!(POST, "/api/containers/{id}/pause", containers::pause, Deploy, One(Container))
+        .about("Pauses a container, or all of a service"),
+    route!(POST, "/api/containers/{id}/unpause", containers::resume, Deploy, One(Container))
+        .about(RESUME),
+    route!(POST, "/api/containers/{id}/resume", containers::resume, Deploy, One(Container))
+        .about(RESUME),
+    route!(POST, "/api/containers/{id}/scale", containers::scale, Deploy, One(Container))
+        .about("Sets the number of containers of its service")
+        .takes(|| json!({ "Replicas": 3 })),
+    route!(DELETE, "/api/containers/{id}", containers::remove, Deploy, One(Container))
+        .about("Takes a container out of its service, or removes a whole service"),
+    route!(DELETE, "/api/services/{id}", instances::deregister, Deploy, One(Service))
+        .about("Removes a service, or deregisters one of its instances")
+        .asks(&[("address", "the only instance to deregister, such as 192.0.2.5:5432")]),
+    route!(POST, "/api/scaling/policies", policies::create, Deploy, Each(Service))
+        .about("Lets a service scale itself")
+        .takes(policies::example),
+    route!(PUT, "/api/scaling/policies/{id}", autoscale::set, Deploy, One(Service))
+        .about("Replaces the policy of a service")
+        .takes(policies::rule),
+    route!(DELETE, "/api/scaling/policies/{id}", autoscale::end, Deploy, One(Service))
+        .about("Has a service scaled by hand again"),
+    route!(POST, "/x/v1/rebalance", rebalance::start, Run, Swarm),
+    route!(POST, "/nodes/{id}/update", nodes::update, Run, Swarm),
+    route!(DELETE, "/nodes/{id}", nodes::remove, Run, Swarm),
+    route!(POST, "/api/services/register", instances::register, Admin, Swarm)
+        .about("Registers an instance outside of the swarm, or renews it")
+        .takes(example::registration)
+        .gives(|| json!({ "ID": example::ID, "Name": "db", "Address": "192.0.2.5:5432" })),
+    route!(POST, "/swarm/update", swarm::update, Admin, Swarm),
+    route!(GET, "/swarm/unlockkey", swarm::unlock_key, Admin, Swarm),
+    route!(POST, "/containers/create", attachments::create, Admin, Swarm),
+    route!(POST, "/networks/prune", networks::prune, Admin, Swarm),
+    route!(POST, "/networks/{id}/connect", attachments::connect, Admin, Swarm),
+    route!(POST, "/networks/{id}/disconnect", attachments::disconnect, Admin, Swarm),
+    route!(ANY, "/x/v1/nodes/{id}/engine/{*path}", remote::engine, Admin, Swarm),
+    route!(POST, "/x/v1/registry-auth", registry_auth::renew, Admin, Swarm),
+    route!(POST, "/x/v1/backup", recovery::backup, Admin, Swarm),
+    route!(GET, "/x/v1/backups", backups::list, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/remove", volumes::remove, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/detach", volumes::detach, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/use", volumes::adopt, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/{name}/copy", transfers::copy, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/{name}/move", transfers::relocate, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/{name}/backup", volume_backups::back_up, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/{name}/restore", volume_backups::restore, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/{name}/snapshot", volume_backups::snapshot, Admin, Swarm),
+    route!(GET, "/x/v1/audit", search::list, Admin, Swarm),
+    route!(GET, "/x/v1/audit/verify", search::verify, Admin, Swarm),
+    route!(GET, "/x/v1/audit/limits", search::limits, Admin, Swarm),
+    route!(POST, "/x/v1/audit/limits", search::limit, Admin, Swarm),
+    route!(GET, "/x/v1/users", users::list, Admin, Swarm),
+    route!(POST, "/x/v1/users", users::create, Admin, Swarm),
+    route!(DELETE, "/x/v1/users/{name}", users::remove, Admin, Swarm),
+    route!(POST, "/x/v1/users/{name}/update", users::update, Admin, Swarm),
+    route!(POST, "/x/v1/users/{name}/keys", users::create_key, Admin, Swarm),
+    route!(DELETE, "/x/v1/users/{name}/keys/{key}", users::remove_key, Admin, Swarm),
+    route!(GET, "/x/v1/users/{name}/may", users::may, Admin, Swarm),
+    route!(GET, "/x/v1/providers", providers::list, Admin, Swarm),
+    route!(POST, "/x/v1/providers", providers::create, Admin, Swarm),
+    route!(DELETE, "/x/v1/providers/{name}", providers::remove, Admin, Swarm),
+    route!(POST, "/x/v1/providers/{name}/update", providers::update, Admin, Swarm),
+    // What changes this node's own part works without a quorum, so nobody's account could be judged then.
+    route!(POST, "/swarm/init", swarm::init, Root, Swarm),
+    route!(POST, "/swarm/join", swarm::join, Root, Swarm),
+    route!(POST, "/swarm/leave", swarm::leave, Root, Swarm),
+    route!(POST, "/swarm/unlock", swarm::unlock, Root, Swarm),
+    route!(POST, "/x/v1/restore", recovery::restore, Root, Swarm)
+        .reads_up_to(recovery::ARCHIVE_BYTES_MAX),
+    route!(POST, "/x/v1/recover", recovery::recover, Root, Swarm),
+    route!(POST, "/x/v1/meet", recovery::meet, Root, Swarm),
+];

@@ -1,0 +1,110 @@
+//! A line of the table of routes.
+
+use axum::extract::DefaultBodyLimit;
+use axum::routing::MethodRouter;
+use serde_json::Value;
+
+use crate::api::context::Ctx;
+use crate::api::error::Error;
+use crate::app::rights::{self, Whose};
+use crate::domain::access::{Account, Right};
+use crate::state::State;
+
+/// A call with its handler and its description.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) struct TableRoute {
+    pub(in crate::api) call: CallRow,
+    serve: fn() -> MethodRouter<Ctx>,
+    /// The largest body, in bytes, if that is not the usual one.
+    body_bytes_max: Option<usize>,
+    /// Whether it is served at the address for monitoring, too, where nobody is asked who they are.
+    pub(in crate::api) is_monitored: bool,
+    /// The description for users; empty if the OpenAPI document leaves the route out.
+    pub(in crate::api) about: &'static str,
+    /// The query parameters, with their descriptions.
+    pub(in crate::api) query: &'static [(&'static str, &'static str)],
+    /// An example of the body; `null` if the route takes none.
+    pub(in crate::api) body: fn() -> Value,
+    /// An example of the answer; `null` if the answer is empty.
+    pub(in crate::api) answer: fn() -> Value,
+}
+
+impl TableRoute {
+    pub(super) const fn new(call: CallRow, serve: fn() -> MethodRouter<Ctx>) -> Self {
+        Self {
+            call,
+            serve,
+            body_bytes_max: None,
+            is_monitored: false,
+            about: "",
+            query: &[],
+            body: Value::default,
+            answer: Value::default,
+        }
+    }
+
+    pub(super) const fn reads_up_to(self, bytes: usize) -> Self {
+        Self { body_bytes_max: Some(bytes), ..self }
+    }
+
+    pub(super) const fn monitored(self) -> Self {
+        Self { is_monitored: true, ..self }
+    }
+
+    pub(super) const fn about(self, about: &'static str) -> Self {
+        Self { about, ..self }
+    }
+
+    pub(super) const fn asks(self, query: &'static [(&'static str, &'static str)]) -> Self {
+        Self { query, ..self }
+    }
+
+    pub(super) const fn takes(self, body: fn() -> Value) -> Self {
+        Self { body, ..self }
+    }
+
+    pub(super) const fn gives(self, answer: fn() -> Value) -> Self {
+        Self { answer, ..self }
+    }
+
+    pub(in crate::api) const fn method(&self) -> &'static str {
+        self.call.0
+    }
+
+    pub(in crate::api) const fn path(&self) -> &'static str {
+        self.call.1
+    }
+
+    /// What answers the call, without the gate.
+    pub(in crate::api) fn handler(&self) -> MethodRouter<Ctx> {
+        let serve = (self.serve)();
+        match self.body_bytes_max {
+            Some(bytes) => serve.layer(DefaultBodyLimit::max(bytes)),
+            None => serve,
+        }
+    }
+}
+
+/// A call: method, path as in the router, and what it takes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) struct CallRow(
+    pub(in crate::api) &'static str,
+    pub(in crate::api) &'static str,
+    pub(in crate::api) Right,
+    pub(in crate::api) Whose,
+);
+
+impl CallRow {
+    /// Whether an account may make the call; `id` is the path's text for the object.
+    ///
+    /// # Errors
+    /// 403 with what it takes, or the error of an object that cannot be found.
+    pub(in crate::api) fn judge(
+        &self,
+        state: &State,
+        account: &Account,
+        id: &str,
+    ) -> Result<(), Error> {
+        Ok(rights::judge(state, account, (self.2, self.3), id)?)
+    }
+}

@@ -1,0 +1,85 @@
+//! Whether an account may make a call, by the right that it takes and the objects that it is about.
+
+use super::{Caller, Error, Fault, accounts, lookup, places};
+use crate::domain::access::{Account, Right, stack_of};
+use crate::state::State;
+
+/// What a call is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Whose {
+    /// The whole cluster.
+    Swarm,
+    /// Objects of a kind: those of each stack are judged by themselves.
+    Each(Listed),
+    /// The object that the path names.
+    One(Listed),
+}
+
+/// The kinds of objects that belong to stacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Listed {
+    Service,
+    Task,
+    Secret,
+    Config,
+    Network,
+    /// A service or one of its tasks, as `/api` names them.
+    Container,
+}
+
+/// Whether an account may make a call; `id` is its text for the object.
+///
+/// # Errors
+/// [`Fault::Forbidden`] with what it takes, or the error of an object that cannot be found.
+pub(crate) fn judge(
+    state: &State,
+    account: &Account,
+    (right, whose): (Right, Whose),
+    id: &str,
+) -> Result<(), Error> {
+    if account.may(right, None, None).is_ok() {
+        return Ok(());
+    }
+    let judged = match whose {
+        Whose::Swarm => account.may(right, None, None),
+        Whose::Each(_) => account.may_somewhere(right),
+        Whose::One(kind) => account.may(right, Some(stack(state, kind, id)?), None),
+    };
+    judged.map_err(|lacking| Error::forbidden(lacking.to_string()))
+}
+
+/// Why the account of this name may not make a call; `None` if it may.
+pub(crate) fn obstacle(
+    state: &State,
+    caller: &Caller,
+    name: &str,
+    call: (Right, Whose),
+    id: &str,
+) -> Result<Option<String>, Error> {
+    caller.has(Right::Admin)?;
+    let access = accounts::access(state);
+    let account = access.account(name).map_err(Error::invalid)?;
+    match judge(state, account, call, id) {
+        Ok(()) if account.disabled => {
+            Ok(Some(format!("{name} is disabled: `swarm user enable {name}`")))
+        }
+        Ok(()) => Ok(None),
+        Err(error) if error.fault == Fault::Forbidden => Ok(Some(error.message)),
+        Err(error) => Err(error),
+    }
+}
+
+/// The stack of the object that a text names.
+pub(crate) fn stack<'a>(state: &'a State, kind: Listed, text: &str) -> Result<&'a str, Error> {
+    Ok(match kind {
+        Listed::Service => state.stack_of_service(lookup::service(state, text)?.id),
+        Listed::Task => state.stack_of_service(lookup::task(state, text)?.service),
+        Listed::Container => state.stack_of_service(places::find(state, text)?.service.id),
+        Listed::Secret => stack_of(&lookup::secret(state, text)?.spec.labels),
+        Listed::Config => stack_of(&lookup::config(state, text)?.spec.labels),
+        Listed::Network => {
+            let id = lookup::network(state, text)?;
+            state.networks.get(&id).map(|it| stack_of(&it.labels)).unwrap_or_default()
+        }
+    })
+}
