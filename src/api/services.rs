@@ -74,24 +74,11 @@ pub(super) async fn create(
     ask: Ask,
     body: Bytes,
 ) -> Result<Response, Error> {
-    create_from(&ctx, &ask, || ask::json(&body, schemas::SERVICE)).await
-}
-
-/// Creates the service that a body describes.
-pub(super) async fn create_from(
-    ctx: &Ctx,
-    ask: &Ask,
-    body: impl FnOnce() -> Result<Value, Error>,
-) -> Result<Response, Error> {
     let draft = services::draft(&ctx.app, &ask.by).await?;
-    let mut spec = service_spec::read(body()?, Some(draft.name()))?;
-    set_registry_auth(&mut spec, ask.registry_auth.clone());
+    let mut spec = service_spec::read(ask::json(&body, schemas::SERVICE)?, Some(draft.name()))?;
+    set_registry_auth(&mut spec, ask.registry_auth);
     let created = services::create(&ctx.app, &ask.by, &draft, spec).await?;
-    let mut made = json!({ "ID": created.id.to_string() });
-    if !created.warnings.is_empty() {
-        made["Warnings"] = created.warnings.into();
-    }
-    Ok(json(StatusCode::CREATED, &made))
+    Ok(json(StatusCode::CREATED, &convert::created_service(created)))
 }
 
 /// `POST /services/{id}/update`.

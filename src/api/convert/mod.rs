@@ -14,7 +14,9 @@ pub(super) use network::{
 };
 pub(super) use node::NodeShape;
 pub(super) use payload::{config, secret};
-pub(super) use service::{insert_defaults, service, service_status, show_new_rollback};
+pub(super) use service::{
+    created_service, insert_defaults, service, service_status, show_new_rollback,
+};
 pub(super) use task::{show_tries, task, task_name};
 
 use serde::Serialize;

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::network::addresses;
 use super::{head, put, spec_value, value};
 use crate::api::{instances, schemas};
+use crate::app::services::CreatedService;
 use crate::domain::autoscale::Scaled;
 use crate::domain::job::JobSchedule;
 use crate::domain::policy::UpdatePolicy;
@@ -224,4 +225,13 @@ fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {
             }
         }
     }
+}
+
+/// The answer to the creation of a service.
+pub(in crate::api) fn created_service(created: CreatedService) -> Value {
+    let mut made = json!({ "ID": created.id.to_string() });
+    if !created.warnings.is_empty() {
+        made["Warnings"] = created.warnings.into();
+    }
+    made
 }

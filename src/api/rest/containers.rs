@@ -9,13 +9,15 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::container_spec::ContainerBody;
 use super::{done, example};
 use crate::api::ask::{self, Ask};
-use crate::api::context::Ctx;
+use crate::api::context::{Ctx, json};
 use crate::api::error::Error;
-use crate::api::{convert, schemas, services};
+use crate::api::{convert, schemas};
+use crate::app::admit::set_registry_auth;
 use crate::app::places::{self, Hold, find};
-use crate::app::scaling;
+use crate::app::{scaling, services};
 use crate::domain::{Task, TaskState};
 use crate::health::name_of;
 use crate::state::State as Replicated;
@@ -59,53 +61,12 @@ pub(in crate::api) async fn create(
     ask: Ask,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let mut container = ask::json(&body, schemas::CONTAINER)?;
-    let mut spec = json!({ "Mode": {"Replicated": {"Replicas": 1}} });
-    for (name, place) in [
-        ("Name", "/Name"),
-        ("Labels", "/Labels"),
-        ("Replicas", "/Mode/Replicated/Replicas"),
-        ("Ports", "/EndpointSpec/Ports"),
-        ("Networks", "/TaskTemplate/Networks"),
-        ("Resources", "/TaskTemplate/Resources"),
-    ] {
-        if let Some(member) = take(&mut container, name) {
-            put(&mut spec, place, named(name, member));
-        }
-    }
-    let known = |name: &str| schemas::CONTAINER.iter().any(|(known, _)| *known == name);
-    if let Some(wrong) = container.as_object().and_then(|it| it.keys().find(|it| !known(it))) {
-        return Err(Error::bad_request(format!("invalid {wrong}: there is no such member")));
-    }
-    if !spec["Mode"]["Replicated"]["Replicas"].is_u64() {
-        return Err(Error::bad_request("invalid Replicas: a number such as 3 is expected"));
-    }
-    put(&mut spec, "/TaskTemplate/ContainerSpec", container);
-    services::create_from(&ctx, &ask, || ask::normalised(spec, schemas::SERVICE)).await
-}
-
-fn take(container: &mut Value, name: &str) -> Option<Value> {
-    let members = container.as_object_mut()?;
-    let found = members.keys().find(|it| it.eq_ignore_ascii_case(name))?.clone();
-    members.remove(&found)
-}
-
-/// Converts networks that are given by name only.
-fn named(name: &str, mut member: Value) -> Value {
-    if name == "Networks" {
-        for network in member.as_array_mut().into_iter().flatten().filter(|it| it.is_string()) {
-            *network = json!({ "Target": network });
-        }
-    }
-    member
-}
-
-fn put(spec: &mut Value, place: &str, member: Value) {
-    let mut at = spec;
-    for name in place.split('/').skip(1) {
-        at = &mut at[name];
-    }
-    *at = member;
+    let body = ContainerBody::decode(&body)?;
+    let draft = services::draft(&ctx.app, &ask.by).await?;
+    let mut spec = body.service(draft.name())?;
+    set_registry_auth(&mut spec, ask.registry_auth);
+    let created = services::create(&ctx.app, &ask.by, &draft, spec).await?;
+    Ok(json(StatusCode::CREATED, &convert::created_service(created)))
 }
 
 /// `POST /api/containers/{id}/stop`.

@@ -2,6 +2,7 @@
 //!
 //! Its routes and their descriptions are in `api/table`, from which the OpenAPI document is made.
 
+mod container_spec;
 pub(super) mod containers;
 pub(super) mod document;
 pub(super) mod example;

@@ -1,0 +1,70 @@
+//! Decodes the body of `POST /api/containers`: the members of a container spec, and a few of a service spec.
+//!
+//! They are put where a service spec has them and read as one, so that both APIs have the same defaults and errors.
+
+use serde_json::{Value, json};
+
+use crate::api::error::Error;
+use crate::api::{ask, schemas, service_spec};
+use crate::domain::ServiceSpec;
+
+/// A body that has only members that there are.
+#[derive(Debug)]
+pub(super) struct ContainerBody(Value);
+
+impl ContainerBody {
+    pub(super) fn decode(body: &[u8]) -> Result<Self, Error> {
+        let mut container = ask::json(body, schemas::CONTAINER)?;
+        let mut spec = json!({ "Mode": {"Replicated": {"Replicas": 1}} });
+        for (name, place) in [
+            ("Name", "/Name"),
+            ("Labels", "/Labels"),
+            ("Replicas", "/Mode/Replicated/Replicas"),
+            ("Ports", "/EndpointSpec/Ports"),
+            ("Networks", "/TaskTemplate/Networks"),
+            ("Resources", "/TaskTemplate/Resources"),
+        ] {
+            if let Some(member) = take(&mut container, name) {
+                put(&mut spec, place, named(name, member));
+            }
+        }
+        let known = |name: &str| schemas::CONTAINER.iter().any(|(known, _)| *known == name);
+        if let Some(wrong) = container.as_object().and_then(|it| it.keys().find(|it| !known(it))) {
+            return Err(Error::bad_request(format!("invalid {wrong}: there is no such member")));
+        }
+        if !spec["Mode"]["Replicated"]["Replicas"].is_u64() {
+            return Err(Error::bad_request("invalid Replicas: a number such as 3 is expected"));
+        }
+        put(&mut spec, "/TaskTemplate/ContainerSpec", container);
+        Ok(Self(spec))
+    }
+
+    /// The service that runs the container. `name` is for one whose user gave none.
+    pub(super) fn service(self, name: String) -> Result<ServiceSpec, Error> {
+        service_spec::read(ask::normalised(self.0, schemas::SERVICE)?, Some(name))
+    }
+}
+
+fn take(container: &mut Value, name: &str) -> Option<Value> {
+    let members = container.as_object_mut()?;
+    let found = members.keys().find(|it| it.eq_ignore_ascii_case(name))?.clone();
+    members.remove(&found)
+}
+
+/// Converts networks that are given by name only.
+fn named(name: &str, mut member: Value) -> Value {
+    if name == "Networks" {
+        for network in member.as_array_mut().into_iter().flatten().filter(|it| it.is_string()) {
+            *network = json!({ "Target": network });
+        }
+    }
+    member
+}
+
+fn put(spec: &mut Value, place: &str, member: Value) {
+    let mut at = spec;
+    for name in place.split('/').skip(1) {
+        at = &mut at[name];
+    }
+    *at = member;
+}
