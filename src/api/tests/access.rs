@@ -24,7 +24,7 @@ impl Bench {
         (sender, token)
     }
 
-    async fn ask_afar(
+    pub(super) async fn ask_afar(
         &self,
         authorization: &str,
         method: Method,
@@ -43,7 +43,7 @@ impl Bench {
     }
 
     /// An account with a role, and the header that its token makes.
-    async fn account(&self, name: &str, grant: Value) -> String {
+    pub(super) async fn account(&self, name: &str, grant: Value) -> String {
         let made = self.post("/x/v1/users", &json!({"Name": name, "Program": true})).await;
         assert_eq!(made.status, StatusCode::CREATED, "{made:?}");
         let path = format!("/x/v1/users/{name}/update");
@@ -173,16 +173,22 @@ async fn who_loses_the_rights_loses_the_streams() {
 }
 
 /// What the provider `https://gitlab.test` answers, and tokens that it has signed.
-fn tokens() -> Value {
+pub(super) fn tokens() -> Value {
     serde_json::from_str(include_str!("tokens.json")).unwrap()
 }
 
 pub(super) fn provider(path: &str) -> Result<Bytes, String> {
     let answer = match path {
         "/.well-known/openid-configuration" => {
-            json!({"issuer": "https://gitlab.test", "jwks_uri": "https://gitlab.test/keys"})
+            json!({
+                "issuer": "https://gitlab.test",
+                "jwks_uri": "https://gitlab.test/keys",
+                "authorization_endpoint": "https://gitlab.test/authorize",
+                "token_endpoint": "https://gitlab.test/token",
+            })
         }
         "/keys" => json!({"keys": tokens()["keys"]}),
+        "/token" => json!({"id_token": tokens()["ec"]}),
         _ => return Err("no route to host".to_owned()),
     };
     Ok(answer.to_string().into())
