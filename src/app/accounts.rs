@@ -11,6 +11,7 @@ use crate::domain::access::{
     AccessKey, AccessSpec, Account, ClaimGrant, Entitlement, KEY_LIFE_MAX, KeyKind, LoginProvider,
     Right, RoleGrant,
 };
+use crate::domain::audit::AuditLimits;
 use crate::domain::cluster::{Authority, ClusterSpec};
 use crate::domain::secret::Sensitive;
 use crate::domain::{Cluster, Format, base64};
@@ -33,7 +34,7 @@ pub(crate) fn digest(bytes: &[u8]) -> String {
 }
 
 /// Changes the accounts as `edit` says.
-pub(crate) async fn change(
+async fn change(
     app: &App,
     by: &Requester,
     edit: impl Fn(&mut AccessSpec) -> Result<(), String> + Send + Sync,
@@ -282,4 +283,18 @@ pub(crate) async fn update_provider(
         wish.revoke.as_ref().map_or(Ok(()), |grant| provider.revoke(grant))
     };
     change(app, by, edit).await
+}
+
+/// Sets for how long the audit log keeps its records. Nobody can switch it off.
+pub(crate) async fn limit_audit(
+    app: &App,
+    by: &Requester,
+    limits: AuditLimits,
+) -> Result<(), Error> {
+    limits.check().map_err(Error::invalid)?;
+    let set = |access: &mut AccessSpec| {
+        access.audit = Some(limits);
+        Ok(())
+    };
+    change(app, by, set).await
 }

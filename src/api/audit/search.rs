@@ -142,18 +142,13 @@ pub(in crate::api) async fn limits(State(ctx): State<Ctx>, ask: Ask) -> Result<R
     Ok(read.json(&json!(limits)))
 }
 
-/// `POST /x/v1/audit/limits`: for how long records are kept. Nobody can switch the log off.
+/// `POST /x/v1/audit/limits`: for how long records are kept.
 pub(in crate::api) async fn limit(
     State(ctx): State<Ctx>,
     ask: Ask,
     body: Bytes,
 ) -> Result<Response, Error> {
     let limits: AuditLimits = ask::typed(ask::json(&body, &[])?)?;
-    limits.check().map_err(Error::bad_request)?;
-    let set = |access: &mut crate::domain::access::AccessSpec| {
-        access.audit = Some(limits);
-        Ok(())
-    };
-    accounts::change(&ctx.app, &ask.by, set).await?;
+    accounts::limit_audit(&ctx.app, &ask.by, limits).await?;
     Ok(StatusCode::OK.into_response())
 }
