@@ -6,22 +6,23 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::Value;
 
-use super::access::{Issuers, Paces};
+use super::access::{Paces, ProviderWeb};
 use super::alarms::{self, Alarms};
 use super::ask::Ask;
 use super::engine::Engine;
+use super::engines::Engines;
 use super::error::Error;
 use super::events::EventHub;
 use super::hands::RemoteCommands;
-use super::local_images::UnknownImages;
-use super::standby;
-use super::switches::{self, SwitchesInHand};
-use super::{ApiControl, ApiDeps, images, map};
+use super::{ApiControl, ApiDeps, map};
 use crate::app::audit::Recent;
-use crate::app::{App, Freshness, rebalance};
+use crate::app::local_images::UnknownImages;
+use crate::app::logins::issuers::Issuers;
+use crate::app::volumes::standby;
+use crate::app::volumes::switches::{self, SwitchesInHand};
+use crate::app::{App, Freshness, images, rebalance};
 use crate::env::Scope;
 use crate::raft::Store;
-use crate::state::Change;
 
 pub(super) use crate::app::Read;
 
@@ -31,14 +32,12 @@ pub(super) struct Ctx {
     pub(super) app: App,
     pub(super) deps: Arc<ApiDeps>,
     pub(super) engine: Engine,
+    pub(super) engines: Arc<Engines>,
     pub(super) events: EventHub,
     pub(super) alarms: Alarms,
     pub(super) maps: map::Shown,
-    pub(super) unknown_images: UnknownImages,
     pub(super) commands: RemoteCommands,
-    pub(super) issuers: Issuers,
     pub(super) paces: Paces,
-    pub(super) switches: SwitchesInHand,
     pub(super) scope: Scope,
 }
 
@@ -48,37 +47,29 @@ impl Ctx {
         let engine = Engine::new(deps.engine.clone(), deps.env.clone(), scope.clone());
         let events = EventHub::start(&deps, &scope);
         let (alarms, maps) = (Alarms::default(), map::Shown::default());
+        let deps = Arc::new(deps);
+        let engines = Arc::new(Engines { own: engine.clone(), deps: Arc::clone(&deps) });
         let app = App {
             env: deps.env.clone(),
             control: Arc::<dyn ApiControl>::clone(&deps.control),
             store: deps.store.clone(),
+            dispatcher: deps.dispatcher.clone(),
             engine: Arc::new(engine.clone()),
+            images: Arc::<Engines>::clone(&engines),
+            unknown_images: UnknownImages::default(),
+            providers: Arc::new(ProviderWeb(Arc::clone(&deps.control))),
+            issuers: Issuers::default(),
             recent: Recent::default(),
+            switches: SwitchesInHand::default(),
             scope: scope.clone(),
         };
-        let (deps, unknown_images) = (Arc::new(deps), UnknownImages::default());
-        let (commands, issuers) = (RemoteCommands::default(), Issuers::default());
-        let paces = Paces::default();
-        let switches = SwitchesInHand::default();
-        let ctx = Self {
-            app,
-            deps,
-            engine,
-            events,
-            alarms,
-            maps,
-            unknown_images,
-            commands,
-            issuers,
-            paces,
-            switches,
-            scope,
-        };
+        let (commands, paces) = (RemoteCommands::default(), Paces::default());
+        let ctx = Self { app, deps, engine, engines, events, alarms, maps, commands, paces, scope };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
-        ctx.scope.spawn("second-copies", standby::run(ctx.clone()));
-        ctx.scope.spawn("switches", switches::run(ctx.clone()));
+        ctx.scope.spawn("second-copies", standby::run(ctx.app.clone()));
+        ctx.scope.spawn("switches", switches::run(ctx.app.clone()));
         ctx.scope.spawn("rebalance", rebalance::run(ctx.app.clone()));
-        ctx.scope.spawn("images", images::keep_room(ctx.clone()));
+        ctx.scope.spawn("images", images::keep_room(ctx.app.clone(), Arc::clone(&ctx.deps.usage)));
         ctx
     }
 
@@ -95,15 +86,6 @@ impl Ctx {
     /// Reads a view with everything that was committed before the request, as changes need it.
     pub(super) async fn read_to_change(&self) -> Result<Read, Error> {
         Ok(self.app.read_to_change().await?)
-    }
-
-    /// Changes the newest state, for handlers that decide by themselves.
-    pub(super) async fn change(
-        &self,
-        ask: &Ask,
-        decide: impl FnMut(&Read) -> Result<Vec<Change>, Error> + Send,
-    ) -> Result<(), Error> {
-        self.app.change_or(&ask.by, decide).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! The Docker Engine API for swarm mode, so that stock clients work. Requests for the rest of that
 //! API are forwarded to this node's engine.
 //!
-//! A request passes through `server` (socket) → `router` (version prefix, paths) → a handler, which
+//! A request passes through `server` (socket) → `router` (version prefix, the paths of `table`) → a handler, which
 //! decodes the request (`member_names`, serde into the domain's specs), calls a use case (`app`) and encodes
 //! what comes of it (`convert`). `engine` gets requests that do not concern the cluster.
 //!
@@ -32,7 +32,6 @@ pub(crate) mod fuzz;
 mod hands;
 mod images;
 mod instances;
-mod local_images;
 mod log_merge;
 mod log_source;
 mod map;
@@ -57,20 +56,16 @@ mod server;
 mod service_logs;
 mod service_spec;
 mod services;
-mod standby;
 mod status;
 mod swarm;
-mod switches;
 mod system;
+mod table;
 mod tasks;
-mod transfers;
 mod unsaid;
 mod usage;
-mod volume_backups;
-mod volume_space;
-mod volume_users;
 mod volumes;
 
+pub use crate::app::usage::UsageSource;
 use crate::app::{lookup, node_control};
 pub use log_source::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
 
@@ -81,7 +76,6 @@ pub use node_control::{
     RestoreRequest, Run,
 };
 pub use server::{Handle, LocalApi, RemoteApi, ServeError, serve};
-pub use usage::UsageSource;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -7,12 +7,17 @@
 
 pub(crate) mod accounts;
 pub(crate) mod admit;
+pub(crate) mod attachments;
 pub(crate) mod audit;
+pub(crate) mod backups;
 mod caller;
 pub(crate) mod cluster;
 pub(crate) mod credentials;
 mod error;
+pub(crate) mod images;
 pub(crate) mod instances;
+pub(crate) mod local_images;
+pub(crate) mod logins;
 pub(crate) mod lookup;
 pub(crate) mod names;
 pub(crate) mod network_rules;
@@ -22,9 +27,13 @@ pub(crate) mod node_control;
 pub(crate) mod nodes;
 pub(crate) mod payloads;
 pub(crate) mod places;
+pub(crate) mod reach;
 pub(crate) mod rebalance;
+pub(crate) mod rights;
 pub(crate) mod scaling;
 pub(crate) mod services;
+pub(crate) mod usage;
+pub(crate) mod volumes;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -36,7 +45,12 @@ use tokio::sync::watch;
 use self::audit::Recent;
 pub(crate) use self::caller::{Caller, Requester};
 pub(crate) use self::error::{Code, Error, Fault};
+use self::images::ImageStores;
+use self::local_images::UnknownImages;
+use self::logins::issuers::{Issuers, ProviderLine};
 use self::node_control::{ControlError, NodeControl, Participation};
+use self::volumes::switches::SwitchesInHand;
+use crate::dispatcher::{Dispatcher, NodeLines};
 use crate::domain::node::Role;
 use crate::domain::{RequestId, Revision};
 use crate::env::{Env, Scope};
@@ -63,6 +77,9 @@ const WAS_DEMOTED: &str = "This node has just been demoted to a worker, and it i
 pub(crate) trait LocalEngine: Send + Sync + Debug {
     /// The name of a network that the engine has; `None` if it has none or does not answer.
     fn network_name<'a>(&'a self, text: &'a str) -> BoxFuture<'a, Option<String>>;
+
+    /// The id of an image that the engine has; `None` as above.
+    fn image_id<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<String>>;
 }
 
 /// What use cases work with. Cheap to clone.
@@ -72,9 +89,16 @@ pub(crate) struct App {
     pub(crate) control: Arc<dyn NodeControl>,
     /// The replicated state; present while this node is a manager.
     pub(crate) store: watch::Receiver<Option<Store>>,
+    /// What leads to all nodes; present while this node is a manager.
+    pub(crate) dispatcher: watch::Receiver<Option<Dispatcher>>,
     pub(crate) engine: Arc<dyn LocalEngine>,
+    pub(crate) images: Arc<dyn ImageStores>,
+    pub(crate) unknown_images: UnknownImages,
+    pub(crate) providers: Arc<dyn ProviderLine>,
+    pub(crate) issuers: Issuers,
     /// What the audit log does not repeat.
     pub(crate) recent: Recent,
+    pub(crate) switches: SwitchesInHand,
     pub(crate) scope: Scope,
 }
 
@@ -122,6 +146,16 @@ impl App {
             }
             Participation::Pending | Participation::Active => Error::unavailable(IS_WORKER),
         })
+    }
+
+    /// The dispatcher of this manager.
+    pub(crate) fn dispatcher(&self) -> Result<Dispatcher, Error> {
+        self.dispatcher.borrow().clone().ok_or_else(Error::no_dispatcher)
+    }
+
+    /// The lines to the agents and engines of all nodes.
+    pub(crate) fn lines(&self) -> Result<NodeLines, Error> {
+        Ok(self.dispatcher()?.lines())
     }
 
     /// Reads a view that is as fresh as the request demands.
@@ -185,17 +219,8 @@ impl App {
     pub(crate) async fn change(
         &self,
         by: &Requester,
-        decide: impl FnMut(&Read) -> Result<Vec<Change>, Error> + Send,
+        mut decide: impl FnMut(&Read) -> Result<Vec<Change>, Error> + Send,
     ) -> Result<(), Error> {
-        self.change_or(by, decide).await
-    }
-
-    /// The same for those who have errors of their own.
-    pub(crate) async fn change_or<E: From<Error>>(
-        &self,
-        by: &Requester,
-        mut decide: impl FnMut(&Read) -> Result<Vec<Change>, E> + Send,
-    ) -> Result<(), E> {
         let mut attempt = 1;
         loop {
             let read = self.read_to_change().await?;
@@ -205,7 +230,7 @@ impl App {
             }
             match self.propose(&read.store, by, changes).await {
                 Err(error) if attempt < ATTEMPTS && error.is_overtaken() => attempt += 1,
-                outcome => return Ok(outcome.map(|_| ())?),
+                outcome => return outcome.map(|_| ()),
             }
         }
     }

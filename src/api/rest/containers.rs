@@ -9,19 +9,21 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::container_spec::ContainerBody;
 use super::{done, example};
 use crate::api::ask::{self, Ask};
-use crate::api::context::Ctx;
+use crate::api::context::{Ctx, json};
 use crate::api::error::Error;
-use crate::api::{convert, schemas, services};
+use crate::api::{convert, schemas};
+use crate::app::admit::set_registry_auth;
 use crate::app::places::{self, Hold, find};
-use crate::app::scaling;
+use crate::app::{scaling, services};
 use crate::domain::{Task, TaskState};
 use crate::health::name_of;
 use crate::state::State as Replicated;
 
 /// `GET /api/containers`.
-pub(super) async fn list(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
+pub(in crate::api) async fn list(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
     let with_ended = ask.params.switch("all")?;
     let all = tasks(&read.view).filter(|task| with_ended || task.is_live());
@@ -39,7 +41,7 @@ fn tasks(state: &Replicated) -> impl Iterator<Item = &Arc<Task>> {
 }
 
 /// `GET /api/containers/{id}`.
-pub(super) async fn inspect(
+pub(in crate::api) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -54,62 +56,21 @@ pub(super) async fn inspect(
 
 /// `POST /api/containers`: creates a service from the members of a container spec and a few of a
 /// service spec.
-pub(super) async fn create(
+pub(in crate::api) async fn create(
     State(ctx): State<Ctx>,
     ask: Ask,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let mut container = ask::json(&body, schemas::CONTAINER)?;
-    let mut spec = json!({ "Mode": {"Replicated": {"Replicas": 1}} });
-    for (name, place) in [
-        ("Name", "/Name"),
-        ("Labels", "/Labels"),
-        ("Replicas", "/Mode/Replicated/Replicas"),
-        ("Ports", "/EndpointSpec/Ports"),
-        ("Networks", "/TaskTemplate/Networks"),
-        ("Resources", "/TaskTemplate/Resources"),
-    ] {
-        if let Some(member) = take(&mut container, name) {
-            put(&mut spec, place, named(name, member));
-        }
-    }
-    let known = |name: &str| schemas::CONTAINER.iter().any(|(known, _)| *known == name);
-    if let Some(wrong) = container.as_object().and_then(|it| it.keys().find(|it| !known(it))) {
-        return Err(Error::bad_request(format!("invalid {wrong}: there is no such member")));
-    }
-    if !spec["Mode"]["Replicated"]["Replicas"].is_u64() {
-        return Err(Error::bad_request("invalid Replicas: a number such as 3 is expected"));
-    }
-    put(&mut spec, "/TaskTemplate/ContainerSpec", container);
-    services::create_from(&ctx, &ask, || ask::normalised(spec, schemas::SERVICE)).await
-}
-
-fn take(container: &mut Value, name: &str) -> Option<Value> {
-    let members = container.as_object_mut()?;
-    let found = members.keys().find(|it| it.eq_ignore_ascii_case(name))?.clone();
-    members.remove(&found)
-}
-
-/// Converts networks that are given by name only.
-fn named(name: &str, mut member: Value) -> Value {
-    if name == "Networks" {
-        for network in member.as_array_mut().into_iter().flatten().filter(|it| it.is_string()) {
-            *network = json!({ "Target": network });
-        }
-    }
-    member
-}
-
-fn put(spec: &mut Value, place: &str, member: Value) {
-    let mut at = spec;
-    for name in place.split('/').skip(1) {
-        at = &mut at[name];
-    }
-    *at = member;
+    let body = ContainerBody::decode(&body)?;
+    let draft = services::draft(&ctx.app, &ask.by).await?;
+    let mut spec = body.service(draft.name())?;
+    set_registry_auth(&mut spec, ask.registry_auth);
+    let created = services::create(&ctx.app, &ask.by, &draft, spec).await?;
+    Ok(json(StatusCode::CREATED, &convert::created_service(created)))
 }
 
 /// `POST /api/containers/{id}/stop`.
-pub(super) async fn stop(
+pub(in crate::api) async fn stop(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -119,7 +80,7 @@ pub(super) async fn stop(
 }
 
 /// `POST /api/containers/{id}/start`.
-pub(super) async fn start(
+pub(in crate::api) async fn start(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -129,7 +90,7 @@ pub(super) async fn start(
 }
 
 /// `POST /api/containers/{id}/restart`.
-pub(super) async fn restart(
+pub(in crate::api) async fn restart(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -139,7 +100,7 @@ pub(super) async fn restart(
 }
 
 /// `POST /api/containers/{id}/pause`.
-pub(super) async fn pause(
+pub(in crate::api) async fn pause(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -149,7 +110,7 @@ pub(super) async fn pause(
 }
 
 /// `POST /api/containers/{id}/unpause` and `/resume`.
-pub(super) async fn resume(
+pub(in crate::api) async fn resume(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -165,7 +126,7 @@ struct ScaleRequest {
 }
 
 /// `POST /api/containers/{id}/scale`.
-pub(super) async fn scale(
+pub(in crate::api) async fn scale(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -181,7 +142,7 @@ pub(super) async fn scale(
 }
 
 /// `DELETE /api/containers/{id}`.
-pub(super) async fn remove(
+pub(in crate::api) async fn remove(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
     ask: Ask,
@@ -191,7 +152,7 @@ pub(super) async fn remove(
 }
 
 /// `GET /api/health/containers`.
-pub(super) async fn health(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
+pub(in crate::api) async fn health(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
     let all = tasks(&read.view).filter(|it| it.is_live()).map(|task| health_of(&read.view, task));
     Ok(read.json(&all.collect()))
@@ -219,7 +180,7 @@ pub(super) fn health_of(state: &Replicated, task: &Task) -> Value {
 }
 
 /// An example body of [`create`].
-pub(super) fn example() -> Value {
+pub(in crate::api) fn example() -> Value {
     json!({
         "Name": "web",
         "Image": "nginx:1.27",
@@ -230,7 +191,7 @@ pub(super) fn example() -> Value {
 }
 
 /// An example item of [`health`].
-pub(super) fn healthy_example() -> Value {
+pub(in crate::api) fn healthy_example() -> Value {
     let (state, task) = example::state();
     health_of(&state, &task)
 }
