@@ -97,7 +97,10 @@ fn plain_service() {
                     "Type": "bind"
                   }
                 ],
-                "NetworkMode": "swarm-default"
+                "NetworkMode": "swarm-default",
+                "Sysctls": {
+                  "net.ipv4.tcp_mtu_probing": "1"
+                }
               },
               "Image": "nginx:1",
               "Labels": {
@@ -316,7 +319,8 @@ fn everything_that_a_spec_may_say() {
               "seccomp=unconfined"
             ],
             "Sysctls": {
-              "net.core.somaxconn": "1024"
+              "net.core.somaxconn": "1024",
+              "net.ipv4.tcp_mtu_probing": "1"
             },
             "Ulimits": [
               {
