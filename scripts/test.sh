@@ -69,9 +69,12 @@ quickstart() {
     ./scripts/quickstart.sh --down
 }
 power() {
-    # Each kind of log, and a start from every copy: two thousand power cuts.
-    export SWARM_POWER_IMAGES=${SWARM_POWER_IMAGES:-1000}
-    cargo test --locked --quiet --test power -- --nocapture --test-threads=2
+    local seed first=${SWARM_POWER_SEED:-1}
+    cargo test --locked --quiet --test power -- --nocapture --test-threads=2 --skip images::
+    # Each kind of log, and a start from every copy: two thousand power cuts. In ten processes, since each keeps 2 MiB for a cut.
+    for seed in $(seq "$first" $((first + 9))); do
+        SWARM_POWER_SEED=$seed SWARM_POWER_IMAGES=${SWARM_POWER_IMAGES:-100} cargo test --locked --quiet --test power -- --nocapture images::
+    done
 }
 chaos() {
     cargo test --locked --quiet --test e2e -- chaos:: --skip chaos_leaves_what_was_promised
