@@ -42,7 +42,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use crate::domain::network::DualSubnet;
 use crate::domain::network_rule::GuardedPlaces;
@@ -67,9 +66,6 @@ use published::HostPort;
 use rules::PieceKey;
 use underlay::Underlay;
 pub use underlay::{run as run_tunnel, run_relay};
-
-/// How often the ways to nodes behind NAT are looked at.
-const TEND_EVERY: Duration = Duration::from_secs(2);
 
 /// The settings of the overlay on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -256,8 +252,8 @@ impl Handle {
     async fn tend(&self) {
         let Inner { env, kernel, scope, underlay, .. } = &*self.inner;
         loop {
-            env.clock.sleep(TEND_EVERY).await;
-            underlay.tend((kernel, env, scope)).await;
+            let pause = underlay.tend((kernel, env, scope)).await;
+            env.clock.sleep(pause).await;
         }
     }
 

@@ -1,6 +1,6 @@
 //! WireGuard in the kernel. All calls but [`open`] block briefly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::io;
 use std::net::IpAddr;
@@ -70,17 +70,17 @@ impl TunnelState {
     /// A node that is to be tried at another place is removed and added: only then a new session begins at once. All others keep
     /// theirs, so that one with another key is heard as soon as its address belongs to this key.
     fn change(&self, wanted: &TunnelOrder) -> TunnelChange {
+        let peers = self.with_one_key_each(&wanted.peers);
         let is_as = |known: &KnownPeer, wish: &PeerOrder| {
-            let addrs: Vec<_> = addr(wish).into_iter().collect();
+            let addrs: Vec<_> = wish.addr.into_iter().collect();
             (&known.addrs, known.keepalive) == (&addrs, keepalive(wish)) && wish.go.is_none()
         };
-        let is_gone =
-            |key: &&TunnelKey| wanted.peers.get(*key).is_none_or(|wish| wish.go.is_some());
+        let is_gone = |key: &&TunnelKey| peers.get(*key).is_none_or(|wish| wish.go.is_some());
         let gone = self.peers.keys().filter(is_gone);
         let is_known = |key: &TunnelKey, wish: &PeerOrder| {
             self.peers.get(key).is_some_and(|known| is_as(known, wish))
         };
-        let come = wanted.peers.iter().filter(|(key, wish)| !is_known(key, wish));
+        let come = peers.iter().filter(|(key, wish)| !is_known(key, wish));
         TunnelChange {
             secret: (self.key != Some(wanted.secret.key())).then_some(wanted.secret.0),
             port: (self.port != wanted.at.port()).then_some(wanted.at.port()),
@@ -88,11 +88,22 @@ impl TunnelState {
             come: come.map(|(key, wish)| (*key, wish.clone())).collect(),
         }
     }
-}
 
-/// The kernel gives an address to one key alone; the one that a node will use next has to wait.
-fn addr(wish: &PeerOrder) -> Option<IpAddr> {
-    wish.addr.filter(|_| !wish.is_next)
+    /// The kernel gives an address to one key alone. The key that a node will use next gets it when the node is heard with it:
+    /// the managers tell that later, or not at all while they are away.
+    fn with_one_key_each(
+        &self,
+        wanted: &BTreeMap<TunnelKey, PeerOrder>,
+    ) -> BTreeMap<TunnelKey, PeerOrder> {
+        let is_heard = |key| self.peers.get(key).is_some_and(|known| known.sign.received > 0);
+        let turned = wanted.iter().filter(|(key, wish)| wish.is_next && is_heard(*key));
+        let turned: BTreeSet<IpAddr> = turned.filter_map(|(_, wish)| wish.addr).collect();
+        let settled = |wish: &PeerOrder| {
+            let addr = wish.addr.filter(|addr| wish.is_next == turned.contains(addr));
+            PeerOrder { addr, ..wish.clone() }
+        };
+        wanted.iter().map(|(key, wish)| (*key, settled(wish))).collect()
+    }
 }
 
 fn keepalive(wish: &PeerOrder) -> u16 {
@@ -181,7 +192,7 @@ fn write(change: &TunnelChange) -> Result<(), Error> {
 }
 
 fn peer(key: TunnelKey, wish: &PeerOrder) -> WireguardPeer {
-    let allowed = addr(wish).map(|addr| {
+    let allowed = wish.addr.map(|addr| {
         let (family, length) = match addr.is_ipv4() {
             true => (WireguardAddressFamily::Ipv4, 32),
             false => (WireguardAddressFamily::Ipv6, 128),
@@ -247,5 +258,38 @@ where
             let length = usize::try_from(answer.header.length).unwrap_or(usize::MAX);
             rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::keys::TunnelSecret;
+    use super::*;
+
+    #[test]
+    fn an_address_goes_to_the_next_key_as_soon_as_that_is_heard() {
+        let (secret, at) = (TunnelSecret([1; 32]), "192.0.2.1:4790".parse().unwrap());
+        let (old, new, addr) = (TunnelKey([2; 32]), TunnelKey([3; 32]), [192, 0, 2, 2].into());
+        let wish = |is_next| PeerOrder { addr: Some(addr), keeps_open: false, is_next, go: None };
+        let mut state = TunnelState { key: Some(secret.key()), port: 4790, peers: BTreeMap::new() };
+        let mut order =
+            TunnelOrder { secret, at, peers: [(old, wish(false)), (new, wish(true))].into() };
+        // Carries out the change, and says who has the address then.
+        let bring = |state: &mut TunnelState, order: &TunnelOrder| -> Vec<TunnelKey> {
+            let change = state.change(order);
+            state.peers.retain(|key, _| !change.gone.contains(key));
+            for (key, wish) in change.come {
+                state.peers.entry(key).or_default().addrs = wish.addr.into_iter().collect();
+            }
+            assert_eq!(state.change(order), TunnelChange::default());
+            state.peers.iter().filter(|(_, it)| it.addrs == [addr]).map(|(key, _)| *key).collect()
+        };
+        assert_eq!(bring(&mut state, &order), [old]);
+        state.peers.get_mut(&old).unwrap().sign.received = 999;
+        assert_eq!(bring(&mut state, &order), [old]);
+        state.peers.get_mut(&new).unwrap().sign.received = 148;
+        assert_eq!(bring(&mut state, &order), [new]);
+        order.peers = [(new, wish(false))].into();
+        assert_eq!(state.change(&order), TunnelChange { gone: vec![old], ..Default::default() });
     }
 }

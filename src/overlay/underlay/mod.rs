@@ -43,6 +43,12 @@ const SOCKET: &str = "tunnel.sock";
 
 /// How long the process that encrypts may take to end.
 const ROOM: Duration = Duration::from_millis(100);
+/// How often the node's key and the ways to the others are looked after.
+const TEND_EVERY: Duration = Duration::from_secs(2);
+/// The same while another node is about to change its key: the kernel drops its packets until that is noticed. A node that has
+/// not done so within a minute is probably away.
+const WATCH_EVERY: Duration = Duration::from_millis(20);
+const WATCH_FOR: Duration = Duration::from_secs(60);
 
 /// What an act on the tunnel needs.
 type TunnelTools<'a> = (&'a RouteSocket, &'a Env, &'a Scope);
@@ -70,6 +76,20 @@ struct FollowedPlan {
     keys: TunnelKeys,
     plan: Option<TunnelPlan>,
     searches: BTreeMap<TunnelKey, WaySearch>,
+    /// The keys that other nodes will use next, and since when they are known.
+    awaited: BTreeMap<TunnelKey, Duration>,
+}
+
+impl FollowedPlan {
+    /// How often to look whether other nodes use their next keys; not at all if none has one.
+    fn awaits_keys(&mut self, now: Duration) -> Option<Duration> {
+        let peers = self.plan.iter().flat_map(|plan| &plan.peers);
+        let next = peers.filter(|(_, peer)| peer.is_next).map(|(key, _)| *key);
+        self.awaited =
+            next.map(|key| (key, self.awaited.get(&key).copied().unwrap_or(now))).collect();
+        let latest = self.awaited.values().max()?;
+        Some(if now.saturating_sub(*latest) < WATCH_FOR { WATCH_EVERY } else { TEND_EVERY })
+    }
 }
 
 /// What the tunnel shall be, whoever encrypts.
@@ -109,7 +129,12 @@ impl Underlay {
             end: Mutex::new(end),
             is_key_old: AtomicBool::new(false),
             has_news: AtomicBool::new(false),
-            followed: tokio::sync::Mutex::new(FollowedPlan { keys, plan, searches }),
+            followed: tokio::sync::Mutex::new(FollowedPlan {
+                keys,
+                plan,
+                searches,
+                awaited: BTreeMap::new(),
+            }),
         }
     }
 
@@ -136,15 +161,19 @@ impl Underlay {
         self.is_key_old.store(true, Ordering::Relaxed);
     }
 
-    /// Looks after the node's key, and the ways to nodes behind NAT.
-    pub(super) async fn tend(&self, tools: TunnelTools<'_>) {
+    /// Looks after the nodes' keys, and the ways to nodes behind NAT. Returns when to do so again.
+    pub(super) async fn tend(&self, tools: TunnelTools<'_>) -> Duration {
         let mut followed = self.followed.lock().await;
         let changes = self.turn_key(tools.1, &mut followed);
         let plan = followed.plan.as_ref();
         let is_open = plan.is_some_and(|plan| plan.peers.values().any(|peer| peer.keeps_open));
-        if changes || is_open && is_there() {
+        // The process takes packets with either key.
+        let awaits = followed.awaits_keys(tools.1.clock.instant().0);
+        let awaits = awaits.filter(|_| self.end().cipher == Some(Cipher::Kernel));
+        if changes || (is_open || awaits.is_some()) && is_there() {
             self.follow(tools, &mut followed).await;
         }
+        awaits.unwrap_or(TEND_EVERY)
     }
 
     /// Announces another key, or begins to use it. Returns whether something has changed.
@@ -168,7 +197,7 @@ impl Underlay {
     }
 
     async fn follow(&self, tools: TunnelTools<'_>, followed: &mut FollowedPlan) {
-        let FollowedPlan { keys, plan, searches } = followed;
+        let FollowedPlan { keys, plan, searches, .. } = followed;
         let done = match &*plan {
             Some(plan) => self.steer(tools, (plan, &keys.now), searches).await.map(Some),
             None => Ok(None),
