@@ -4,7 +4,8 @@
 
 use std::borrow::Borrow;
 use std::fmt;
-use std::ops::RangeBounds;
+use std::iter::{from_fn, successors};
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use immutable_chunkmap::map::{Map, NodeRef};
@@ -87,12 +88,37 @@ impl<K: Ord + Clone, V> Table<K, V> {
         self.iter().map(|(_, row)| row)
     }
 
-    /// The rows in a range of keys, in order.
+    /// The rows in a range of keys, in order. The first one is found in O(log n).
     pub fn range<'a, R: RangeBounds<K> + 'a>(
         &'a self,
         keys: R,
     ) -> impl Iterator<Item = (&'a K, &'a Arc<V>)> {
-        self.rows.range(keys)
+        // The map's own `range` visits most of the tree, however few rows are in the range.
+        let is_before = |(key, _): &MapRow<'a, K, V>| match keys.start_bound() {
+            Bound::Included(start) => *key < start,
+            Bound::Excluded(start) => *key <= start,
+            Bound::Unbounded => false,
+        };
+        // The last tree node that begins before the range, and those that follow with their right subtrees.
+        let (mut first, mut ahead) = (None, Vec::new());
+        let mut below = self.rows.root();
+        while let Some(node) = below {
+            if node.pairs().next().as_ref().is_some_and(is_before) {
+                below = node.right();
+                first = Some(node);
+            } else {
+                below = node.left();
+                ahead.push(node);
+            }
+        }
+        let skipped = first.as_ref().map_or(0, |node| node.pairs().take_while(is_before).count());
+        let following = from_fn(move || {
+            let node = ahead.pop()?;
+            ahead.extend(successors(node.right(), NodeRef::left));
+            Some(node)
+        });
+        let rows = first.into_iter().chain(following).flat_map(|node| node.pairs());
+        rows.skip(skipped).take_while(move |(key, _)| keys.contains(key))
     }
 
     /// The keys, in order, whose rows differ between two tables or exist in one of them only. Rows
@@ -225,6 +251,8 @@ impl<'a, K: Ord + Clone, V> Walk<'a, K, V> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::cmp::Ordering;
     use std::collections::BTreeMap;
 
     use proptest::prelude::*;
@@ -250,7 +278,54 @@ mod tests {
         assert_eq!(table.differences(&before), [&9, &70_000]);
     }
 
+    #[test]
+    fn a_range_is_found_without_a_walk_over_the_table() {
+        thread_local!(static COMPARED: Cell<usize> = const { Cell::new(0) });
+        #[derive(Clone, PartialEq, Eq)]
+        struct Counted(u32);
+        impl Ord for Counted {
+            fn cmp(&self, other: &Self) -> Ordering {
+                COMPARED.set(COMPARED.get() + 1);
+                self.0.cmp(&other.0)
+            }
+        }
+        impl PartialOrd for Counted {
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
+        let mut table = Table::default();
+        (0..100_000).for_each(|key| drop(table.insert(Counted(key), Arc::new(()))));
+        for start in [0, 50_000, 99_997] {
+            COMPARED.set(0);
+            assert_eq!(table.range(Counted(start)..Counted(start + 3)).count(), 3);
+            assert!(COMPARED.get() <= 2 * CHUNK, "{} keys were compared", COMPARED.get());
+        }
+    }
+
+    fn bound() -> impl Strategy<Value = Bound<u32>> {
+        let key = || 0..3_000_u32;
+        let (included, excluded) =
+            (key().prop_map(Bound::Included), key().prop_map(Bound::Excluded));
+        prop_oneof![included, excluded, Just(Bound::Unbounded)]
+    }
+
     proptest! {
+        #[test]
+        fn a_range_has_the_rows_whose_keys_it_contains(
+            added in proptest::collection::vec(0..3_000_u32, 0..2_000),
+            (removed, length) in (0..3_000_u32, 0..1_000_u32),
+            ranges in proptest::collection::vec((bound(), bound()), 20),
+        ) {
+            let mut table = Table::default();
+            added.into_iter().for_each(|key| drop(table.insert(key, Arc::new(()))));
+            (removed..removed + length).for_each(|key| drop(table.remove(&key)));
+            for keys in ranges {
+                let expected = table.iter().filter(|(key, _)| keys.contains(key));
+                prop_assert!(table.range(keys).eq(expected), "{keys:?}");
+            }
+        }
+
         #[test]
         fn differences_are_what_comparing_every_row_finds(
             first in proptest::collection::btree_set(0..3_000_u32, 0..2_000),
