@@ -72,12 +72,12 @@ fn gateways(pass: &mut Pass<'_>) {
     let Some(network) = pass.default_network() else { return };
     let mut parts = pass.view.nodes_in(network).peekable();
     let (mut lacking, mut gone) = (Vec::new(), Vec::new());
-    for node in pass.roster.iter() {
-        while let Some(part) = parts.next_if(|part| part.node < node.id) {
+    for node in pass.roster.ids() {
+        while let Some(part) = parts.next_if(|part| part.node < node) {
             gone.push(part);
         }
-        if parts.next_if(|part| part.node == node.id).is_none() {
-            lacking.push(node.id);
+        if parts.next_if(|part| part.node == node).is_none() {
+            lacking.push(node);
         }
     }
     for part in gone.into_iter().chain(parts) {

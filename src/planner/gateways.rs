@@ -168,7 +168,7 @@ fn lead_in(pass: &mut Pass<'_>, plans: &[ServicePlan], leading: &BTreeSet<Networ
             continue;
         }
         let kept = waiting.get(network).copied().unwrap_or_default();
-        let nodes: Vec<_> = pass.roster.iter().map(|node| node.id).collect();
+        let nodes: Vec<_> = pass.roster.ids().collect();
         for node in nodes {
             let place = (*network, node);
             if has_part(pass, place) {

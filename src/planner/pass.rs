@@ -6,6 +6,7 @@
 //! state is valid after any prefix: the cluster, versions, nodes and networks, then services, claims, then
 //! tasks in the order in which they were touched, then removals, referring objects first.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +53,7 @@ pub(super) struct Pass<'a> {
     /// The cluster, if this pass changed it.
     cluster: Option<Arc<Cluster>>,
     /// All nodes, as this pass leaves them.
-    pub(super) roster: NodeRoster,
+    pub(super) roster: NodeRoster<'a>,
     /// Networks whose cursor moved.
     pub(super) networks: BTreeMap<NetworkId, Arc<Network>>,
     /// Removed networks that no task or service uses any more, with their last revision.
@@ -182,8 +183,9 @@ impl<'a> Pass<'a> {
     /// Removes a node; the later steps of this pass no longer see the node.
     pub(super) fn remove_node(&mut self, id: NodeId) {
         if let Some(place) = self.roster.place(id) {
-            let row = self.roster.rows.remove(place);
-            self.nodes_gone.push((id, row.node.meta.revision));
+            self.roster.ids.remove(place);
+            let node = self.roster.rows.remove(place);
+            self.nodes_gone.push((id, node.meta.revision));
         }
     }
 
@@ -226,9 +228,9 @@ impl<'a> Pass<'a> {
             batches.put(Object::SpecVersion(Arc::new(version)), Expect::Absent);
         }
         for row in std::mem::take(&mut self.roster.rows) {
-            if row.touched {
-                let expect = Expect::At(row.node.meta.revision);
-                batches.put(Object::Node(row.node), expect);
+            if let Cow::Owned(node) = row {
+                let expect = Expect::At(node.meta.revision);
+                batches.put(Object::Node(node), expect);
             }
         }
         for (id, _) in &self.networks_gone {
@@ -396,20 +398,19 @@ fn task_size(task: &Task) -> usize {
 
 /// All nodes in the order of their ids, as the pass leaves them.
 #[derive(Debug)]
-pub(super) struct NodeRoster {
-    rows: Vec<NodeSlot>,
+pub(super) struct NodeRoster<'a> {
+    /// The ids by themselves, so that a search reads no node.
+    ids: Vec<NodeId>,
+    /// Owned are those that the pass has changed.
+    rows: Vec<Cow<'a, Arc<Node>>>,
 }
 
-#[derive(Debug)]
-struct NodeSlot {
-    node: Arc<Node>,
-    touched: bool,
-}
-
-impl NodeRoster {
-    fn new(view: &View) -> Self {
-        let row = |node: &Arc<Node>| NodeSlot { node: Arc::clone(node), touched: false };
-        Self { rows: view.nodes.values().map(row).collect() }
+impl<'a> NodeRoster<'a> {
+    fn new(view: &'a View) -> Self {
+        let count = view.nodes.len();
+        let mut columns = (Vec::with_capacity(count), Vec::with_capacity(count));
+        columns.extend(view.nodes.iter().map(|(id, node)| (*id, Cow::Borrowed(node))));
+        Self { ids: columns.0, rows: columns.1 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -418,12 +419,17 @@ impl NodeRoster {
 
     /// The node at a position.
     pub(super) fn at(&self, place: usize) -> &Arc<Node> {
-        &self.rows[place].node
+        &self.rows[place]
+    }
+
+    /// The id of the node at a position.
+    pub(super) fn id(&self, place: usize) -> NodeId {
+        self.ids[place]
     }
 
     /// The position of a node.
     pub(super) fn place(&self, id: NodeId) -> Option<usize> {
-        self.rows.binary_search_by_key(&id, |row| row.node.id).ok()
+        self.ids.binary_search(&id).ok()
     }
 
     pub(super) fn get(&self, id: NodeId) -> Option<&Arc<Node>> {
@@ -431,19 +437,22 @@ impl NodeRoster {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Node>> {
-        self.rows.iter().map(|row| &row.node)
+        self.rows.iter().map(|row| &**row)
+    }
+
+    /// The ids of all nodes.
+    pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.ids.iter().copied()
     }
 
     /// Nodes that this pass changed.
     pub(super) fn touched(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.rows.iter().filter(|row| row.touched).map(|row| row.node.id)
+        self.rows.iter().filter(|row| matches!(row, Cow::Owned(_))).map(|row| row.id)
     }
 
     /// Changes a node.
     pub(super) fn edit(&mut self, place: usize, change: impl FnOnce(&mut Node)) {
-        let row = &mut self.rows[place];
-        change(Arc::make_mut(&mut row.node));
-        row.touched = true;
+        change(Arc::make_mut(self.rows[place].to_mut()));
     }
 
     /// Whether a node exists and is reachable.

@@ -94,7 +94,7 @@ impl Counts {
 
     /// Whether neither data nor a lack of addresses keeps the tasks to place from a node.
     pub(super) fn is_open(&self, pass: &Pass<'_>, place: usize) -> bool {
-        let is_open = || gateways::is_open(pass, &self.shut, pass.roster.at(place).id);
+        let is_open = || gateways::is_open(pass, &self.shut, pass.roster.id(place));
         !self.barred.contains(&place) && (self.shut.is_empty() || is_open())
     }
 

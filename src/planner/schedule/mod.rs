@@ -352,7 +352,7 @@ fn kind(pass: &Pass<'_>, plan: &mut ServicePlan, facts: &VersionFacts, place: us
     if facts.number == plan.service.current {
         return 0;
     }
-    usize::from(plan.is_outdated_on(pass, facts.number, Some(pass.roster.at(place).id)))
+    usize::from(plan.is_outdated_on(pass, facts.number, Some(pass.roster.id(place))))
 }
 
 /// Adds one task to the counts and the used resources of a node.
@@ -386,7 +386,7 @@ fn search(
 }
 
 fn assign(pass: &mut Pass<'_>, plan: &mut ServicePlan, member: usize, place: usize) {
-    let (now, node) = (pass.now, pass.roster.at(place).id);
+    let (now, node) = (pass.now, pass.roster.id(place));
     plan.edit(pass, member, |task| {
         task.node = Some(node);
         task.status.state = TaskState::Assigned;

@@ -154,7 +154,7 @@ impl ReservedResources {
     }
 
     /// Prepares [`Self::by_room`].
-    pub(super) fn arrange(&mut self, roster: &NodeRoster) {
+    pub(super) fn arrange(&mut self, roster: &NodeRoster<'_>) {
         let Self { nodes, order, .. } = self;
         let Some(changed) = &mut order.changed else {
             order.known = nodes.iter().map(NodeReservations::room).collect();
