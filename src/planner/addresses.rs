@@ -4,7 +4,8 @@
 //! unused for as long as possible, and for at least `Timing::address_rest` while the record of its
 //! last task exists.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,22 +14,32 @@ use super::pass::Pass;
 use super::schedule::ReservedResources;
 use crate::domain::task::TaskAddress;
 use crate::domain::{Network, NetworkId};
+use crate::state::View;
 
 /// The addresses that this pass has given out.
 #[derive(Debug, Default)]
 pub(super) struct Given {
-    /// In order: most addresses come in order, and go to the end.
-    addresses: BTreeMap<NetworkId, Vec<Ipv4Addr>>,
-    /// A range of each network in which no stored object has an address: the one in which the search is.
-    gaps: BTreeMap<NetworkId, Range<u32>>,
-    /// Networks without a free address.
-    full: BTreeSet<NetworkId>,
-    /// The number of free addresses of each network for which it was counted.
-    left: BTreeMap<NetworkId, u64>,
+    networks: BTreeMap<NetworkId, AddressSupply>,
     /// Whether another round may place more tasks: a task got no address because the last ones were
     /// reserved for gateways that may not be needed, or a task lost its node because no gateway
     /// address was left there.
     pub(super) try_again: bool,
+}
+
+/// The addresses of one network, as the pass leaves them.
+#[derive(Debug)]
+struct AddressSupply {
+    network: Arc<Network>,
+    /// The network's cursor, if an address was given out.
+    cursor: Option<u64>,
+    /// The addresses that were given out, in order.
+    given: Vec<Ipv4Addr>,
+    /// A range in which no stored object has an address: the one in which the search is.
+    gap: Range<u32>,
+    /// Whether the last search found no free address.
+    is_full: bool,
+    /// The number of free addresses, if it was counted.
+    left: Option<u64>,
 }
 
 /// Above this number, free addresses are estimated instead of counted.
@@ -36,87 +47,109 @@ const PLENTY: u64 = 1024;
 
 /// The next free address of a network.
 pub(super) fn next(pass: &mut Pass<'_>, id: NetworkId) -> Option<Ipv4Addr> {
-    if pass.given.full.contains(&id) {
-        return None;
-    }
-    let network = Arc::clone(network(pass, id)?);
-    let range = network.range();
-    let size = range.size();
-    let start = network.cursor % size;
-    let mut gap = pass.given.gaps.get(&id).cloned().unwrap_or_default();
-    let mut is_free = |addr: &Ipv4Addr| {
-        let number = u32::from(*addr);
-        if !gap.contains(&number) {
-            gap = pass.view.gap_from(id, *addr);
-        }
-        gap.contains(&number) && network.gives(*addr) && !is_kept(pass, id, *addr)
-    };
-    let found = (0..size).map(|step| (start + step) % size).find_map(|offset| {
-        let addr = range.nth(offset).filter(&mut is_free)?;
-        Some((addr, (offset + 1) % size))
-    });
-    pass.given.gaps.insert(id, gap);
-    let Some((addr, cursor)) = found else {
-        pass.given.full.insert(id);
-        return None;
-    };
-    let moved = pass.networks.entry(id).or_insert(network);
-    Arc::make_mut(moved).cursor = cursor;
-    let given = pass.given.addresses.entry(id).or_default();
-    if let Err(place) = given.binary_search(&addr) {
-        given.insert(place, addr);
-    }
-    pass.given.left.entry(id).and_modify(|left| *left = left.saturating_sub(1));
-    Some(addr)
+    pass.given.supply(pass.view, id)?.next(pass.view, pass.usage.as_ref())
 }
 
 /// Frees an address that this pass has given to a task that it takes back.
 pub(super) fn give_back(pass: &mut Pass<'_>, it: &TaskAddress) {
-    let (IpAddr::V4(addr), id) = (it.addr, it.network) else { return };
-    let given = pass.given.addresses.entry(id).or_default();
-    if let Ok(place) = given.binary_search(&addr) {
-        given.remove(place);
-        pass.given.full.remove(&id);
-        pass.given.left.entry(id).and_modify(|left| *left += 1);
+    let (IpAddr::V4(addr), Some(supply)) = (it.addr, pass.given.networks.get_mut(&it.network))
+    else {
+        return;
+    };
+    if let Ok(place) = supply.place(addr) {
+        supply.given.remove(place);
+        supply.is_full = false;
+        supply.left = supply.left.map(|left| left + 1);
     }
 }
 
 /// The number of free addresses of a network, or a lower estimate if there are more than
 /// [`PLENTY`].
 pub(super) fn left(pass: &mut Pass<'_>, id: NetworkId) -> u64 {
-    if let Some(left) = pass.given.left.get(&id) {
-        return *left;
+    if let Some(left) = pass.given.networks.get(&id).and_then(|it| it.left) {
+        return left;
     }
-    let Some(network) = network(pass, id).map(Arc::clone) else { return 0 };
-    let range = network.range();
-    let resting = pass.usage.as_ref().map_or(0, ReservedResources::resting);
-    let taken = pass.view.addresses_taken(id).count() + network.reserved.len();
-    let given: usize = pass.given.addresses.values().map(Vec::len).sum();
+    let (view, usage) = (pass.view, pass.usage.as_ref());
+    let given: usize = pass.given.networks.values().map(|it| it.given.len()).sum();
+    let Some(supply) = pass.given.supply(view, id) else { return 0 };
+    let range = supply.network.range();
+    let resting = usage.map_or(0, ReservedResources::resting);
+    let taken = view.addresses_taken(id).count() + supply.network.reserved.len();
     let used = taken + resting + given;
     let least = range.size().saturating_sub(3 + u64::try_from(used).unwrap_or(u64::MAX));
     let left = if least > PLENTY {
         least
     } else {
         let all = (0..range.size()).filter_map(|offset| range.nth(offset));
-        let free = all.filter(|addr| network.gives(*addr) && is_free(pass, id, *addr)).count();
+        let free = all.filter(|addr| supply.is_free(view, usage, *addr)).count();
         u64::try_from(free).unwrap_or(u64::MAX)
     };
-    pass.given.left.insert(id, left);
-    left
+    *supply.left.insert(left)
 }
 
-/// A network as the pass leaves it.
-fn network<'p>(pass: &'p Pass<'_>, id: NetworkId) -> Option<&'p Arc<Network>> {
-    pass.networks.get(&id).or_else(|| pass.view.networks.get(&id))
+impl Given {
+    /// The networks whose cursor moved.
+    pub(super) fn moved(&self) -> impl Iterator<Item = Network> + '_ {
+        let moved = |it: &AddressSupply| {
+            it.cursor.map(|cursor| Network { cursor, ..Network::clone(&it.network) })
+        };
+        self.networks.values().filter_map(moved)
+    }
+
+    fn supply(&mut self, view: &View, id: NetworkId) -> Option<&mut AddressSupply> {
+        Some(match self.networks.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => place.insert(AddressSupply {
+                network: Arc::clone(view.networks.get(&id)?),
+                cursor: None,
+                given: Vec::new(),
+                gap: 0..0,
+                is_full: false,
+                left: None,
+            }),
+        })
+    }
 }
 
-fn is_free(pass: &Pass<'_>, id: NetworkId, addr: Ipv4Addr) -> bool {
-    !is_kept(pass, id, addr) && pass.view.address_owner(id, IpAddr::V4(addr)).is_none()
-}
+impl AddressSupply {
+    fn next(&mut self, view: &View, usage: Option<&ReservedResources>) -> Option<Ipv4Addr> {
+        if self.is_full {
+            return None;
+        }
+        let range = self.network.range();
+        let size = range.size();
+        let start = self.cursor.unwrap_or(self.network.cursor) % size;
+        let found = (0..size).map(|step| (start + step) % size).find_map(|offset| {
+            let addr = range.nth(offset).filter(|addr| self.is_free(view, usage, *addr))?;
+            Some((addr, (offset + 1) % size))
+        });
+        self.is_full = found.is_none();
+        let (addr, cursor) = found?;
+        self.cursor = Some(cursor);
+        if let Err(place) = self.place(addr) {
+            self.given.insert(place, addr);
+        }
+        self.left = self.left.map(|left| left.saturating_sub(1));
+        Some(addr)
+    }
 
-/// Whether an address rests, or was given out by this pass.
-fn is_kept(pass: &Pass<'_>, id: NetworkId, addr: Ipv4Addr) -> bool {
-    let given = pass.given.addresses.get(&id);
-    given.is_some_and(|given| given.binary_search(&addr).is_ok())
-        || pass.usage.as_ref().is_some_and(|it| it.rests(id, IpAddr::V4(addr)))
+    /// Whether the network gives an address that nobody has and that does not rest.
+    fn is_free(&mut self, view: &View, usage: Option<&ReservedResources>, addr: Ipv4Addr) -> bool {
+        let (id, number) = (self.network.id, u32::from(addr));
+        if !self.gap.contains(&number) {
+            self.gap = view.gap_from(id, addr);
+        }
+        self.gap.contains(&number)
+            && self.network.gives(addr)
+            && self.place(addr).is_err()
+            && !usage.is_some_and(|it| it.rests(id, IpAddr::V4(addr)))
+    }
+
+    /// Searches among the addresses that were given out. Most come in order, and belong at the end.
+    fn place(&self, addr: Ipv4Addr) -> Result<usize, usize> {
+        match self.given.last() {
+            Some(last) if *last >= addr => self.given.binary_search(&addr),
+            Some(_) | None => Err(self.given.len()),
+        }
+    }
 }

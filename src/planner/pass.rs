@@ -22,8 +22,8 @@ use super::{Dirty, Effect, Observed, Plan};
 use crate::domain::node::{Availability, Reachability};
 use crate::domain::task::Restarts;
 use crate::domain::{
-    Cluster, Format, Network, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId,
-    SpecVersion, Task, Timestamp,
+    Cluster, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId, SpecVersion, Task,
+    Timestamp,
 };
 use crate::state::{Change, Expect, Object, ObjectKey, View};
 
@@ -54,8 +54,6 @@ pub(super) struct Pass<'a> {
     cluster: Option<Arc<Cluster>>,
     /// All nodes, as this pass leaves them.
     pub(super) roster: NodeRoster<'a>,
-    /// Networks whose cursor moved.
-    pub(super) networks: BTreeMap<NetworkId, Arc<Network>>,
     /// Removed networks that no task or service uses any more, with their last revision.
     pub(super) networks_gone: Vec<(NetworkId, Revision)>,
     /// New gateways of nodes in networks.
@@ -104,7 +102,6 @@ impl<'a> Pass<'a> {
             now: observed.now.max(view.clock),
             cluster: None,
             roster: NodeRoster::new(view),
-            networks: BTreeMap::new(),
             networks_gone: Vec::new(),
             parts: BTreeMap::new(),
             parts_gone: BTreeMap::new(),
@@ -233,12 +230,10 @@ impl<'a> Pass<'a> {
                 batches.put(Object::Node(node), expect);
             }
         }
-        for (id, _) in &self.networks_gone {
-            self.networks.remove(id);
-        }
-        for network in std::mem::take(&mut self.networks).into_values() {
+        let stays = |id| self.networks_gone.iter().all(|(gone, _)| *gone != id);
+        for network in self.given.moved().filter(|network| stays(network.id)) {
             let expect = Expect::At(network.meta.revision);
-            batches.put(Object::Network(network), expect);
+            batches.put(Object::Network(Arc::new(network)), expect);
         }
         for part in std::mem::take(&mut self.parts).into_values() {
             batches.put(Object::NetworkNode(Arc::new(part)), Expect::Absent);
