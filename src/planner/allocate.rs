@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use super::addresses::{left, next};
 use super::pass::Pass;
 use super::schedule::ReservedResources;
-use super::service_plan::ServicePlan;
+use super::service_plan::{PlannedTask, ServicePlan};
 use crate::domain::service::EndpointMode;
 use crate::domain::task::TaskAddress;
 use crate::domain::{Format, Meta, NetworkId, NetworkNode, TaskState};
@@ -21,9 +21,7 @@ pub(super) type Waiting = BTreeMap<NetworkId, u64>;
 
 pub(super) fn decide(pass: &mut Pass<'_>, plans: &mut [ServicePlan]) {
     gateways(pass);
-    let waits =
-        |plan: &ServicePlan| plan.members.iter().any(|it| it.is_live() && it.task.node.is_none());
-    if plans.iter().any(waits) {
+    if plans.iter().flat_map(|plan| &plan.members).any(PlannedTask::waits) {
         pass.usage = Some(ReservedResources::new(pass, plans));
     }
     let mut waiting = waiting(pass, plans);
@@ -31,7 +29,7 @@ pub(super) fn decide(pass: &mut Pass<'_>, plans: &mut [ServicePlan]) {
         let held_up = virtual_ips(pass, plan, &waiting).err().or_else(|| plan.held_up.clone());
         for place in 0..plan.members.len() {
             let member = &plan.members[place];
-            if member.is_live() && member.task.status.state == TaskState::New {
+            if member.is_live() && member.outline.state == TaskState::New {
                 match &held_up {
                     Some(why) => refuse(pass, plan, place, why.clone()),
                     None => address(pass, plan, place, &mut waiting),
@@ -59,7 +57,7 @@ pub(super) fn waiting(pass: &Pass<'_>, plans: &[ServicePlan]) -> Waiting {
     if pass.has_one_network() {
         return waiting;
     }
-    for member in members.filter(|it| it.is_live() && it.task.node.is_none()) {
+    for member in members.filter(|it| it.waits()) {
         for it in &member.task.addresses {
             *waiting.entry(it.network).or_default() += 1;
         }

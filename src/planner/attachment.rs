@@ -4,7 +4,7 @@ use super::pass::Pass;
 use super::service_plan::ServicePlan;
 
 pub(super) fn decide(_pass: &mut Pass<'_>, plan: &mut ServicePlan) {
-    let is_over = plan.members.iter().any(|it| !it.gone && it.task.status.state.is_terminal());
+    let is_over = plan.members.iter().any(|it| !it.gone && it.outline.state.is_terminal());
     if is_over && plan.spec.is_attachment() && !plan.service.removing {
         plan.edit_service(|service| service.removing = true);
     }

@@ -16,7 +16,7 @@ use super::addresses::Given;
 use super::ids::IdSource;
 use super::noted_services::NotedServices;
 use super::schedule::ReservedResources;
-use super::service_plan::{PlanOrigin, ServicePlan};
+use super::service_plan::{PlanOrigin, PlannedTask, ServicePlan};
 use super::stored_tasks::StoredTasks;
 use super::{Dirty, Effect, Observed, Plan};
 use crate::domain::node::{Availability, Reachability};
@@ -310,22 +310,18 @@ impl Batches {
     }
 
     fn tasks(&mut self, plans: Vec<ServicePlan>, view: &View) {
-        let mut touched: Vec<_> = plans
-            .into_iter()
-            .flat_map(|plan| plan.members)
-            .filter_map(|member| Some((member.touched?, member)))
-            .filter(|(_, member)| !(member.gone && member.origin == PlanOrigin::New))
-            // A step may undo the change of an earlier step: a task that equals the stored one is
-            // no change.
-            .filter(|(_, member)| {
-                let is_new = member.origin == PlanOrigin::New;
-                is_new || member.gone || view.task(member.task.id) != Some(&member.task)
-            })
-            .collect();
+        // A step may undo the change of an earlier step: a task that equals the stored one is no change.
+        let is_changed = |member: &PlannedTask| match member.origin {
+            PlanOrigin::New => !member.gone,
+            PlanOrigin::Stored => member.gone || view.task(member.task.id) != Some(&member.task),
+        };
+        let mut touched = Vec::with_capacity(plans.iter().map(|plan| plan.members.len()).sum());
+        let members = plans.into_iter().flat_map(|plan| plan.members);
+        touched.extend(members.filter(|member| member.touched.is_some() && is_changed(member)));
         // A task and the one that repeats it have the same order: the older one comes first.
-        touched.sort_by_key(|(order, _)| *order);
+        touched.sort_by_key(|member| member.touched);
         let mut last = None;
-        for (_, member) in touched {
+        for member in touched {
             let expect = match member.origin {
                 PlanOrigin::New => Expect::Absent,
                 PlanOrigin::Stored if member.only_desired && !member.gone => Expect::Present,

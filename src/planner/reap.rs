@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::pass::Pass;
 use super::restart::ended_at;
 use super::schedule::FAILURES_WINDOW;
-use super::service_plan::{ServicePlan, ended_itself};
+use super::service_plan::{PlanOrigin, ServicePlan, ended_itself};
 use super::turns;
 use crate::domain::task::Slot;
 use crate::domain::{Task, TaskState};
@@ -67,7 +67,12 @@ fn remove_service(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
 /// node.
 fn drop_removed(pass: &mut Pass<'_>, plan: &mut ServicePlan, slot: Range<usize>) {
     for place in slot {
-        let task = &plan.members[place].task;
+        let member = &plan.members[place];
+        // The node that a new task has just got exists.
+        if member.origin == PlanOrigin::New && member.is_live() && member.outline.has_node {
+            continue;
+        }
+        let task = &member.task;
         let lost_slot = match task.slot {
             Slot::Node(node) => pass.roster.place(node).is_none(),
             Slot::Number(_) => false,

@@ -246,8 +246,8 @@ pub(super) fn waits_for<'m>(
 pub(super) fn decide(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
     for slot in plan.slots() {
         for place in slot.clone() {
-            let task = &plan.members[place].task;
-            if !task.status.state.is_terminal() && task.desired != TaskState::Ready {
+            let PlannedTask { task, outline, .. } = &plan.members[place];
+            if !outline.state.is_terminal() && outline.desired != TaskState::Ready {
                 continue;
             }
             let task = Arc::clone(task);

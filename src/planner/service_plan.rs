@@ -55,6 +55,7 @@ pub(super) struct ServicePlan {
 /// A task of the plan.
 #[derive(Debug)]
 pub(super) struct PlannedTask {
+    /// Changed by [`ServicePlan::edit`], which keeps the outline true.
     pub(super) task: Arc<Task>,
     pub(super) origin: PlanOrigin,
     /// The task's position in the order of changes, if the task changed.
@@ -63,6 +64,30 @@ pub(super) struct PlannedTask {
     pub(super) only_desired: bool,
     /// Whether the task is to be deleted.
     pub(super) gone: bool,
+    pub(super) outline: TaskOutline,
+    /// Whether the member is the first one of its slot, if the members are sorted.
+    begins_slot: bool,
+}
+
+/// A copy of what steps ask about every task. A walk over many members is several times faster if it reads
+/// only the tasks that it has to do with.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TaskOutline {
+    pub(super) state: TaskState,
+    pub(super) desired: TaskState,
+    pub(super) has_node: bool,
+    is_live: bool,
+}
+
+impl TaskOutline {
+    fn of(task: &Task) -> Self {
+        Self {
+            state: task.status.state,
+            desired: task.desired,
+            has_node: task.node.is_some(),
+            is_live: task.is_live(),
+        }
+    }
 }
 
 /// The origin of a member.
@@ -94,8 +119,18 @@ impl PlannedTask {
     }
 
     /// Whether the task occupies its slot.
-    pub(super) fn is_live(&self) -> bool {
-        !self.gone && self.task.is_live()
+    pub(super) const fn is_live(&self) -> bool {
+        !self.gone && self.outline.is_live
+    }
+
+    /// The task's node.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        if self.outline.has_node { self.task.node } else { None }
+    }
+
+    /// Whether the task waits for a node.
+    pub(super) const fn waits(&self) -> bool {
+        self.is_live() && !self.outline.has_node
     }
 }
 
@@ -128,6 +163,8 @@ impl ServicePlan {
             touched: None,
             only_desired: true,
             gone: false,
+            outline: TaskOutline::of(task),
+            begins_slot: true,
         };
         let mut plan = Self {
             service: Arc::clone(service),
@@ -157,25 +194,26 @@ impl ServicePlan {
             return;
         }
         self.members.sort_by_key(PlannedTask::order);
+        let mut last = None;
+        for member in &mut self.members {
+            member.begins_slot = last.replace(member.place()) != Some(member.place());
+        }
     }
 
     /// Whether every place has exactly one task, which is live and of the current version.
     pub(super) fn is_plain(&mut self) -> bool {
         self.arrange();
         let current = self.service.current;
-        let is_one = |it: &PlannedTask| it.is_live() && it.task.spec == current;
-        let places = self.members.windows(2).all(|two| two[0].place() != two[1].place());
-        places && self.members.iter().all(is_one)
+        self.members.iter().all(|it| it.begins_slot && it.is_live() && it.task.spec == current)
     }
 
     /// The members of each slot, oldest first. Each run of a job has its own slots.
     pub(super) fn slots(&mut self) -> Vec<Range<usize>> {
         self.arrange();
-        let mut slots = Vec::new();
+        let mut slots = Vec::with_capacity(self.members.len());
         let mut start = 0;
         for end in 1..=self.members.len() {
-            let slot = self.members[start].place();
-            if self.members.get(end).is_none_or(|next| next.place() != slot) {
+            if self.members.get(end).is_none_or(|next| next.begins_slot) {
                 slots.push(start..end);
                 start = end;
             }
@@ -250,10 +288,10 @@ impl ServicePlan {
         change: impl FnOnce(&mut Task),
     ) {
         let member = &mut self.members[member];
-        // Of what the order depends on, only this ever changes.
-        let was_live = member.task.is_live();
         change(Arc::make_mut(&mut member.task));
-        self.is_arranged &= member.task.is_live() == was_live;
+        let before = std::mem::replace(&mut member.outline, TaskOutline::of(&member.task));
+        // Of what the order depends on, only this ever changes.
+        self.is_arranged &= member.outline.is_live == before.is_live;
         member.only_desired = false;
         if member.touched.is_none() {
             member.touched = Some(pass.touch());
@@ -309,6 +347,8 @@ impl ServicePlan {
             run: self.run,
         };
         let created = PlannedTask {
+            outline: TaskOutline::of(&task),
+            begins_slot: self.members.last().is_none_or(|it| it.place() != (slot, self.run)),
             task: Arc::new(task),
             origin: PlanOrigin::New,
             touched: Some(pass.touch()),

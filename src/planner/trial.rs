@@ -38,7 +38,7 @@ fn judge(pass: &mut Pass<'_>, plan: &mut ServicePlan) -> Trial {
     let (mut serves, mut fails) = (false, false);
     for place in 0..plan.members.len() {
         // Most tasks have not got that far, or all of them have.
-        if plan.members[place].task.status.state < TaskState::Running {
+        if plan.members[place].outline.state < TaskState::Running {
             continue;
         }
         let task = Arc::clone(&plan.members[place].task);

@@ -75,6 +75,7 @@ fn fill(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
     // These members keep their places while others are added.
     let ranges = plan.slots();
     let slots: Vec<_> = ranges.iter().map(|it| plan.members[it.start].place()).collect();
+    plan.members.reserve(next.len());
     for (run, number) in next.into_iter().rev() {
         let slot = Slot::Number(number);
         plan.run = run;
@@ -95,9 +96,8 @@ fn fill(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
 
 /// The tasks that are up to date and have no node.
 fn waiting(pass: &Pass<'_>, plan: &mut ServicePlan) -> Vec<usize> {
-    let waits = |it: &PlannedTask| it.is_live() && it.task.node.is_none();
     let all: Vec<usize> =
-        (0..plan.members.len()).filter(|place| waits(&plan.members[*place])).collect();
+        (0..plan.members.len()).filter(|place| plan.members[*place].waits()).collect();
     let is_new = |place: &usize| {
         let task = Arc::clone(&plan.members[*place].task);
         !plan.is_outdated(pass, &task)
@@ -119,7 +119,7 @@ pub(super) fn follow(pass: &mut Pass<'_>, plans: &mut [ServicePlan]) -> bool {
             _ => is_returned |= take_back(pass, plan),
         }
     }
-    let lacks_address = |it: &PlannedTask| it.is_live() && it.task.status.state == TaskState::New;
+    let lacks_address = |it: &PlannedTask| it.is_live() && it.outline.state == TaskState::New;
     has_grown || is_returned && plans.iter().flat_map(|it| &it.members).any(lacks_address)
 }
 

@@ -52,9 +52,9 @@ impl Counts {
         }
         self.nodes.resize(pass.roster.len(), Count::default());
         for member in 0..plan.members.len() {
-            let task = &plan.members[member].task;
-            let Some(place) = task.node.and_then(|id| pass.roster.place(id)) else { continue };
-            let task = Arc::clone(task);
+            let node = plan.members[member].node();
+            let Some(place) = node.and_then(|id| pass.roster.place(id)) else { continue };
+            let task = Arc::clone(&plan.members[member].task);
             if plan.members[member].is_live() {
                 let kind = usize::from(plan.is_outdated(pass, &task));
                 self.add(place, kind);

@@ -108,9 +108,9 @@ impl ReservedResources {
             if member.gone {
                 continue;
             }
-            if task.status.state.is_terminal() {
+            if member.outline.state.is_terminal() {
                 self.rest(pass, task);
-            } else if let Some(place) = task.node.and_then(|id| pass.roster.place(id)) {
+            } else if let Some(place) = member.node().and_then(|id| pass.roster.place(id)) {
                 let needs = pass.memory.tasks.needs().of(view, task.service, task.spec);
                 let found = &mut self.nodes[place];
                 enter(task, &needs, (&mut found.taken, &mut found.leaving));
