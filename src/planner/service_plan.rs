@@ -1,6 +1,7 @@
 //! A service with all its tasks, as a pass changes them.
 
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::claims::{ServiceClaims, writes_alone};
@@ -49,7 +50,7 @@ pub(super) struct ServicePlan {
     /// The run of a job that new tasks belong to; 0 for services without a schedule.
     pub(super) run: u64,
     /// The facts about each version in use; the current one first.
-    facts: Vec<Arc<VersionFacts>>,
+    facts: Vec<Rc<VersionFacts>>,
 }
 
 /// A task of the plan.
@@ -178,7 +179,7 @@ impl ServicePlan {
             claims: ServiceClaims::load(pass, &service.name),
             fences: Fences::default(),
             run: service.log.runs.last().map_or(0, |run| run.number),
-            facts: vec![Arc::new(VersionFacts::new(pass.view, version, &version.spec))],
+            facts: vec![Rc::new(VersionFacts::new(pass.view, version, &version.spec))],
         };
         plan.arrange();
         plan.claims.writes_alone = writes_alone(pass, &plan);
@@ -223,15 +224,15 @@ impl ServicePlan {
 
     /// The facts about a version of the spec; if the version is missing, those about the current
     /// one.
-    pub(super) fn facts(&mut self, pass: &Pass<'_>, number: VersionNumber) -> Arc<VersionFacts> {
+    pub(super) fn facts(&mut self, pass: &Pass<'_>, number: VersionNumber) -> Rc<VersionFacts> {
         if let Some(facts) = self.facts.iter().find(|it| it.number == number) {
-            return Arc::clone(facts);
+            return Rc::clone(facts);
         }
         let Some(version) = pass.view.spec(self.service.id, number) else {
-            return Arc::clone(&self.facts[0]);
+            return Rc::clone(&self.facts[0]);
         };
-        let facts = Arc::new(VersionFacts::new(pass.view, version, &self.spec));
-        self.facts.push(Arc::clone(&facts));
+        let facts = Rc::new(VersionFacts::new(pass.view, version, &self.spec));
+        self.facts.push(Rc::clone(&facts));
         facts
     }
 
@@ -244,7 +245,7 @@ impl ServicePlan {
     pub(super) fn adopt(&mut self, pass: &Pass<'_>, version: &SpecVersion) {
         self.spec = Arc::clone(&version.spec);
         self.claims.writes_alone = writes_alone(pass, self);
-        self.facts = vec![Arc::new(VersionFacts::new(pass.view, version, &version.spec))];
+        self.facts = vec![Rc::new(VersionFacts::new(pass.view, version, &version.spec))];
     }
 
     /// Whether a task runs another spec than the current one, as far as the difference calls for a

@@ -1,6 +1,7 @@
 //! The tasks of one service on each node, and what else bars nodes to them.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::candidates::{FoundNodes, NodesByValue};
@@ -74,7 +75,7 @@ impl Counts {
         pass: &mut Pass<'_>,
         plan: &mut ServicePlan,
         group: &AlikeTasks,
-    ) -> Arc<VersionFacts> {
+    ) -> Rc<VersionFacts> {
         let facts = plan.facts(pass, group.version);
         self.shut = gateways::shut(pass, &facts.demand.networks);
         self.barred = group.home.barred(pass);

@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::filter::refusal;
@@ -24,7 +25,7 @@ struct Resident {
     since: Timestamp,
     /// The positions of the service's plan and of the task there.
     at: (usize, usize),
-    facts: Arc<VersionFacts>,
+    facts: Rc<VersionFacts>,
 }
 
 /// What it costs to use a node: the highest priority that gives way, and the number of tasks.

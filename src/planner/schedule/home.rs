@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use super::volumes::{VolumeFinder, has_data};
 use crate::domain::service::VersionNumber;
+use crate::domain::task::Slot;
 use crate::domain::volume::{Away, HeldVolume};
-use crate::domain::{Claim, Node, NodeId, Task};
+use crate::domain::{Claim, Node, NodeId};
 use crate::planner::claims::{TiedVolume, tied_volumes};
 use crate::planner::facts::VersionFacts;
 use crate::planner::pass::Pass;
@@ -59,19 +60,19 @@ impl HomeSearch {
     }
 }
 
-/// The home of a waiting task.
+/// The home of a waiting task of a version in a slot.
 pub(super) fn of(
     pass: &Pass<'_>,
     plan: &mut ServicePlan,
-    task: &Task,
+    (version, slot): (VersionNumber, Slot),
     search: &mut HomeSearch,
 ) -> DataHome {
-    let facts = plan.facts(pass, task.spec);
-    let volumes = tied_volumes(pass, plan, &facts, task.slot);
+    let facts = plan.facts(pass, version);
+    let volumes = tied_volumes(pass, plan, &facts, slot);
     if volumes.is_empty() {
         return DataHome::Anywhere;
     }
-    let claimed = |it: &TiedVolume| plan.claims.get(task.slot, &it.source).map(Arc::clone);
+    let claimed = |it: &TiedVolume| plan.claims.get(slot, &it.source).map(Arc::clone);
     let (firm, loose): (Vec<_>, Vec<_>) = volumes.into_iter().partition(|it| it.tie.is_firm());
     let claims: Vec<Arc<Claim>> = firm.iter().filter_map(claimed).collect();
     // Of two volumes on two nodes the one that was written later counts.

@@ -17,7 +17,6 @@ mod volumes;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use counts::Counts;
@@ -160,36 +159,36 @@ fn groups(
 ) -> Vec<AlikeTasks> {
     let mut groups: Vec<AlikeTasks> = Vec::new();
     let starts_first = starts_first(plan);
-    for place in 0..plan.members.len() {
-        let task = &plan.members[place].task;
-        let waits = task.node.is_none() && task.status.state == TaskState::Pending;
-        if !waits || !plan.members[place].is_live() {
+    let attached_on = plan.spec.attached_on();
+    let mut is_added = vec![false; plan.members.len()];
+    for (place, is_added) in is_added.iter_mut().enumerate() {
+        let member = &plan.members[place];
+        if !member.waits() || member.outline.state != TaskState::Pending {
             continue;
         }
-        let task = Arc::clone(task);
-        let pinned = match task.slot {
+        let (version, slot) = (member.task.spec, member.task.slot);
+        *is_added = member.task.not_before == ADDED;
+        let pinned = match slot {
             Slot::Node(node) => Some(node),
-            Slot::Number(_) => plan.spec.attached_on().or_else(|| plan.service.moves_to(task.slot)),
+            Slot::Number(_) => attached_on.or_else(|| plan.service.moves_to(slot)),
         };
-        let home = match (pinned, fence::explain(pass, plan, &task)) {
+        let home = match (pinned, fence::explain(pass, plan, &member.task)) {
             (Some(_), _) => DataHome::Anywhere,
             (None, Some(reason)) => DataHome::Nowhere(reason),
-            (None, None) => home::of(pass, plan, &task, homes),
+            (None, None) => home::of(pass, plan, (version, slot), homes),
         };
         let pinned = pinned.or_else(|| home.only());
         let is_free = pinned.is_none() && home == DataHome::Anywhere;
-        let is_added = task.not_before == ADDED;
-        let bound = if starts_first && !is_added { Bound::Alike } else { Bound::All };
+        let bound = if starts_first && !*is_added { Bound::Alike } else { Bound::All };
         let alike = |it: &&mut AlikeTasks| {
-            let is_alike = it.version == task.spec && it.bound == bound;
+            let is_alike = it.version == version && it.bound == bound;
             is_alike && it.pinned.is_none() && it.home == DataHome::Anywhere
         };
-        match groups.iter_mut().find(alike).filter(|_| is_free) {
+        match is_free.then(|| groups.iter_mut().find(alike)).flatten() {
             Some(group) => group.members.push(place),
             None => {
                 let members = vec![place];
-                let (plan, version) = (index, task.spec);
-                groups.push(AlikeTasks { plan, version, pinned, home, bound, members });
+                groups.push(AlikeTasks { plan: index, version, pinned, home, bound, members });
             }
         }
     }
@@ -199,7 +198,7 @@ fn groups(
         (group.version != plan.service.current, starts_first && group.bound == Bound::All)
     });
     for group in &mut groups {
-        group.members.sort_by_key(|place| plan.members[*place].task.not_before == ADDED);
+        group.members.sort_by_key(|place| is_added[*place]);
     }
     groups
 }
@@ -222,8 +221,8 @@ fn place(
         true => Tree::default(),
         false => tree(pass, plan, group, (facts, usage, counts)),
     };
-    let mut waiting = std::mem::take(&mut group.members).into_iter();
-    for member in waiting.by_ref() {
+    let mut places = Vec::with_capacity(group.members.len());
+    while places.len() < group.members.len() {
         let mut chosen = None;
         if searched {
             usage.arrange(&pass.roster);
@@ -239,16 +238,16 @@ fn place(
                 judge(pass, plan, (facts, usage, counts), (rank.place, group.bound), refusal)
             });
         }
-        let Some(place) = chosen else {
-            group.members.push(member);
-            break;
-        };
-        assign(pass, plan, member, place);
+        let Some(place) = chosen else { break };
+        places.push(place);
         // One more task at a value of a label may close all its nodes, or open those of another.
         zones.add(pass.roster.at(place));
     }
     counts.zones = zones;
-    group.members.extend(waiting);
+    // The tasks come after all choices: they would push the nodes out of the processor's cache.
+    for (member, place) in group.members.drain(..places.len()).zip(places) {
+        assign(pass, plan, member, place);
+    }
 }
 
 /// Whether a search for each task of a group costs less than a heap of the nodes that may take it.

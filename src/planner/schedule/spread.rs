@@ -2,8 +2,7 @@
 //! level; then by their scores, then the smallest id.
 
 use std::cmp::Reverse;
-use std::collections::binary_heap::PeekMut;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use super::score::Scores;
 use crate::domain::Node;
@@ -26,7 +25,33 @@ pub(super) struct Tree {
     /// The number of nodes in this group that can take one more task.
     open: usize,
     branches: BTreeMap<String, Self>,
-    nodes: BinaryHeap<Reverse<Rank>>,
+    nodes: RankQueue,
+}
+
+/// Nodes, the best first. In an even spread, a node that took a task is the worst one then: such nodes wait in a
+/// line, which costs less than a heap.
+#[derive(Debug, Default)]
+struct RankQueue {
+    /// In order.
+    line: VecDeque<Rank>,
+    others: BinaryHeap<Reverse<Rank>>,
+}
+
+impl RankQueue {
+    fn push(&mut self, rank: Rank) {
+        match self.line.back() {
+            Some(last) if rank < *last => self.others.push(Reverse(rank)),
+            Some(_) | None => self.line.push_back(rank),
+        }
+    }
+
+    fn pop(&mut self) -> Option<Rank> {
+        match (self.line.front(), self.others.peek()) {
+            (Some(first), Some(Reverse(other))) if first < other => self.line.pop_front(),
+            (_, Some(_)) => self.others.pop().map(|Reverse(rank)| rank),
+            (_, None) => self.line.pop_front(),
+        }
+    }
 }
 
 impl Tree {
@@ -50,7 +75,7 @@ impl Tree {
                     .or_default()
                     .insert(labels, node, tasks, rank);
             }
-            (None, Some(rank)) => self.nodes.push(Reverse(rank)),
+            (None, Some(rank)) => self.nodes.push(rank),
             (None, None) => {}
         }
     }
@@ -77,13 +102,10 @@ impl Tree {
             let open = branch.open;
             branch.take_below(zones, level + 1, assign);
             self.open -= open - branch.open;
-        } else if let Some(mut top) = self.nodes.peek_mut() {
-            match assign(top.0) {
-                Some(rank) => top.0 = rank,
-                None => {
-                    PeekMut::pop(top);
-                    self.open -= 1;
-                }
+        } else if let Some(best) = self.nodes.pop() {
+            match assign(best) {
+                Some(rank) => self.nodes.push(rank),
+                None => self.open -= 1,
             }
         }
         self.tasks += 1;
@@ -96,5 +118,28 @@ impl Tree {
         };
         self.open > 0
             && (zones.is_empty() || self.branches.is_empty() || self.branches.iter().any(permits))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_best_node_comes_first(steps in prop::collection::vec(any::<Option<u8>>(), 0..200)) {
+            let (mut queue, mut heap) = (RankQueue::default(), BinaryHeap::new());
+            for (place, step) in steps.into_iter().enumerate() {
+                if let Some(score) = step {
+                    let rank = Rank { scores: [score.into(); 5], place };
+                    queue.push(rank);
+                    heap.push(Reverse(rank));
+                } else {
+                    prop_assert_eq!(queue.pop().map(Reverse), heap.pop());
+                }
+            }
+        }
     }
 }
