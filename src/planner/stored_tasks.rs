@@ -2,7 +2,6 @@
 //! the last one that asked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::domain::service::VersionNumber;
@@ -26,7 +25,6 @@ pub(super) struct StoredTasks {
     unplaced: BTreeSet<(ServiceId, TaskId)>,
     /// Ended tasks whose addresses may not be used again yet, with the time of their last change.
     ended: BTreeMap<TaskId, Timestamp>,
-    needs: NeedsByVersion,
 }
 
 /// What the stored tasks of a node use.
@@ -40,12 +38,12 @@ pub(super) struct NodeSums {
     young: Vec<Timestamp>,
 }
 
-/// The needs of each version of a service: what a version reserves never changes.
-#[derive(Clone, Debug, Default)]
-pub(super) struct NeedsByVersion {
-    known: BTreeMap<(ServiceId, VersionNumber), Arc<Needs>>,
-    /// The version that was looked up last: tasks often come service by service.
-    last: Option<((ServiceId, VersionNumber), Arc<Needs>)>,
+/// The needs of versions of services. Only the last one is kept: tasks often come service by service, and to
+/// find a version among those of all services costs as much as to read its spec.
+#[derive(Debug)]
+pub(super) struct NeedsByVersion<'a> {
+    state: &'a State,
+    last: Option<((ServiceId, VersionNumber), Needs)>,
 }
 
 impl StoredTasks {
@@ -63,37 +61,35 @@ impl StoredTasks {
             return self.begin(view);
         };
         (self.view, self.now) = (Some(view.clone()), now);
+        let (mut then, mut needs) = (NeedsByVersion::new(&before), NeedsByVersion::new(view));
         for id in view.nodes.differences(&before.nodes) {
             match (self.nodes.binary_search_by_key(id, |it| it.0), view.nodes.get(id)) {
                 (Ok(place), None) => drop(self.nodes.remove(place)),
                 (Err(place), Some(_)) => {
                     self.nodes.insert(place, (*id, NodeSums::default()));
-                    before.tasks_on(*id).for_each(|task| self.enter(&before, task));
+                    before.tasks_on(*id).for_each(|task| self.enter(&mut then, task));
                 }
                 (Ok(_), Some(_)) | (Err(_), None) => {}
             }
         }
         for id in view.tasks.differences(&before.tasks) {
             if let Some(task) = before.tasks.get(id) {
-                self.strike(&before, task);
+                self.strike(&mut then, task);
             }
             if let Some(task) = view.tasks.get(id) {
-                self.enter(view, task);
+                self.enter(&mut needs, task);
             }
         }
         self.ended.retain(|_, at| at.after(address_rest) > now);
-        for version in view.specs.differences(&before.specs) {
-            self.needs.known.remove(version);
-            self.needs.last = None;
-        }
     }
 
     fn begin(&mut self, view: &View) {
         self.nodes = view.nodes.values().map(|node| (node.id, NodeSums::default())).collect();
-        view.tasks_by_service.iter().for_each(|(_, task)| self.enter(view, task));
+        let mut needs = NeedsByVersion::new(view);
+        view.tasks_by_service.iter().for_each(|(_, task)| self.enter(&mut needs, task));
     }
 
-    fn enter(&mut self, state: &State, task: &Task) {
+    fn enter(&mut self, needs: &mut NeedsByVersion<'_>, task: &Task) {
         if task.node.is_none() {
             self.unplaced.insert((task.service, task.id));
         }
@@ -105,9 +101,9 @@ impl StoredTasks {
             return;
         }
         let Some(place) = self.place(task) else { return };
-        let needs = self.needs.of(state, task.service, task.spec);
+        let needs = needs.of(task);
         let sums = &mut self.nodes[place].1;
-        enter(task, &needs, (&mut sums.taken, &mut sums.leaving));
+        enter(task, needs, (&mut sums.taken, &mut sums.leaving));
         if task.is_live() && is_young(task, self.now) {
             let now = self.now;
             sums.young.retain(|born| now.since(*born) < YOUNG);
@@ -116,7 +112,7 @@ impl StoredTasks {
     }
 
     /// Undoes [`Self::enter`].
-    fn strike(&mut self, state: &State, task: &Task) {
+    fn strike(&mut self, needs: &mut NeedsByVersion<'_>, task: &Task) {
         if task.node.is_none() {
             self.unplaced.remove(&(task.service, task.id));
         }
@@ -125,9 +121,9 @@ impl StoredTasks {
             return;
         }
         let Some(place) = self.place(task) else { return };
-        let needs = self.needs.of(state, task.service, task.spec);
+        let needs = needs.of(task);
         let sums = &mut self.nodes[place].1;
-        strike(task, &needs, (&mut sums.taken, &mut sums.leaving));
+        strike(task, needs, (&mut sums.taken, &mut sums.leaving));
         let born = |it: &Timestamp| task.is_live() && *it == task.meta.created_at;
         if let Some(at) = sums.young.iter().position(born) {
             sums.young.swap_remove(at);
@@ -152,10 +148,6 @@ impl StoredTasks {
     pub(super) fn ended(&self) -> impl Iterator<Item = TaskId> + '_ {
         self.ended.keys().copied()
     }
-
-    pub(super) const fn needs(&mut self) -> &mut NeedsByVersion {
-        &mut self.needs
-    }
 }
 
 impl NodeSums {
@@ -166,31 +158,17 @@ impl NodeSums {
     }
 }
 
-impl NeedsByVersion {
-    /// What each task of a version needs; nothing if the version is not stored.
-    pub(super) fn of(
-        &mut self,
-        state: &State,
-        service: ServiceId,
-        number: VersionNumber,
-    ) -> Arc<Needs> {
-        let key = (service, number);
-        if let Some((_, needs)) = self.last.as_ref().filter(|it| it.0 == key) {
-            return Arc::clone(needs);
-        }
-        let known = self.known.get(&key).map(Arc::clone);
-        let needs = match known {
-            Some(needs) => needs,
-            None => {
-                // A rollback's version is stored with the plan: the next pass must not remember nothing.
-                let Some(version) = state.spec(service, number) else { return Arc::default() };
-                let needs = Arc::new(Needs::of(&version.spec));
-                self.known.insert(key, Arc::clone(&needs));
-                needs
-            }
-        };
-        self.last = Some((key, Arc::clone(&needs)));
-        needs
+impl<'a> NeedsByVersion<'a> {
+    pub(super) const fn new(state: &'a State) -> Self {
+        Self { state, last: None }
+    }
+
+    /// What a task needs; nothing if its version is not stored.
+    pub(super) fn of(&mut self, task: &Task) -> &Needs {
+        let (state, key) = (self.state, (task.service, task.spec));
+        self.last.take_if(|(known, _)| *known != key);
+        let read = || state.specs.get(&key).map(|it| Needs::of(&it.spec)).unwrap_or_default();
+        &self.last.get_or_insert_with(|| (key, read())).1
     }
 }
 

@@ -11,7 +11,7 @@ use crate::domain::{Format, NetworkId, Node, ServiceId, Task, TaskId, Timestamp}
 use crate::planner::abreast::Abreast;
 use crate::planner::pass::{NodeRoster, Pass};
 use crate::planner::service_plan::{PlanOrigin, PlannedTask, ServicePlan};
-use crate::planner::stored_tasks::{NodeSums, enter, is_young, strike};
+use crate::planner::stored_tasks::{NeedsByVersion, NodeSums, enter, is_young, strike};
 use crate::state::company::ServiceCompany;
 use crate::state::fit::{Needs, Taken};
 
@@ -84,9 +84,9 @@ impl ReservedResources {
     }
 
     /// Enters what the pass has changed, and the addresses that rest.
-    fn follow(&mut self, pass: &mut Pass<'_>, plans: &[ServicePlan]) {
+    fn follow(&mut self, pass: &Pass<'_>, plans: &[ServicePlan]) {
         let (view, now) = (pass.view, pass.now);
-        let mut changed = BTreeSet::new();
+        let (mut changed, mut needs) = (BTreeSet::new(), NeedsByVersion::new(view));
         for member in plans.iter().flat_map(|plan| &plan.members).filter(|it| it.touched.is_some())
         {
             let task = &member.task;
@@ -98,9 +98,9 @@ impl ReservedResources {
                 if stored.status.state.is_terminal() {
                     changed.insert(stored.id);
                 } else if let Some(place) = stored.node.and_then(|id| pass.roster.place(id)) {
-                    let needs = pass.memory.tasks.needs().of(view, stored.service, stored.spec);
+                    let needs = needs.of(stored);
                     let found = &mut self.nodes[place];
-                    strike(stored, &needs, (&mut found.taken, &mut found.leaving));
+                    strike(stored, needs, (&mut found.taken, &mut found.leaving));
                     found.young -=
                         u32::from(stored.is_live() && is_young(stored, now)).min(found.young);
                 }
@@ -111,9 +111,9 @@ impl ReservedResources {
             if member.outline.state.is_terminal() {
                 self.rest(pass, task);
             } else if let Some(place) = member.node().and_then(|id| pass.roster.place(id)) {
-                let needs = pass.memory.tasks.needs().of(view, task.service, task.spec);
+                let needs = needs.of(task);
                 let found = &mut self.nodes[place];
-                enter(task, &needs, (&mut found.taken, &mut found.leaving));
+                enter(task, needs, (&mut found.taken, &mut found.leaving));
                 found.young += u32::from(task.is_live() && is_young(task, now));
             }
         }
