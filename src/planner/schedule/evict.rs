@@ -5,7 +5,7 @@
 //! nothing stops twice for one task, and it is kept from tasks of lower priority.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -13,11 +13,13 @@ use super::filter::refusal;
 use super::{AlikeTasks, Counts, ReservedResources, kind, places, take};
 use crate::domain::placement::labels::priority_of;
 use crate::domain::policy::RestartCondition;
-use crate::domain::{Service, Task, TaskState, Timestamp};
+use crate::domain::{NodeId, Service, ServiceSpec, TaskState, Timestamp};
 use crate::planner::facts::VersionFacts;
 use crate::planner::pass::Pass;
 use crate::planner::service_plan::ServicePlan;
+use crate::planner::stored_tasks::NeedsByVersion;
 use crate::state::filter::UnfitCause;
+use crate::state::fit::Needs;
 
 /// A task that could give way.
 struct Resident {
@@ -68,7 +70,7 @@ pub(super) fn decide(
     stuck: &[AlikeTasks],
     (usage, counts): (&mut ReservedResources, &mut Counts),
 ) -> BTreeSet<usize> {
-    let (mut stopped, mut hosts) = (BTreeSet::new(), None);
+    let (mut stopped, mut hosts, mut lesser) = (BTreeSet::new(), None, BTreeMap::new());
     for group in stuck {
         let plan = &mut plans[group.plan];
         if plan.priority() <= usage.company.least {
@@ -92,7 +94,13 @@ pub(super) fn decide(
         }
         if !pass.has_all_services {
             let priority = plan.priority();
-            if has_lesser(pass, plans, priority, &full) {
+            let lesser = lesser.entry(priority).or_insert_with(|| below(pass, plans, priority));
+            let (plan, of) = (&mut plans[group.plan], (&*facts, &*usage, &*counts));
+            let can_be_cleared = |place: usize| {
+                let found = usage.at(place).cleared(&lesser[place]);
+                lesser[place].0 > 0 && refusal(pass, plan, group, of, (place, &found)).is_none()
+            };
+            if full.into_iter().any(can_be_cleared) {
                 pass.lacks_services = true;
                 return stopped;
             }
@@ -169,32 +177,50 @@ const fn frees_itself(cause: UnfitCause) -> bool {
     matches!(cause, Resources | Ports | Network | Engine)
 }
 
-/// Whether a task of a lower priority is on one of these nodes.
-fn has_lesser(pass: &Pass<'_>, plans: &[ServicePlan], priority: i32, full: &[usize]) -> bool {
-    let is_there = |task: &Task| {
-        let place = task.node.and_then(|id| pass.roster.place(id));
-        task.is_live() && place.is_some_and(|place| full.binary_search(&place).is_ok())
-    };
-    let planned = |plan: &ServicePlan| {
-        plan.priority() < priority && plan.members.iter().any(|it| is_there(&it.task))
-    };
-    let stored = |service: &Arc<Service>| {
-        let spec = pass.view.current_spec(service);
-        let is_planned = plans.binary_search_by_key(&service.id, |it| it.service.id).is_ok();
-        spec.is_some_and(|spec| priority_of(&spec.labels) < priority)
-            && !is_planned
-            && pass.view.tasks_of(service.id).any(|it| is_there(it))
-    };
-    plans.iter().any(planned) || pass.view.services.values().any(stored)
+/// Whether the tasks of a service may stop for others. Tasks that would not run again stay.
+fn can_give_way(service: &Service, spec: &ServiceSpec) -> bool {
+    let runs_once = spec.restart_policy().condition == Some(RestartCondition::None);
+    !runs_once && !spec.is_attachment() && !service.removing
 }
 
-/// The tasks on each node that can give way, those first that are to stay longest. Tasks that would
-/// not run again stay.
+/// The number of tasks on each node that can give way to those of a priority, and what they need. It tells whether
+/// a pass with plans for all services is worth its cost.
+fn below(pass: &Pass<'_>, plans: &mut [ServicePlan], priority: i32) -> Vec<(u32, Needs)> {
+    let mut sums = vec![(0, Needs::default()); pass.roster.len()];
+    let mut add = |node: Option<NodeId>, needs: &Needs| {
+        if let Some(place) = node.and_then(|id| pass.roster.place(id)) {
+            sums[place].0 += 1;
+            sums[place].1.add(needs);
+        }
+    };
+    let is_lesser = |service: &&Arc<Service>| {
+        let is_planned = plans.binary_search_by_key(&service.id, |it| it.service.id).is_ok();
+        let spec = pass.view.current_spec(service).filter(|_| !is_planned);
+        spec.is_some_and(|it| priority_of(&it.labels) < priority && can_give_way(service, it))
+    };
+    let mut needs = NeedsByVersion::new(pass.view);
+    let services = pass.view.services.values().filter(is_lesser);
+    for task in services.flat_map(|it| pass.view.tasks_of(it.id)).filter(|it| it.is_live()) {
+        add(task.node, needs.of(task));
+    }
+    for plan in plans {
+        if plan.priority() >= priority || !can_give_way(&plan.service, &plan.spec) {
+            continue;
+        }
+        let live = plan.members.iter().filter(|it| it.is_live());
+        let live: Vec<_> = live.map(|it| (it.task.node, it.task.spec)).collect();
+        for (node, version) in live {
+            add(node, &plan.facts(pass, version).demand.needs);
+        }
+    }
+    sums
+}
+
+/// The tasks on each node that can give way, those first that are to stay longest.
 fn residents(pass: &Pass<'_>, plans: &mut [ServicePlan]) -> Vec<Vec<Resident>> {
     let mut residents: Vec<Vec<Resident>> = (0..pass.roster.len()).map(|_| Vec::new()).collect();
     for (index, plan) in plans.iter_mut().enumerate() {
-        let runs_once = plan.spec.restart_policy().condition == Some(RestartCondition::None);
-        if runs_once || plan.spec.is_attachment() || plan.service.removing {
+        if !can_give_way(&plan.service, &plan.spec) {
             continue;
         }
         for member in 0..plan.members.len() {

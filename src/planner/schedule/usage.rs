@@ -312,6 +312,14 @@ impl NodeReservations {
         is_any.then(|| Self { taken: self.taken.freed(&self.leaving), ..self.clone() })
     }
 
+    /// The resources in use once the tasks have ended that are to stop, and a number of live ones with these needs.
+    pub(super) fn cleared(&self, (count, needs): &(u32, Needs)) -> Self {
+        let mut taken = self.taken.freed(&self.leaving);
+        taken.remove(needs);
+        taken.tasks = taken.tasks.saturating_sub(*count);
+        Self { taken, ..self.clone() }
+    }
+
     /// The node without any tasks.
     pub(super) fn emptied(&self) -> Self {
         Self { taken: Taken::default(), ..self.clone() }
