@@ -92,11 +92,12 @@ fn gateways(pass: &mut Pass<'_>) {
 }
 
 /// Whether a network has an address for one more task or service besides those reserved for the
-/// gateways of waiting tasks.
-fn has_room(pass: &mut Pass<'_>, id: NetworkId, waiting: u64) -> bool {
+/// gateways of waiting tasks, and of `more` tasks.
+fn has_room(pass: &mut Pass<'_>, id: NetworkId, waiting: &Waiting, more: u64) -> bool {
     if pass.default_network() == Some(id) {
         return true;
     }
+    let waiting = waiting.get(&id).copied().unwrap_or_default() + more;
     // This runs for each new task, so nodes are counted only where addresses are scarce.
     let left = left(pass, id);
     if left > waiting {
@@ -136,8 +137,7 @@ fn virtual_ips(
             all.push(*known);
             continue;
         }
-        let kept = waiting.get(network).copied().unwrap_or_default();
-        let found = has_room(pass, *network, kept).then(|| next(pass, *network)).flatten();
+        let found = has_room(pass, *network, waiting, 0).then(|| next(pass, *network)).flatten();
         match found {
             Some(addr) => all.push(TaskAddress { network: *network, addr: IpAddr::V4(addr) }),
             None => outcome = Err(no_address(pass, *network)),
@@ -151,16 +151,14 @@ fn virtual_ips(
 
 /// Gives a new task its addresses, all or none of them.
 fn address(pass: &mut Pass<'_>, plan: &mut ServicePlan, place: usize, waiting: &mut Waiting) {
-    let version = plan.members[place].task.spec;
-    let facts = plan.facts(pass, version);
+    let facts = plan.facts(pass, plan.members[place].outline.version);
     if let Some(gone) = facts.demand.spec.cluster_networks().find(|it| !pass.view.has_network(it)) {
         refuse(pass, plan, place, format!("network {gone} not found"));
         return;
     }
     let mut addresses = Vec::with_capacity(facts.demand.networks.len());
     for network in &facts.demand.networks {
-        let wait = waiting.get(network).copied().unwrap_or_default() + 1;
-        let found = has_room(pass, *network, wait).then(|| next(pass, *network)).flatten();
+        let found = has_room(pass, *network, waiting, 1).then(|| next(pass, *network)).flatten();
         let Some(addr) = found else {
             let text = no_address(pass, *network);
             refuse(pass, plan, place, text);
@@ -168,7 +166,8 @@ fn address(pass: &mut Pass<'_>, plan: &mut ServicePlan, place: usize, waiting: &
         };
         addresses.push(TaskAddress { network: *network, addr: IpAddr::V4(addr) });
     }
-    for network in &facts.demand.networks {
+    let default = pass.default_network();
+    for network in facts.demand.networks.iter().filter(|it| Some(**it) != default) {
         *waiting.entry(*network).or_default() += 1;
     }
     let now = pass.now;

@@ -29,6 +29,10 @@ enum Fence {
 }
 
 impl Fences {
+    pub(super) fn is_empty(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
     /// Whether a task may still run although its node is not heard from.
     pub(super) fn hold(&self, task: TaskId) -> bool {
         self.tasks.contains_key(&task)
@@ -79,7 +83,7 @@ fn judge(pass: &mut Pass<'_>, plan: &mut ServicePlan, task: &Task) -> Option<Fen
 
 /// Why a task cannot have a node yet: an earlier one of its place may still run elsewhere.
 pub(super) fn explain(pass: &Pass<'_>, plan: &ServicePlan, task: &Task) -> Option<String> {
-    if plan.fences.tasks.is_empty() {
+    if plan.fences.is_empty() {
         return None;
     }
     let mut earlier = plan.members.iter().filter(|it| it.task.slot == task.slot && !it.gone);

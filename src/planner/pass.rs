@@ -320,8 +320,14 @@ impl Batches {
         touched.extend(members.filter(|member| member.touched.is_some() && is_changed(member)));
         // A task and the one that repeats it have the same order: the older one comes first.
         touched.sort_by_key(|member| member.touched);
+        // All tasks are read first: in a loop as short as this, the processor fetches many at a time.
         let mut last = None;
-        for member in touched {
+        let read = |member: &PlannedTask| {
+            let place = Some((member.task.service, member.task.slot));
+            (task_size(&member.task), std::mem::replace(&mut last, place) == place)
+        };
+        let found: Vec<_> = touched.iter().map(read).collect();
+        for (member, (bytes, is_joined)) in touched.into_iter().zip(found) {
             let expect = match member.origin {
                 PlanOrigin::New => Expect::Absent,
                 PlanOrigin::Stored if member.only_desired && !member.gone => Expect::Present,
@@ -329,13 +335,11 @@ impl Batches {
             };
             // A plan may be cut off after any batch, so the stop of a task and its replacement go
             // into the same batch, however full that batch is.
-            let place = Some((member.task.service, member.task.slot));
-            let is_joined = std::mem::replace(&mut last, place) == place;
             let before = if is_joined { std::mem::take(&mut self.bytes) } else { 0 };
             if member.gone {
                 self.delete(ObjectKey::Task(member.task.id), expect);
             } else {
-                self.put(Object::Task(member.task), expect);
+                self.push(Change::Put { object: Object::Task(member.task), expect }, bytes);
             }
             self.bytes += before;
         }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 
 use super::pass::Pass;
 use super::restart::first_desired;
@@ -64,9 +63,10 @@ fn renew(pass: &mut Pass<'_>, plan: &mut ServicePlan, slot: Slot, wish: PlaceWis
     }
     plan.run = plan.members[members.start].task.run;
     let desired = first_desired(pass, plan, members, ADDED);
+    let known = plan.members.len();
     plan.create(pass, slot, desired, ADDED);
-    if let Some(created) = plan.members.last_mut() {
-        Arc::make_mut(&mut created.task).spec = version;
+    if known < plan.members.len() {
+        plan.edit(pass, known, |task| task.spec = version);
     }
 }
 

@@ -69,7 +69,7 @@ fn drop_removed(pass: &mut Pass<'_>, plan: &mut ServicePlan, slot: Range<usize>)
     for place in slot {
         let member = &plan.members[place];
         // The node that a new task has just got exists.
-        if member.origin == PlanOrigin::New && member.is_live() && member.outline.has_node {
+        if member.origin == PlanOrigin::New && member.is_live() && !member.waits() {
             continue;
         }
         let task = &member.task;

@@ -178,8 +178,9 @@ pub(super) fn refill(
     let known = plan.members.len();
     plan.create(pass, slot, desired, not_before);
     // A place that was stopped gets no task.
-    if let (Some(last), Some(created)) = (last, plan.members.get_mut(known)) {
-        Arc::make_mut(&mut created.task).restarts = pass.restarts_after(&last);
+    if let Some(last) = last.filter(|_| known < plan.members.len()) {
+        let restarts = pass.restarts_after(&last);
+        plan.edit(pass, known, |task| task.restarts = restarts);
     }
 }
 

@@ -74,18 +74,38 @@ pub(super) struct PlannedTask {
 /// only the tasks that it has to do with.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TaskOutline {
+    pub(super) version: VersionNumber,
     pub(super) state: TaskState,
     pub(super) desired: TaskState,
-    pub(super) has_node: bool,
+    pub(super) footing: Footing,
+    /// Whether the task replaces no other: see [`ADDED`].
+    pub(super) is_added: bool,
     is_live: bool,
+}
+
+/// How far it is settled on which node a task runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Footing {
+    /// The task has no node, and its slot is a number.
+    Loose,
+    /// The task has no node, and its slot names one.
+    Named,
+    /// The task has a node.
+    Placed,
 }
 
 impl TaskOutline {
     fn of(task: &Task) -> Self {
         Self {
+            version: task.spec,
             state: task.status.state,
             desired: task.desired,
-            has_node: task.node.is_some(),
+            footing: match (task.node, task.slot) {
+                (Some(_), _) => Footing::Placed,
+                (None, Slot::Node(_)) => Footing::Named,
+                (None, Slot::Number(_)) => Footing::Loose,
+            },
+            is_added: task.not_before == ADDED,
             is_live: task.is_live(),
         }
     }
@@ -126,12 +146,12 @@ impl PlannedTask {
 
     /// The task's node.
     pub(super) fn node(&self) -> Option<NodeId> {
-        if self.outline.has_node { self.task.node } else { None }
+        if self.outline.footing == Footing::Placed { self.task.node } else { None }
     }
 
     /// Whether the task waits for a node.
-    pub(super) const fn waits(&self) -> bool {
-        self.is_live() && !self.outline.has_node
+    pub(super) fn waits(&self) -> bool {
+        self.is_live() && self.outline.footing != Footing::Placed
     }
 }
 
@@ -205,7 +225,9 @@ impl ServicePlan {
     pub(super) fn is_plain(&mut self) -> bool {
         self.arrange();
         let current = self.service.current;
-        self.members.iter().all(|it| it.begins_slot && it.is_live() && it.task.spec == current)
+        self.members
+            .iter()
+            .all(|it| it.begins_slot && it.is_live() && it.outline.version == current)
     }
 
     /// The members of each slot, oldest first. Each run of a job has its own slots.
@@ -370,9 +392,9 @@ impl ServicePlan {
         let restarts = pass.restarts_after(&self.members[member].task);
         let known = self.members.len();
         self.create(pass, slot, desired, not_before);
-        if let Some(created) = self.members.get_mut(known) {
-            let created_task = Arc::make_mut(&mut created.task);
-            (created_task.spec, created_task.restarts) = (version, restarts);
+        if known < self.members.len() {
+            self.edit(pass, known, |task| (task.spec, task.restarts) = (version, restarts));
+            let created = &mut self.members[known];
             created.touched = touched.or(created.touched);
         }
     }

@@ -29,7 +29,7 @@ pub(super) use usage::ReservedResources;
 use super::facts::VersionFacts;
 use super::fence;
 use super::pass::Pass;
-use super::service_plan::{ADDED, ServicePlan};
+use super::service_plan::{Footing, ServicePlan, TaskOutline};
 use super::turns::starts_first;
 use crate::domain::placement::labels::Filling;
 use crate::domain::service::VersionNumber;
@@ -159,27 +159,21 @@ fn groups(
 ) -> Vec<AlikeTasks> {
     let mut groups: Vec<AlikeTasks> = Vec::new();
     let starts_first = starts_first(plan);
-    let attached_on = plan.spec.attached_on();
-    let mut is_added = vec![false; plan.members.len()];
-    for (place, is_added) in is_added.iter_mut().enumerate() {
-        let member = &plan.members[place];
-        if !member.waits() || member.outline.state != TaskState::Pending {
+    let is_tied =
+        plan.spec.is_attachment() || !plan.service.places.is_empty() || !plan.fences.is_empty();
+    for place in 0..plan.members.len() {
+        let TaskOutline { version, state, footing, is_added, .. } = plan.members[place].outline;
+        if !plan.members[place].waits() || state != TaskState::Pending {
             continue;
         }
-        let (version, slot) = (member.task.spec, member.task.slot);
-        *is_added = member.task.not_before == ADDED;
-        let pinned = match slot {
-            Slot::Node(node) => Some(node),
-            Slot::Number(_) => attached_on.or_else(|| plan.service.moves_to(slot)),
+        let is_tied =
+            is_tied || footing == Footing::Named || !plan.facts(pass, version).ties.is_empty();
+        let (pinned, home) = match is_tied {
+            true => whereabouts(pass, plan, place, homes),
+            false => (None, DataHome::Anywhere),
         };
-        let home = match (pinned, fence::explain(pass, plan, &member.task)) {
-            (Some(_), _) => DataHome::Anywhere,
-            (None, Some(reason)) => DataHome::Nowhere(reason),
-            (None, None) => home::of(pass, plan, (version, slot), homes),
-        };
-        let pinned = pinned.or_else(|| home.only());
         let is_free = pinned.is_none() && home == DataHome::Anywhere;
-        let bound = if starts_first && !*is_added { Bound::Alike } else { Bound::All };
+        let bound = if starts_first && !is_added { Bound::Alike } else { Bound::All };
         let alike = |it: &&mut AlikeTasks| {
             let is_alike = it.version == version && it.bound == bound;
             is_alike && it.pinned.is_none() && it.home == DataHome::Anywhere
@@ -198,9 +192,30 @@ fn groups(
         (group.version != plan.service.current, starts_first && group.bound == Bound::All)
     });
     for group in &mut groups {
-        group.members.sort_by_key(|place| is_added[*place]);
+        group.members.sort_by_key(|place| plan.members[*place].outline.is_added);
     }
     groups
+}
+
+/// The only node on which a waiting task may run, if it is fixed, and where its data lets it run.
+fn whereabouts(
+    pass: &Pass<'_>,
+    plan: &mut ServicePlan,
+    member: usize,
+    homes: &mut HomeSearch,
+) -> (Option<NodeId>, DataHome) {
+    let task = &plan.members[member].task;
+    let (version, slot) = (task.spec, task.slot);
+    let pinned = match slot {
+        Slot::Node(node) => Some(node),
+        Slot::Number(_) => plan.spec.attached_on().or_else(|| plan.service.moves_to(slot)),
+    };
+    let home = match (pinned, fence::explain(pass, plan, task)) {
+        (Some(_), _) => DataHome::Anywhere,
+        (None, Some(reason)) => DataHome::Nowhere(reason),
+        (None, None) => home::of(pass, plan, (version, slot), homes),
+    };
+    (pinned.or_else(|| home.only()), home)
 }
 
 /// Places as many tasks of a group as fit; the others stay in the group.

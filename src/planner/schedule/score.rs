@@ -72,12 +72,13 @@ fn fewness(it: &Prospect) -> u32 {
 }
 
 /// The scores of a node.
-pub(super) fn scores(filling: Filling, prospect: &Prospect) -> Scores {
-    let scores = match filling {
-        Filling::Spread => SPREAD,
-        Filling::Pack => PACK,
-    };
-    scores.map(|score| score(prospect))
+pub(super) fn scores(filling: Filling, it: &Prospect) -> Scores {
+    // Spelled out, the calls are inlined; those of `map` are not.
+    let by = |[a, b, c, d, e]: [Score; 5]| [a(it), b(it), c(it), d(it), e(it)];
+    match filling {
+        Filling::Spread => by(SPREAD),
+        Filling::Pack => by(PACK),
+    }
 }
 
 /// What orders nodes before a service is known: the last scores of an even spread.
