@@ -24,7 +24,7 @@ use swarm::domain::placement::Placement;
 use swarm::domain::placement::labels::PRIORITY;
 use swarm::domain::resources::{Reservations, ResourceRequirements};
 use swarm::domain::secret::Sensitive;
-use swarm::domain::service::{Mode, TaskTemplate};
+use swarm::domain::service::{EndpointSpec, Mode, PortConfig, PublishMode, TaskTemplate};
 use swarm::domain::usage::Usage;
 use swarm::domain::volume::HeldVolume;
 use swarm::domain::{
@@ -485,30 +485,57 @@ fn evictions() {
             Size { nodes, networks: 0, services: nodes / 10, replicas: 200, kind: Kind::Lowly };
         let (mut state, ..) = place_all(&size);
         start_all(&mut state);
-        let id = ServiceId::from_bytes(id(3_000_000));
         let mut spec = ServiceSpec { name: "high".to_owned(), ..ServiceSpec::default() };
         spec.mode = Mode::Replicated { replicas: Some(100) };
         reserve(&mut spec.task_template, 2_000_000_000);
         spec.labels.insert(PRIORITY.to_owned(), "1".to_owned());
-        let (row, version) = Service::create(id, spec, Format::NEWEST);
-        let changes =
-            vec![put(Object::Service(Arc::new(row))), put(Object::SpecVersion(Arc::new(version)))];
-        let now = state.clock.after(Duration::from_millis(1));
-        let events = commit(&mut state, now, changes);
-        let dirty = Dirty::from_events(&View::new(state.clone()), &events);
+        let dirty = create(&mut state, 3_000_000, spec);
         let mut rows = Rows { tenth: tenth.take(), ..Rows::default() };
         println!("{}", size.title());
-        let facts = observed(&state, 1);
-        let (plan, time) = timed(&mut Planner::default(), &state, &facts, &dirty);
+        let mut planner = Planner::default();
+        let (plan, time) = timed(&mut planner, &state, &observed(&state, 1), &dirty);
         rows.row("the pass that stops others", time, &format!("{} changes", count(&plan)));
         run_all(&mut state, plan);
-        let mut dirty = Dirty::none();
-        dirty.mark(ObjectKey::Service(id));
         let facts = observed(&state, 2);
-        let (plan, time) = timed(&mut Planner::default(), &state, &facts, &dirty);
-        rows.row("a pass while they wait", time, &format!("{} changes", count(&plan)));
+        for (what, planner) in [
+            ("a pass while they wait, by a new planner", &mut Planner::default()),
+            ("the same, by the planner of the pass before", &mut planner),
+        ] {
+            let (plan, time) = timed(planner, &state, &facts, &dirty);
+            rows.row(what, time, &format!("{} changes", count(&plan)));
+        }
+        let (plan, time) = wait_in_vain(&mut planner, &mut state);
+        let note = format!("{} changes", count(&plan));
+        rows.row("a pass while a task waits that no eviction helps", time, &note);
         tenth = Some(rows.times);
     }
+}
+
+/// Plans while a task waits for a host port that a service of its own priority has on every node.
+fn wait_in_vain(planner: &mut Planner, state: &mut State) -> (Plan, Duration) {
+    for (seed, mode) in [(20, Mode::Global {}), (21, Mode::Replicated { replicas: Some(1) })] {
+        let port = PortConfig {
+            published_port: 80,
+            publish_mode: PublishMode::Host,
+            ..PortConfig::default()
+        };
+        let endpoint_spec = Some(EndpointSpec { ports: vec![port], ..EndpointSpec::default() });
+        let name = format!("port{seed}");
+        let spec = ServiceSpec { name, mode, endpoint_spec, ..ServiceSpec::default() };
+        let dirty = create(state, 3_000_000 + u64::from(seed), spec);
+        let (plan, _) = timed(planner, state, &observed(state, seed), &dirty);
+        run_all(state, plan);
+    }
+    timed(planner, state, &observed(state, 22), &Dirty::none())
+}
+
+/// Creates a service, and returns what is dirty then.
+fn create(state: &mut State, number: u64, spec: ServiceSpec) -> Dirty {
+    let (row, version) = Service::create(ServiceId::from_bytes(id(number)), spec, Format::NEWEST);
+    let changes =
+        vec![put(Object::Service(Arc::new(row))), put(Object::SpecVersion(Arc::new(version)))];
+    let events = commit(state, state.clock.after(Duration::from_millis(1)), changes);
+    Dirty::from_events(&View::new(state.clone()), &events)
 }
 
 fn main() {
