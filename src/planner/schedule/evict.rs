@@ -273,3 +273,45 @@ fn offer(
     let first = losers.first().map(|index| there[*index].priority)?;
     Some(((first, losers.len()), losers))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::placement::labels::PRIORITY;
+    use crate::domain::resources::{Reservations, ResourceRequirements};
+    use crate::planner::{Dirty, Observed, PlannerMemory, run};
+    use crate::state::fixtures::{
+        cluster, commit, create, network, node, part, placed, service, service_id, version,
+    };
+    use crate::state::{ObjectKey, State, View};
+
+    /// Whether a pass asks for all services if a task of priority 1 needs CPUs on a node with four, of which a task of
+    /// priority 0 has one and a task of priority 2 has two.
+    fn asks_for_all(cpus: i64) -> bool {
+        let mut host = node(1);
+        host.description.as_mut().unwrap().resources.nano_cpus = 4;
+        let mut changes =
+            vec![create(cluster()), create(network(1)), create(host), create(part(1, 1))];
+        for (number, priority, nano_cpus) in [(1, 0, 1), (2, 2, 2), (3, 1, cpus)] {
+            let mut spec = ServiceSpec::default();
+            spec.labels.insert(PRIORITY.to_owned(), priority.to_string());
+            let reservations = Some(Reservations { nano_cpus, ..Reservations::default() });
+            spec.task_template.resources =
+                Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
+            changes.extend([create(service(number, 1)), create(version(number, 1, spec))]);
+        }
+        changes.extend([1, 2].map(|number| create(placed(number, number, 1, TaskState::Running))));
+        let mut state = State::default();
+        commit(&mut state, changes).0.unwrap();
+        let (view, observed, mut dirty) = (View::new(state), Observed::default(), Dirty::none());
+        dirty.mark(ObjectKey::Service(service_id(3)));
+        run(Pass::new((&view, &observed), &dirty, &mut PlannerMemory::default()), &dirty).is_none()
+    }
+
+    #[test]
+    fn a_pass_takes_all_services_only_if_an_eviction_makes_room() {
+        assert!(!asks_for_all(1), "there is room");
+        assert!(asks_for_all(2));
+        assert!(!asks_for_all(3), "too little can give way");
+    }
+}
