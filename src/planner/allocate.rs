@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use super::addresses::{left, next};
 use super::pass::Pass;
 use super::schedule::ReservedResources;
-use super::service_plan::ServicePlan;
+use super::service_plan::{PlannedTask, ServicePlan};
 use crate::domain::service::EndpointMode;
 use crate::domain::task::TaskAddress;
 use crate::domain::{Format, Meta, NetworkId, NetworkNode, TaskState};
@@ -21,9 +21,7 @@ pub(super) type Waiting = BTreeMap<NetworkId, u64>;
 
 pub(super) fn decide(pass: &mut Pass<'_>, plans: &mut [ServicePlan]) {
     gateways(pass);
-    let waits =
-        |plan: &ServicePlan| plan.members.iter().any(|it| it.is_live() && it.task.node.is_none());
-    if plans.iter().any(waits) {
+    if plans.iter().flat_map(|plan| &plan.members).any(PlannedTask::waits) {
         pass.usage = Some(ReservedResources::new(pass, plans));
     }
     let mut waiting = waiting(pass, plans);
@@ -31,7 +29,7 @@ pub(super) fn decide(pass: &mut Pass<'_>, plans: &mut [ServicePlan]) {
         let held_up = virtual_ips(pass, plan, &waiting).err().or_else(|| plan.held_up.clone());
         for place in 0..plan.members.len() {
             let member = &plan.members[place];
-            if member.is_live() && member.task.status.state == TaskState::New {
+            if member.is_live() && member.outline.state == TaskState::New {
                 match &held_up {
                     Some(why) => refuse(pass, plan, place, why.clone()),
                     None => address(pass, plan, place, &mut waiting),
@@ -59,7 +57,7 @@ pub(super) fn waiting(pass: &Pass<'_>, plans: &[ServicePlan]) -> Waiting {
     if pass.has_one_network() {
         return waiting;
     }
-    for member in members.filter(|it| it.is_live() && it.task.node.is_none()) {
+    for member in members.filter(|it| it.waits()) {
         for it in &member.task.addresses {
             *waiting.entry(it.network).or_default() += 1;
         }
@@ -72,12 +70,12 @@ fn gateways(pass: &mut Pass<'_>) {
     let Some(network) = pass.default_network() else { return };
     let mut parts = pass.view.nodes_in(network).peekable();
     let (mut lacking, mut gone) = (Vec::new(), Vec::new());
-    for node in pass.roster.iter() {
-        while let Some(part) = parts.next_if(|part| part.node < node.id) {
+    for node in pass.roster.ids() {
+        while let Some(part) = parts.next_if(|part| part.node < node) {
             gone.push(part);
         }
-        if parts.next_if(|part| part.node == node.id).is_none() {
-            lacking.push(node.id);
+        if parts.next_if(|part| part.node == node).is_none() {
+            lacking.push(node);
         }
     }
     for part in gone.into_iter().chain(parts) {
@@ -94,11 +92,12 @@ fn gateways(pass: &mut Pass<'_>) {
 }
 
 /// Whether a network has an address for one more task or service besides those reserved for the
-/// gateways of waiting tasks.
-fn has_room(pass: &mut Pass<'_>, id: NetworkId, waiting: u64) -> bool {
+/// gateways of waiting tasks, and of `more` tasks.
+fn has_room(pass: &mut Pass<'_>, id: NetworkId, waiting: &Waiting, more: u64) -> bool {
     if pass.default_network() == Some(id) {
         return true;
     }
+    let waiting = waiting.get(&id).copied().unwrap_or_default() + more;
     // This runs for each new task, so nodes are counted only where addresses are scarce.
     let left = left(pass, id);
     if left > waiting {
@@ -138,8 +137,7 @@ fn virtual_ips(
             all.push(*known);
             continue;
         }
-        let kept = waiting.get(network).copied().unwrap_or_default();
-        let found = has_room(pass, *network, kept).then(|| next(pass, *network)).flatten();
+        let found = has_room(pass, *network, waiting, 0).then(|| next(pass, *network)).flatten();
         match found {
             Some(addr) => all.push(TaskAddress { network: *network, addr: IpAddr::V4(addr) }),
             None => outcome = Err(no_address(pass, *network)),
@@ -153,16 +151,14 @@ fn virtual_ips(
 
 /// Gives a new task its addresses, all or none of them.
 fn address(pass: &mut Pass<'_>, plan: &mut ServicePlan, place: usize, waiting: &mut Waiting) {
-    let version = plan.members[place].task.spec;
-    let facts = plan.facts(pass, version);
+    let facts = plan.facts(pass, plan.members[place].outline.version);
     if let Some(gone) = facts.demand.spec.cluster_networks().find(|it| !pass.view.has_network(it)) {
         refuse(pass, plan, place, format!("network {gone} not found"));
         return;
     }
     let mut addresses = Vec::with_capacity(facts.demand.networks.len());
     for network in &facts.demand.networks {
-        let wait = waiting.get(network).copied().unwrap_or_default() + 1;
-        let found = has_room(pass, *network, wait).then(|| next(pass, *network)).flatten();
+        let found = has_room(pass, *network, waiting, 1).then(|| next(pass, *network)).flatten();
         let Some(addr) = found else {
             let text = no_address(pass, *network);
             refuse(pass, plan, place, text);
@@ -170,7 +166,8 @@ fn address(pass: &mut Pass<'_>, plan: &mut ServicePlan, place: usize, waiting: &
         };
         addresses.push(TaskAddress { network: *network, addr: IpAddr::V4(addr) });
     }
-    for network in &facts.demand.networks {
+    let default = pass.default_network();
+    for network in facts.demand.networks.iter().filter(|it| Some(**it) != default) {
         *waiting.entry(*network).or_default() += 1;
     }
     let now = pass.now;

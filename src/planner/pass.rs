@@ -6,6 +6,7 @@
 //! state is valid after any prefix: the cluster, versions, nodes and networks, then services, claims, then
 //! tasks in the order in which they were touched, then removals, referring objects first.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +16,14 @@ use super::addresses::Given;
 use super::ids::IdSource;
 use super::noted_services::NotedServices;
 use super::schedule::ReservedResources;
-use super::service_plan::{PlanOrigin, ServicePlan};
+use super::service_plan::{PlanOrigin, PlannedTask, ServicePlan};
 use super::stored_tasks::StoredTasks;
 use super::{Dirty, Effect, Observed, Plan};
 use crate::domain::node::{Availability, Reachability};
 use crate::domain::task::Restarts;
 use crate::domain::{
-    Cluster, Format, Network, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId,
-    SpecVersion, Task, Timestamp,
+    Cluster, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId, SpecVersion, Task,
+    Timestamp,
 };
 use crate::state::{Change, Expect, Object, ObjectKey, View};
 
@@ -52,9 +53,7 @@ pub(super) struct Pass<'a> {
     /// The cluster, if this pass changed it.
     cluster: Option<Arc<Cluster>>,
     /// All nodes, as this pass leaves them.
-    pub(super) roster: NodeRoster,
-    /// Networks whose cursor moved.
-    pub(super) networks: BTreeMap<NetworkId, Arc<Network>>,
+    pub(super) roster: NodeRoster<'a>,
     /// Removed networks that no task or service uses any more, with their last revision.
     pub(super) networks_gone: Vec<(NetworkId, Revision)>,
     /// New gateways of nodes in networks.
@@ -103,7 +102,6 @@ impl<'a> Pass<'a> {
             now: observed.now.max(view.clock),
             cluster: None,
             roster: NodeRoster::new(view),
-            networks: BTreeMap::new(),
             networks_gone: Vec::new(),
             parts: BTreeMap::new(),
             parts_gone: BTreeMap::new(),
@@ -182,8 +180,9 @@ impl<'a> Pass<'a> {
     /// Removes a node; the later steps of this pass no longer see the node.
     pub(super) fn remove_node(&mut self, id: NodeId) {
         if let Some(place) = self.roster.place(id) {
-            let row = self.roster.rows.remove(place);
-            self.nodes_gone.push((id, row.node.meta.revision));
+            self.roster.ids.remove(place);
+            let node = self.roster.rows.remove(place);
+            self.nodes_gone.push((id, node.meta.revision));
         }
     }
 
@@ -226,17 +225,15 @@ impl<'a> Pass<'a> {
             batches.put(Object::SpecVersion(Arc::new(version)), Expect::Absent);
         }
         for row in std::mem::take(&mut self.roster.rows) {
-            if row.touched {
-                let expect = Expect::At(row.node.meta.revision);
-                batches.put(Object::Node(row.node), expect);
+            if let Cow::Owned(node) = row {
+                let expect = Expect::At(node.meta.revision);
+                batches.put(Object::Node(node), expect);
             }
         }
-        for (id, _) in &self.networks_gone {
-            self.networks.remove(id);
-        }
-        for network in std::mem::take(&mut self.networks).into_values() {
+        let stays = |id| self.networks_gone.iter().all(|(gone, _)| *gone != id);
+        for network in self.given.moved().filter(|network| stays(network.id)) {
             let expect = Expect::At(network.meta.revision);
-            batches.put(Object::Network(network), expect);
+            batches.put(Object::Network(Arc::new(network)), expect);
         }
         for part in std::mem::take(&mut self.parts).into_values() {
             batches.put(Object::NetworkNode(Arc::new(part)), Expect::Absent);
@@ -313,22 +310,24 @@ impl Batches {
     }
 
     fn tasks(&mut self, plans: Vec<ServicePlan>, view: &View) {
-        let mut touched: Vec<_> = plans
-            .into_iter()
-            .flat_map(|plan| plan.members)
-            .filter_map(|member| Some((member.touched?, member)))
-            .filter(|(_, member)| !(member.gone && member.origin == PlanOrigin::New))
-            // A step may undo the change of an earlier step: a task that equals the stored one is
-            // no change.
-            .filter(|(_, member)| {
-                let is_new = member.origin == PlanOrigin::New;
-                is_new || member.gone || view.task(member.task.id) != Some(&member.task)
-            })
-            .collect();
+        // A step may undo the change of an earlier step: a task that equals the stored one is no change.
+        let is_changed = |member: &PlannedTask| match member.origin {
+            PlanOrigin::New => !member.gone,
+            PlanOrigin::Stored => member.gone || view.task(member.task.id) != Some(&member.task),
+        };
+        let mut touched = Vec::with_capacity(plans.iter().map(|plan| plan.members.len()).sum());
+        let members = plans.into_iter().flat_map(|plan| plan.members);
+        touched.extend(members.filter(|member| member.touched.is_some() && is_changed(member)));
         // A task and the one that repeats it have the same order: the older one comes first.
-        touched.sort_by_key(|(order, _)| *order);
+        touched.sort_by_key(|member| member.touched);
+        // All tasks are read first: in a loop as short as this, the processor fetches many at a time.
         let mut last = None;
-        for (_, member) in touched {
+        let read = |member: &PlannedTask| {
+            let place = Some((member.task.service, member.task.slot));
+            (task_size(&member.task), std::mem::replace(&mut last, place) == place)
+        };
+        let found: Vec<_> = touched.iter().map(read).collect();
+        for (member, (bytes, is_joined)) in touched.into_iter().zip(found) {
             let expect = match member.origin {
                 PlanOrigin::New => Expect::Absent,
                 PlanOrigin::Stored if member.only_desired && !member.gone => Expect::Present,
@@ -336,13 +335,11 @@ impl Batches {
             };
             // A plan may be cut off after any batch, so the stop of a task and its replacement go
             // into the same batch, however full that batch is.
-            let place = Some((member.task.service, member.task.slot));
-            let is_joined = std::mem::replace(&mut last, place) == place;
             let before = if is_joined { std::mem::take(&mut self.bytes) } else { 0 };
             if member.gone {
                 self.delete(ObjectKey::Task(member.task.id), expect);
             } else {
-                self.put(Object::Task(member.task), expect);
+                self.push(Change::Put { object: Object::Task(member.task), expect }, bytes);
             }
             self.bytes += before;
         }
@@ -396,20 +393,19 @@ fn task_size(task: &Task) -> usize {
 
 /// All nodes in the order of their ids, as the pass leaves them.
 #[derive(Debug)]
-pub(super) struct NodeRoster {
-    rows: Vec<NodeSlot>,
+pub(super) struct NodeRoster<'a> {
+    /// The ids by themselves, so that a search reads no node.
+    ids: Vec<NodeId>,
+    /// Owned are those that the pass has changed.
+    rows: Vec<Cow<'a, Arc<Node>>>,
 }
 
-#[derive(Debug)]
-struct NodeSlot {
-    node: Arc<Node>,
-    touched: bool,
-}
-
-impl NodeRoster {
-    fn new(view: &View) -> Self {
-        let row = |node: &Arc<Node>| NodeSlot { node: Arc::clone(node), touched: false };
-        Self { rows: view.nodes.values().map(row).collect() }
+impl<'a> NodeRoster<'a> {
+    fn new(view: &'a View) -> Self {
+        let count = view.nodes.len();
+        let mut columns = (Vec::with_capacity(count), Vec::with_capacity(count));
+        columns.extend(view.nodes.iter().map(|(id, node)| (*id, Cow::Borrowed(node))));
+        Self { ids: columns.0, rows: columns.1 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -418,12 +414,17 @@ impl NodeRoster {
 
     /// The node at a position.
     pub(super) fn at(&self, place: usize) -> &Arc<Node> {
-        &self.rows[place].node
+        &self.rows[place]
+    }
+
+    /// The id of the node at a position.
+    pub(super) fn id(&self, place: usize) -> NodeId {
+        self.ids[place]
     }
 
     /// The position of a node.
     pub(super) fn place(&self, id: NodeId) -> Option<usize> {
-        self.rows.binary_search_by_key(&id, |row| row.node.id).ok()
+        self.ids.binary_search(&id).ok()
     }
 
     pub(super) fn get(&self, id: NodeId) -> Option<&Arc<Node>> {
@@ -431,19 +432,22 @@ impl NodeRoster {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Node>> {
-        self.rows.iter().map(|row| &row.node)
+        self.rows.iter().map(|row| &**row)
+    }
+
+    /// The ids of all nodes.
+    pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.ids.iter().copied()
     }
 
     /// Nodes that this pass changed.
     pub(super) fn touched(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.rows.iter().filter(|row| row.touched).map(|row| row.node.id)
+        self.rows.iter().filter(|row| matches!(row, Cow::Owned(_))).map(|row| row.id)
     }
 
     /// Changes a node.
     pub(super) fn edit(&mut self, place: usize, change: impl FnOnce(&mut Node)) {
-        let row = &mut self.rows[place];
-        change(Arc::make_mut(&mut row.node));
-        row.touched = true;
+        change(Arc::make_mut(self.rows[place].to_mut()));
     }
 
     /// Whether a node exists and is reachable.

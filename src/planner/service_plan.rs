@@ -1,6 +1,7 @@
 //! A service with all its tasks, as a pass changes them.
 
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::claims::{ServiceClaims, writes_alone};
@@ -49,12 +50,13 @@ pub(super) struct ServicePlan {
     /// The run of a job that new tasks belong to; 0 for services without a schedule.
     pub(super) run: u64,
     /// The facts about each version in use; the current one first.
-    facts: Vec<Arc<VersionFacts>>,
+    facts: Vec<Rc<VersionFacts>>,
 }
 
 /// A task of the plan.
 #[derive(Debug)]
 pub(super) struct PlannedTask {
+    /// Changed by [`ServicePlan::edit`], which keeps the outline true.
     pub(super) task: Arc<Task>,
     pub(super) origin: PlanOrigin,
     /// The task's position in the order of changes, if the task changed.
@@ -63,6 +65,50 @@ pub(super) struct PlannedTask {
     pub(super) only_desired: bool,
     /// Whether the task is to be deleted.
     pub(super) gone: bool,
+    pub(super) outline: TaskOutline,
+    /// Whether the member is the first one of its slot, if the members are sorted.
+    begins_slot: bool,
+}
+
+/// A copy of what steps ask about every task. A walk over many members is several times faster if it reads
+/// only the tasks that it has to do with.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TaskOutline {
+    pub(super) version: VersionNumber,
+    pub(super) state: TaskState,
+    pub(super) desired: TaskState,
+    pub(super) footing: Footing,
+    /// Whether the task replaces no other: see [`ADDED`].
+    pub(super) is_added: bool,
+    is_live: bool,
+}
+
+/// How far it is settled on which node a task runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Footing {
+    /// The task has no node, and its slot is a number.
+    Loose,
+    /// The task has no node, and its slot names one.
+    Named,
+    /// The task has a node.
+    Placed,
+}
+
+impl TaskOutline {
+    fn of(task: &Task) -> Self {
+        Self {
+            version: task.spec,
+            state: task.status.state,
+            desired: task.desired,
+            footing: match (task.node, task.slot) {
+                (Some(_), _) => Footing::Placed,
+                (None, Slot::Node(_)) => Footing::Named,
+                (None, Slot::Number(_)) => Footing::Loose,
+            },
+            is_added: task.not_before == ADDED,
+            is_live: task.is_live(),
+        }
+    }
 }
 
 /// The origin of a member.
@@ -94,8 +140,18 @@ impl PlannedTask {
     }
 
     /// Whether the task occupies its slot.
-    pub(super) fn is_live(&self) -> bool {
-        !self.gone && self.task.is_live()
+    pub(super) const fn is_live(&self) -> bool {
+        !self.gone && self.outline.is_live
+    }
+
+    /// The task's node.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        if self.outline.footing == Footing::Placed { self.task.node } else { None }
+    }
+
+    /// Whether the task waits for a node.
+    pub(super) fn waits(&self) -> bool {
+        self.is_live() && self.outline.footing != Footing::Placed
     }
 }
 
@@ -128,6 +184,8 @@ impl ServicePlan {
             touched: None,
             only_desired: true,
             gone: false,
+            outline: TaskOutline::of(task),
+            begins_slot: true,
         };
         let mut plan = Self {
             service: Arc::clone(service),
@@ -141,7 +199,7 @@ impl ServicePlan {
             claims: ServiceClaims::load(pass, &service.name),
             fences: Fences::default(),
             run: service.log.runs.last().map_or(0, |run| run.number),
-            facts: vec![Arc::new(VersionFacts::new(pass.view, version, &version.spec))],
+            facts: vec![Rc::new(VersionFacts::new(pass.view, version, &version.spec))],
         };
         plan.arrange();
         plan.claims.writes_alone = writes_alone(pass, &plan);
@@ -157,25 +215,28 @@ impl ServicePlan {
             return;
         }
         self.members.sort_by_key(PlannedTask::order);
+        let mut last = None;
+        for member in &mut self.members {
+            member.begins_slot = last.replace(member.place()) != Some(member.place());
+        }
     }
 
     /// Whether every place has exactly one task, which is live and of the current version.
     pub(super) fn is_plain(&mut self) -> bool {
         self.arrange();
         let current = self.service.current;
-        let is_one = |it: &PlannedTask| it.is_live() && it.task.spec == current;
-        let places = self.members.windows(2).all(|two| two[0].place() != two[1].place());
-        places && self.members.iter().all(is_one)
+        self.members
+            .iter()
+            .all(|it| it.begins_slot && it.is_live() && it.outline.version == current)
     }
 
     /// The members of each slot, oldest first. Each run of a job has its own slots.
     pub(super) fn slots(&mut self) -> Vec<Range<usize>> {
         self.arrange();
-        let mut slots = Vec::new();
+        let mut slots = Vec::with_capacity(self.members.len());
         let mut start = 0;
         for end in 1..=self.members.len() {
-            let slot = self.members[start].place();
-            if self.members.get(end).is_none_or(|next| next.place() != slot) {
+            if self.members.get(end).is_none_or(|next| next.begins_slot) {
                 slots.push(start..end);
                 start = end;
             }
@@ -185,15 +246,15 @@ impl ServicePlan {
 
     /// The facts about a version of the spec; if the version is missing, those about the current
     /// one.
-    pub(super) fn facts(&mut self, pass: &Pass<'_>, number: VersionNumber) -> Arc<VersionFacts> {
+    pub(super) fn facts(&mut self, pass: &Pass<'_>, number: VersionNumber) -> Rc<VersionFacts> {
         if let Some(facts) = self.facts.iter().find(|it| it.number == number) {
-            return Arc::clone(facts);
+            return Rc::clone(facts);
         }
         let Some(version) = pass.view.spec(self.service.id, number) else {
-            return Arc::clone(&self.facts[0]);
+            return Rc::clone(&self.facts[0]);
         };
-        let facts = Arc::new(VersionFacts::new(pass.view, version, &self.spec));
-        self.facts.push(Arc::clone(&facts));
+        let facts = Rc::new(VersionFacts::new(pass.view, version, &self.spec));
+        self.facts.push(Rc::clone(&facts));
         facts
     }
 
@@ -206,7 +267,7 @@ impl ServicePlan {
     pub(super) fn adopt(&mut self, pass: &Pass<'_>, version: &SpecVersion) {
         self.spec = Arc::clone(&version.spec);
         self.claims.writes_alone = writes_alone(pass, self);
-        self.facts = vec![Arc::new(VersionFacts::new(pass.view, version, &version.spec))];
+        self.facts = vec![Rc::new(VersionFacts::new(pass.view, version, &version.spec))];
     }
 
     /// Whether a task runs another spec than the current one, as far as the difference calls for a
@@ -250,10 +311,10 @@ impl ServicePlan {
         change: impl FnOnce(&mut Task),
     ) {
         let member = &mut self.members[member];
-        // Of what the order depends on, only this ever changes.
-        let was_live = member.task.is_live();
         change(Arc::make_mut(&mut member.task));
-        self.is_arranged &= member.task.is_live() == was_live;
+        let before = std::mem::replace(&mut member.outline, TaskOutline::of(&member.task));
+        // Of what the order depends on, only this ever changes.
+        self.is_arranged &= member.outline.is_live == before.is_live;
         member.only_desired = false;
         if member.touched.is_none() {
             member.touched = Some(pass.touch());
@@ -309,6 +370,8 @@ impl ServicePlan {
             run: self.run,
         };
         let created = PlannedTask {
+            outline: TaskOutline::of(&task),
+            begins_slot: self.members.last().is_none_or(|it| it.place() != (slot, self.run)),
             task: Arc::new(task),
             origin: PlanOrigin::New,
             touched: Some(pass.touch()),
@@ -329,9 +392,9 @@ impl ServicePlan {
         let restarts = pass.restarts_after(&self.members[member].task);
         let known = self.members.len();
         self.create(pass, slot, desired, not_before);
-        if let Some(created) = self.members.get_mut(known) {
-            let created_task = Arc::make_mut(&mut created.task);
-            (created_task.spec, created_task.restarts) = (version, restarts);
+        if known < self.members.len() {
+            self.edit(pass, known, |task| (task.spec, task.restarts) = (version, restarts));
+            let created = &mut self.members[known];
             created.touched = touched.or(created.touched);
         }
     }

@@ -1,6 +1,7 @@
 //! The tasks of one service on each node, and what else bars nodes to them.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use super::candidates::{FoundNodes, NodesByValue};
@@ -52,9 +53,9 @@ impl Counts {
         }
         self.nodes.resize(pass.roster.len(), Count::default());
         for member in 0..plan.members.len() {
-            let task = &plan.members[member].task;
-            let Some(place) = task.node.and_then(|id| pass.roster.place(id)) else { continue };
-            let task = Arc::clone(task);
+            let node = plan.members[member].node();
+            let Some(place) = node.and_then(|id| pass.roster.place(id)) else { continue };
+            let task = Arc::clone(&plan.members[member].task);
             if plan.members[member].is_live() {
                 let kind = usize::from(plan.is_outdated(pass, &task));
                 self.add(place, kind);
@@ -74,7 +75,7 @@ impl Counts {
         pass: &mut Pass<'_>,
         plan: &mut ServicePlan,
         group: &AlikeTasks,
-    ) -> Arc<VersionFacts> {
+    ) -> Rc<VersionFacts> {
         let facts = plan.facts(pass, group.version);
         self.shut = gateways::shut(pass, &facts.demand.networks);
         self.barred = group.home.barred(pass);
@@ -94,7 +95,7 @@ impl Counts {
 
     /// Whether neither data nor a lack of addresses keeps the tasks to place from a node.
     pub(super) fn is_open(&self, pass: &Pass<'_>, place: usize) -> bool {
-        let is_open = || gateways::is_open(pass, &self.shut, pass.roster.at(place).id);
+        let is_open = || gateways::is_open(pass, &self.shut, pass.roster.id(place));
         !self.barred.contains(&place) && (self.shut.is_empty() || is_open())
     }
 

@@ -17,7 +17,6 @@ mod volumes;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use counts::Counts;
@@ -30,7 +29,7 @@ pub(super) use usage::ReservedResources;
 use super::facts::VersionFacts;
 use super::fence;
 use super::pass::Pass;
-use super::service_plan::{ADDED, ServicePlan};
+use super::service_plan::{Footing, ServicePlan, TaskOutline};
 use super::turns::starts_first;
 use crate::domain::placement::labels::Filling;
 use crate::domain::service::VersionNumber;
@@ -160,36 +159,30 @@ fn groups(
 ) -> Vec<AlikeTasks> {
     let mut groups: Vec<AlikeTasks> = Vec::new();
     let starts_first = starts_first(plan);
+    let is_tied =
+        plan.spec.is_attachment() || !plan.service.places.is_empty() || !plan.fences.is_empty();
     for place in 0..plan.members.len() {
-        let task = &plan.members[place].task;
-        let waits = task.node.is_none() && task.status.state == TaskState::Pending;
-        if !waits || !plan.members[place].is_live() {
+        let TaskOutline { version, state, footing, is_added, .. } = plan.members[place].outline;
+        if !plan.members[place].waits() || state != TaskState::Pending {
             continue;
         }
-        let task = Arc::clone(task);
-        let pinned = match task.slot {
-            Slot::Node(node) => Some(node),
-            Slot::Number(_) => plan.spec.attached_on().or_else(|| plan.service.moves_to(task.slot)),
+        let is_tied =
+            is_tied || footing == Footing::Named || !plan.facts(pass, version).ties.is_empty();
+        let (pinned, home) = match is_tied {
+            true => whereabouts(pass, plan, place, homes),
+            false => (None, DataHome::Anywhere),
         };
-        let home = match (pinned, fence::explain(pass, plan, &task)) {
-            (Some(_), _) => DataHome::Anywhere,
-            (None, Some(reason)) => DataHome::Nowhere(reason),
-            (None, None) => home::of(pass, plan, &task, homes),
-        };
-        let pinned = pinned.or_else(|| home.only());
         let is_free = pinned.is_none() && home == DataHome::Anywhere;
-        let is_added = task.not_before == ADDED;
         let bound = if starts_first && !is_added { Bound::Alike } else { Bound::All };
         let alike = |it: &&mut AlikeTasks| {
-            let is_alike = it.version == task.spec && it.bound == bound;
+            let is_alike = it.version == version && it.bound == bound;
             is_alike && it.pinned.is_none() && it.home == DataHome::Anywhere
         };
-        match groups.iter_mut().find(alike).filter(|_| is_free) {
+        match is_free.then(|| groups.iter_mut().find(alike)).flatten() {
             Some(group) => group.members.push(place),
             None => {
                 let members = vec![place];
-                let (plan, version) = (index, task.spec);
-                groups.push(AlikeTasks { plan, version, pinned, home, bound, members });
+                groups.push(AlikeTasks { plan: index, version, pinned, home, bound, members });
             }
         }
     }
@@ -199,9 +192,30 @@ fn groups(
         (group.version != plan.service.current, starts_first && group.bound == Bound::All)
     });
     for group in &mut groups {
-        group.members.sort_by_key(|place| plan.members[*place].task.not_before == ADDED);
+        group.members.sort_by_key(|place| plan.members[*place].outline.is_added);
     }
     groups
+}
+
+/// The only node on which a waiting task may run, if it is fixed, and where its data lets it run.
+fn whereabouts(
+    pass: &Pass<'_>,
+    plan: &mut ServicePlan,
+    member: usize,
+    homes: &mut HomeSearch,
+) -> (Option<NodeId>, DataHome) {
+    let task = &plan.members[member].task;
+    let (version, slot) = (task.spec, task.slot);
+    let pinned = match slot {
+        Slot::Node(node) => Some(node),
+        Slot::Number(_) => plan.spec.attached_on().or_else(|| plan.service.moves_to(slot)),
+    };
+    let home = match (pinned, fence::explain(pass, plan, task)) {
+        (Some(_), _) => DataHome::Anywhere,
+        (None, Some(reason)) => DataHome::Nowhere(reason),
+        (None, None) => home::of(pass, plan, (version, slot), homes),
+    };
+    (pinned.or_else(|| home.only()), home)
 }
 
 /// Places as many tasks of a group as fit; the others stay in the group.
@@ -222,8 +236,8 @@ fn place(
         true => Tree::default(),
         false => tree(pass, plan, group, (facts, usage, counts)),
     };
-    let mut waiting = std::mem::take(&mut group.members).into_iter();
-    for member in waiting.by_ref() {
+    let mut places = Vec::with_capacity(group.members.len());
+    while places.len() < group.members.len() {
         let mut chosen = None;
         if searched {
             usage.arrange(&pass.roster);
@@ -239,16 +253,16 @@ fn place(
                 judge(pass, plan, (facts, usage, counts), (rank.place, group.bound), refusal)
             });
         }
-        let Some(place) = chosen else {
-            group.members.push(member);
-            break;
-        };
-        assign(pass, plan, member, place);
+        let Some(place) = chosen else { break };
+        places.push(place);
         // One more task at a value of a label may close all its nodes, or open those of another.
         zones.add(pass.roster.at(place));
     }
     counts.zones = zones;
-    group.members.extend(waiting);
+    // The tasks come after all choices: they would push the nodes out of the processor's cache.
+    for (member, place) in group.members.drain(..places.len()).zip(places) {
+        assign(pass, plan, member, place);
+    }
 }
 
 /// Whether a search for each task of a group costs less than a heap of the nodes that may take it.
@@ -352,7 +366,7 @@ fn kind(pass: &Pass<'_>, plan: &mut ServicePlan, facts: &VersionFacts, place: us
     if facts.number == plan.service.current {
         return 0;
     }
-    usize::from(plan.is_outdated_on(pass, facts.number, Some(pass.roster.at(place).id)))
+    usize::from(plan.is_outdated_on(pass, facts.number, Some(pass.roster.id(place))))
 }
 
 /// Adds one task to the counts and the used resources of a node.
@@ -386,7 +400,7 @@ fn search(
 }
 
 fn assign(pass: &mut Pass<'_>, plan: &mut ServicePlan, member: usize, place: usize) {
-    let (now, node) = (pass.now, pass.roster.at(place).id);
+    let (now, node) = (pass.now, pass.roster.id(place));
     plan.edit(pass, member, |task| {
         task.node = Some(node);
         task.status.state = TaskState::Assigned;
