@@ -117,22 +117,23 @@ impl MapFollower {
     }
 }
 
-/// Takes out the rows of stacks that an account may not see.
+/// Takes out the rows of services that an account may not see.
 fn keep_visible(line: &mut Value, account: &Account, view: &View) {
     if account.may(Right::See, None, None).is_ok() {
         return;
     }
-    let sees = |stack: &str| account.may(Right::See, Some(stack), None).is_ok();
-    let rows = |line: &mut Value, name: &str, is_seen: &dyn Fn(&Value) -> bool| {
-        if let Some(rows) = line.get_mut(name).and_then(Value::as_object_mut) {
-            rows.retain(|_, row| row.is_null() || is_seen(row));
-        }
+    let sees = |service: Option<&str>| {
+        let service: Option<ServiceId> = service.and_then(|id| id.parse().ok());
+        service.is_some_and(|id| {
+            account.may(Right::See, Some(view.labels_of_service(id)), None).is_ok()
+        })
     };
-    rows(line, "Services", &|row| sees(row["Stack"].as_str().unwrap_or_default()));
-    rows(line, "Tasks", &|row| {
-        let service = row["Service"].as_str().and_then(|id| id.parse().ok());
-        service.is_some_and(|id: ServiceId| sees(view.stack_of_service(id)))
-    });
+    if let Some(rows) = line.get_mut("Services").and_then(Value::as_object_mut) {
+        rows.retain(|id, row| row.is_null() || sees(Some(id)));
+    }
+    if let Some(rows) = line.get_mut("Tasks").and_then(Value::as_object_mut) {
+        rows.retain(|_, row| row.is_null() || sees(row["Service"].as_str()));
+    }
     if let Some(members) = line.as_object_mut() {
         members.remove("Alerts");
     }

@@ -68,7 +68,7 @@ impl Caller {
             Self::Root => Ok(()),
             Self::Account(account) => {
                 let judged =
-                    account.may(Right::Deploy, Some(state.stack_of_service(service)), None);
+                    account.may(Right::Deploy, Some(state.labels_of_service(service)), None);
                 judged.map_err(|lacking| Error::forbidden(lacking.to_string()))
             }
         }

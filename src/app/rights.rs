@@ -1,7 +1,8 @@
 //! Whether an account may make a call, by the right that it takes and the objects that it is about.
 
 use super::{Caller, Error, Fault, accounts, lookup, places};
-use crate::domain::access::{Account, Right, stack_of};
+use crate::domain::Labels;
+use crate::domain::access::{Account, NO_LABELS, Right};
 use crate::state::State;
 
 /// What a call is about.
@@ -43,7 +44,7 @@ pub(crate) fn judge(
     let judged = match whose {
         Whose::Swarm => account.may(right, None, None),
         Whose::Each(_) => account.may_somewhere(right),
-        Whose::One(kind) => account.may(right, Some(stack(state, kind, id)?), None),
+        Whose::One(kind) => account.may(right, Some(labels(state, kind, id)?), None),
     };
     judged.map_err(|lacking| Error::forbidden(lacking.to_string()))
 }
@@ -69,17 +70,17 @@ pub(crate) fn obstacle(
     }
 }
 
-/// The stack of the object that a text names.
-pub(crate) fn stack<'a>(state: &'a State, kind: Listed, text: &str) -> Result<&'a str, Error> {
+/// The labels of the object that a text names; a task has those of its service.
+pub(crate) fn labels<'a>(state: &'a State, kind: Listed, text: &str) -> Result<&'a Labels, Error> {
     Ok(match kind {
-        Listed::Service => state.stack_of_service(lookup::service(state, text)?.id),
-        Listed::Task => state.stack_of_service(lookup::task(state, text)?.service),
-        Listed::Container => state.stack_of_service(places::find(state, text)?.service.id),
-        Listed::Secret => stack_of(&lookup::secret(state, text)?.spec.labels),
-        Listed::Config => stack_of(&lookup::config(state, text)?.spec.labels),
+        Listed::Service => state.labels_of_service(lookup::service(state, text)?.id),
+        Listed::Task => state.labels_of_service(lookup::task(state, text)?.service),
+        Listed::Container => state.labels_of_service(places::find(state, text)?.service.id),
+        Listed::Secret => &lookup::secret(state, text)?.spec.labels,
+        Listed::Config => &lookup::config(state, text)?.spec.labels,
         Listed::Network => {
             let id = lookup::network(state, text)?;
-            state.networks.get(&id).map(|it| stack_of(&it.labels)).unwrap_or_default()
+            state.networks.get(&id).map_or(NO_LABELS, |it| &it.labels)
         }
     })
 }

@@ -2,6 +2,7 @@
 //! recognise them. Root at a manager's socket needs no account.
 
 mod deploy;
+mod grant;
 mod issuer;
 mod jwt;
 mod key;
@@ -13,7 +14,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use deploy::{SHARED, STACK, owns, stack_of};
+pub use deploy::{NO_LABELS, SHARED, STACK, owns, stack_of};
+pub use grant::RoleGrant;
 pub use issuer::IssuerDocument;
 pub use jwt::{IssuerKey, Jwt, JwtClaims, JwtDemand, SignatureKey, is_jwt, issuer_keys};
 pub use key::{AccessKey, KeyKind, Stranger};
@@ -25,7 +27,7 @@ pub use provider::{
 use super::audit::AuditLimits;
 use super::container::null_default;
 use super::secret::Sensitive;
-use super::{Extra, Timestamp, base64};
+use super::{Extra, Labels, Timestamp, base64};
 
 /// The most accounts of a cluster: all managers keep them in one object.
 pub const ACCOUNTS_MAX: usize = 100;
@@ -100,7 +102,7 @@ impl AccessRole {
         }
     }
 
-    /// Whether the role can be given for one stack: nodes and accounts belong to none.
+    /// Whether the role can be given for one stack or label: nodes and accounts belong to none.
     const fn fits_a_stack(self) -> bool {
         matches!(self, Self::Viewer | Self::Deployer)
     }
@@ -114,44 +116,6 @@ impl std::str::FromStr for AccessRole {
             .into_iter()
             .find(|role| role.as_str() == text)
             .ok_or_else(|| format!("role: {text:?} is none: viewer, deployer, operator or admin"))
-    }
-}
-
-/// A role in the whole cluster, or for one stack.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct RoleGrant {
-    /// The role.
-    pub role: AccessRole,
-    /// The only stack that the role is for, by its exact name.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stack: Option<String>,
-}
-
-impl RoleGrant {
-    /// Whether the grant gives a right over objects of a stack; "" are objects of no stack, `None`
-    /// is the whole cluster.
-    fn gives(&self, right: Right, stack: Option<&str>) -> bool {
-        let covers = self.stack.is_none() || right <= Right::Know || self.stack.as_deref() == stack;
-        covers && right <= self.role.right()
-    }
-
-    /// Checks the stack, and whether the role can be for one.
-    fn check(&self) -> Result<(), String> {
-        let Some(stack) = &self.stack else { return Ok(()) };
-        check_name("stack", stack)?;
-        if self.role.fits_a_stack() {
-            return Ok(());
-        }
-        let role = self.role.as_str();
-        Err(format!("stack: {role} is a role for the whole swarm: leave --stack out"))
-    }
-}
-
-impl fmt::Display for RoleGrant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.role.as_str())?;
-        self.stack.iter().try_for_each(|stack| write!(f, " --stack {stack}"))
     }
 }
 
@@ -198,11 +162,13 @@ pub struct Lacking {
     origin: AccountOrigin,
     right: Right,
     stack: Option<String>,
+    /// The labels with which the account could.
+    labels: Vec<String>,
 }
 
 impl fmt::Display for Lacking {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { account, origin, right, stack } = self;
+        let Self { account, origin, right, stack, labels } = self;
         let Some(role) = AccessRole::least(*right) else {
             return write!(
                 f,
@@ -215,8 +181,11 @@ impl fmt::Display for Lacking {
             None => String::new(),
         };
         let named = stack.clone().filter(|stack| !stack.is_empty() && role.fits_a_stack());
-        let grant = RoleGrant { role, stack: named };
+        let grant = RoleGrant { stack: named, ..RoleGrant::of(role) };
         write!(f, "{account} may not do this{whose}: ")?;
+        if stack.is_some() && !labels.is_empty() {
+            write!(f, "it needs the label {} before and after, or else ", labels.join(" or "))?;
+        }
         match origin {
             AccountOrigin::Stored => write!(f, "it takes `swarm grant {account} {grant}`"),
             AccountOrigin::Provider(name) => {
@@ -235,27 +204,34 @@ impl fmt::Display for Lacking {
 }
 
 impl Account {
-    /// Whether the account has a right. `before` and `after` are the stacks of the object as it is and as it is to be; ""
-    /// is an object of no stack. Without both, the whole cluster is meant.
+    /// Whether the account has a right. `before` and `after` are the labels of the object as it is and as it is to be.
+    /// Without both, the whole cluster is meant.
     ///
     /// # Errors
     /// What is lacking.
     pub fn may(
         &self,
         right: Right,
-        before: Option<&str>,
-        after: Option<&str>,
+        before: Option<&Labels>,
+        after: Option<&Labels>,
     ) -> Result<(), Lacking> {
         let has =
-            |stack| right == Right::Ask || self.grants.iter().any(|it| it.gives(right, stack));
+            |labels| right == Right::Ask || self.grants.iter().any(|it| it.gives(right, labels));
         let lacks = match (before, after) {
             (None, None) => (!has(None)).then_some(None),
-            _ => [before, after].into_iter().flatten().find(|stack| !has(Some(*stack))).map(Some),
+            _ => [before, after].into_iter().flatten().find(|it| !has(Some(*it))).map(Some),
         };
         match lacks {
             None => Ok(()),
-            Some(stack) => Err(self.lacks(right, stack)),
+            Some(labels) => Err(self.lacks(right, labels.map(stack_of))),
         }
+    }
+
+    /// Whether the account may deploy all of a stack, whatever labels its objects have.
+    #[must_use]
+    pub fn deploys_stack(&self, stack: &str) -> bool {
+        let whole = Labels::from([(STACK.to_owned(), stack.to_owned())]);
+        self.may(Right::Deploy, Some(&whole), None).is_ok()
     }
 
     /// Whether the account has a right in one stack at least.
@@ -271,7 +247,9 @@ impl Account {
 
     fn lacks(&self, right: Right, stack: Option<&str>) -> Lacking {
         let (account, origin) = (self.name.clone(), self.origin.clone());
-        Lacking { account, origin, right, stack: stack.map(str::to_owned) }
+        let enough = self.grants.iter().filter(|it| right <= it.role.right());
+        let labels = enough.filter_map(|it| it.label.clone()).collect();
+        Lacking { account, origin, right, stack: stack.map(str::to_owned), labels }
     }
 
     /// Whether the account may do all that works from afar.

@@ -1,7 +1,9 @@
 //! Whether an account may make changes: one check, where all changes of the API's users pass.
 
+mod by_label;
+
 use super::{Change, Object, ObjectKey, State};
-use crate::domain::access::{Account, Right, SHARED, STACK, owns, stack_of};
+use crate::domain::access::{Account, NO_LABELS, Right, SHARED, STACK, owns, stack_of};
 use crate::domain::container::MountKind;
 use crate::domain::placement::Constraint;
 use crate::domain::service::VersionNumber;
@@ -29,8 +31,14 @@ impl State {
     /// The stack of a service, as its current spec says; "" if it has none.
     #[must_use]
     pub fn stack_of_service(&self, service: ServiceId) -> &str {
+        stack_of(self.labels_of_service(service))
+    }
+
+    /// The labels of a service, as its current spec has them.
+    #[must_use]
+    pub fn labels_of_service(&self, service: ServiceId) -> &Labels {
         let spec = self.service(service).and_then(|it| self.current_spec(it));
-        spec.map(|spec| stack_of(&spec.labels)).unwrap_or_default()
+        spec.map_or(NO_LABELS, |spec| &spec.labels)
     }
 
     /// The stacks of all objects.
@@ -50,7 +58,7 @@ struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    fn may(&self, right: Right, before: Option<&str>, after: Option<&str>) -> Verdict {
+    fn may(&self, right: Right, before: Option<&Labels>, after: Option<&Labels>) -> Verdict {
         self.account.may(right, before, after).map_err(|lacking| lacking.to_string())
     }
 
@@ -89,7 +97,7 @@ impl Judge<'_> {
                 if before.is_none() { self.subnet(new) } else { Ok(()) }
             }
             Object::Task(new) => {
-                self.may(Right::Deploy, Some(state.stack_of_service(new.service)), None)
+                self.may(Right::Deploy, Some(state.labels_of_service(new.service)), None)
             }
             Object::Node(new) => {
                 let role = state.node(new.id).map(|it| it.spec.role);
@@ -117,7 +125,7 @@ impl Judge<'_> {
             | ObjectKey::Claim(_)
             | ObjectKey::Audit(_) => return self.may(Right::Admin, None, None),
         };
-        self.may(Right::Deploy, Some(labels.map(stack_of).unwrap_or_default()), None)
+        self.may(Right::Deploy, Some(labels.unwrap_or(NO_LABELS)), None)
     }
 
     /// The spec of a version, from these changes or the state.
@@ -152,7 +160,7 @@ impl Judge<'_> {
     /// Judges a service's spec: its stack, what it asks of hosts, and what it refers to.
     fn spec(&self, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> Verdict {
         let stack = stack_of(&spec.labels);
-        self.may(Right::Deploy, before.map(|it| stack_of(&it.labels)), Some(stack))?;
+        self.may(Right::Deploy, before.map(|it| &it.labels), Some(&spec.labels))?;
         let beyond = spec.beyond_deployers(before);
         if !beyond.is_empty() {
             let name = &spec.name;
@@ -163,6 +171,9 @@ impl Judge<'_> {
         }
         if self.account.may(Right::Deploy, None, None).is_ok() {
             return Ok(());
+        }
+        if !self.account.deploys_stack(stack) {
+            return self.spec_by_label(spec, before);
         }
         self.named("service", &spec.name, stack)?;
         self.references(spec, stack)
@@ -227,11 +238,14 @@ impl Judge<'_> {
     /// Judges a secret, config or network by its labels and name.
     fn labelled(&self, kind: &str, name: &str, before: Option<&Labels>, after: &Labels) -> Verdict {
         let stack = stack_of(after);
-        self.may(Right::Deploy, before.map(stack_of), Some(stack))?;
+        self.may(Right::Deploy, before, Some(after))?;
         let has =
             |label: &String| before.is_some_and(|before| before.get(label) == after.get(label));
         if let Some(label) = after.keys().find(|it| it.starts_with("swarm.") && !has(it)) {
             return Err(format!("Labels: only an admin may give the label {label} to a {kind}"));
+        }
+        if !self.account.deploys_stack(stack) {
+            return self.stays_in_place(kind, name, before, after);
         }
         if before.is_some() || self.account.may(Right::Deploy, None, None).is_ok() {
             return Ok(());
@@ -271,7 +285,8 @@ mod tests {
 
     fn deployer() -> Account {
         let mut account = Account { name: "ci".to_owned(), ..Account::default() };
-        let grant = RoleGrant { role: AccessRole::Deployer, stack: Some("shop".to_owned()) };
+        let grant =
+            RoleGrant { stack: Some("shop".to_owned()), ..RoleGrant::of(AccessRole::Deployer) };
         account.grant(grant).unwrap();
         account
     }
@@ -378,5 +393,58 @@ mod tests {
         lan.subnet.base = [192, 168, 0, 0].into();
         assert!(judged(vec![create(lan)]).contains("IPAM"));
         assert!(judged(vec![create(crate::state::fixtures::node(9))]).contains("admin"));
+    }
+
+    #[test]
+    fn a_label_that_anybody_can_write_opens_nothing_of_others() {
+        let mut anna = Account { name: "anna".to_owned(), ..Account::default() };
+        let label = Some("team=a".to_owned());
+        anna.grant(RoleGrant { label, ..RoleGrant::of(AccessRole::Deployer) }).unwrap();
+        let ours = |name: &str, stack: &str, more: Value| {
+            let mut spec = spec(name, stack, &more);
+            spec.labels.insert("team".to_owned(), "a".to_owned());
+            spec
+        };
+        let uses = |number: u8, volume: &str| {
+            let it = secret(number);
+            let secrets = [json!({"SecretID": it.id.to_string(), "SecretName": it.spec.name})];
+            json!({"Secrets": secrets, "Mounts": [{"Source": volume, "Target": "/data"}]})
+        };
+        let (mut state, mut own) = (two_stacks(), secret(2));
+        own.spec.labels = Labels::from([("team".to_owned(), "a".to_owned())]);
+        assert_eq!(state.permits(&anna, &[create(own.clone())]), Ok(()));
+        commit(&mut state, vec![create(own)]).0.unwrap();
+        commit(&mut state, changes(7, ours("blog_db", "blog", uses(1, "blog_data")), 1)).0.unwrap();
+        let new = |spec| state.permits(&anna, &changes(9, spec, 1));
+        let changed = |spec| state.permits(&anna, &changes(7, spec, 2));
+        assert_eq!(new(ours("tool", "", uses(2, ""))), Ok(()));
+        assert_eq!(changed(ours("blog_db", "blog", uses(1, "blog_data"))), Ok(()), "it had them");
+        let with = |label: &str, value: &str| {
+            let mut spec = ours("tool", "", json!({}));
+            spec.labels.insert(label.to_owned(), value.to_owned());
+            spec
+        };
+        let mut in_network = ours("tool", "", json!({}));
+        in_network.task_template.networks =
+            vec![serde_json::from_value(json!({"Target": "net2"})).unwrap()];
+        let mut theirs = secret(3);
+        theirs.spec.labels = ours("", "blog", json!({})).labels;
+        for (refused, told) in [
+            (new(spec("tool", "", &json!({}))), "needs the label team=a"),
+            (new(ours("blog_tool", "blog", json!({}))), "--stack blog"),
+            (new(ours("blog_tool", "", json!({}))), "name of a stack"),
+            (new(ours("tool", "", uses(1, ""))), "secret secret1"),
+            (new(ours("tool", "", uses(2, "data"))), "volume data"),
+            (new(in_network), "network net2"),
+            (new(with(crate::domain::route::ROUTE_PAGE, "theirs")), "label swarm.route"),
+            (changed(ours("blog_db", "blog", uses(1, "shop_data"))), "volume shop_data"),
+            (changed(ours("blog_db", "shop", json!({}))), "--stack shop"),
+            (changed(spec("blog_db", "blog", &json!({}))), "needs the label team=a"),
+            (state.permits(&anna, &changes(4, ours("blog_web", "blog", json!({})), 2)), "team=a"),
+            (state.permits(&anna, &[create(theirs)]), "--stack blog"),
+        ] {
+            let text = refused.unwrap_err();
+            assert!(text.contains(told), "{told}: {text}");
+        }
     }
 }

@@ -120,8 +120,8 @@ export async function follow(hear) {
     return follow(hear);
   }
   read(hear);
-  if (!account.Grants.some((it) => !it.Stack)) {
-    // Whoever sees single stacks sees no state of the whole.
+  if (!account.Grants.some((it) => !it.Stack && !it.Label)) {
+    // Whoever sees single stacks or labels sees no state of the whole.
     setInterval(() => hear("status", { Verdict: "live", Raft: { Leader: true }, Alarms: [] }), PAUSES.status);
     return;
   }

@@ -124,7 +124,7 @@ pub(super) fn with_cookie(
 pub(in crate::api) async fn me(ask: Ask) -> Response {
     let (name, grants) = match &ask.by.caller {
         Caller::Account(account) => (account.name.as_str(), account.grants.clone()),
-        Caller::Root => ("root", vec![RoleGrant { role: AccessRole::Admin, stack: None }]),
+        Caller::Root => ("root", vec![RoleGrant::of(AccessRole::Admin)]),
         Caller::Nobody => ("", Vec::new()),
     };
     json(StatusCode::OK, &json!({ "Name": name, "Grants": grants }))

@@ -146,7 +146,7 @@ async fn contained(
     }
     let name = format!("{LABEL_API}={}", role.as_str());
     let author = Author::new(name.clone(), String::new(), "container".to_owned());
-    let grants = vec![RoleGrant { role, stack: None }];
+    let grants = vec![RoleGrant::of(role)];
     let account =
         Arc::new(Account { name, grants, origin: AccountOrigin::Containers, ..Account::default() });
     let view = match ctx.read_to_change().await {

@@ -9,8 +9,8 @@ use serde_json::{Map, Value};
 use super::super::error::Error;
 use super::super::table::CallRow;
 use crate::app::rights::{self, Listed, Whose};
-use crate::domain::ServiceId;
-use crate::domain::access::{Account, Right, STACK};
+use crate::domain::access::{Account, NO_LABELS, Right};
+use crate::domain::{Labels, ServiceId};
 use crate::state::State;
 
 /// The text in place of a value.
@@ -67,18 +67,18 @@ fn filter(account: &Account, state: &State, (row, id): (CallRow, &str), value: &
         _ => {}
     }
     // Whoever may change an object must read it whole, or would write the gaps back.
-    let changes = |stack: Option<&str>| account.may(Right::Deploy, stack, None).is_ok();
+    let changes = |labels: Option<&Labels>| account.may(Right::Deploy, labels, None).is_ok();
     match (row.3, value) {
         (Whose::Each(kind), Value::Array(items)) if row.0 == "GET" => items.retain_mut(|item| {
-            let Some(stack) = stack(state, kind, item) else { return false };
-            if !changes(Some(&stack)) {
+            let Some(labels) = labels(state, kind, item) else { return false };
+            if !changes(Some(&labels)) {
                 hide(item);
             }
-            account.may(Right::See, Some(&stack), None).is_ok()
+            account.may(Right::See, Some(&labels), None).is_ok()
         }),
         (Whose::One(kind), value) => {
             // The call was judged by the same object.
-            if !rights::stack(state, kind, id).is_ok_and(|stack| changes(Some(stack))) {
+            if !rights::labels(state, kind, id).is_ok_and(|labels| changes(Some(labels))) {
                 hide(value);
             }
         }
@@ -90,19 +90,19 @@ fn filter(account: &Account, state: &State, (row, id): (CallRow, &str), value: &
     }
 }
 
-/// The stack of an object in an answer; `None` if it is no object of the swarm.
-fn stack(state: &State, kind: Listed, item: &Value) -> Option<String> {
+/// The labels of an object in an answer; `None` if it is no object of the swarm.
+fn labels(state: &State, kind: Listed, item: &Value) -> Option<Labels> {
     let text = |place: &str| item.pointer(place).and_then(Value::as_str);
     let labelled = |place: &str| {
-        let label = item.pointer(place).and_then(|labels| labels.get(STACK));
-        label.and_then(Value::as_str).unwrap_or_default().to_owned()
+        let labels = item.pointer(place).and_then(Value::as_object).into_iter().flatten();
+        labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
     };
     match kind {
         Listed::Service | Listed::Secret | Listed::Config => Some(labelled("/Spec/Labels")),
         Listed::Network => (text("/Scope") == Some("swarm")).then(|| labelled("/Labels")),
         Listed::Task | Listed::Container => {
             let service: Option<ServiceId> = text("/ServiceID").and_then(|id| id.parse().ok());
-            Some(service.map(|id| state.stack_of_service(id).to_owned()).unwrap_or_default())
+            Some(service.map_or(NO_LABELS, |id| state.labels_of_service(id)).clone())
         }
     }
 }

@@ -52,7 +52,7 @@ fn the_address_for_monitoring_serves_health_and_metrics_alone() {
 
 fn of(role: AccessRole, stack: Option<&str>) -> Account {
     let mut account = Account { name: "anna".to_owned(), ..Account::default() };
-    account.grant(RoleGrant { role, stack: stack.map(str::to_owned) }).unwrap();
+    account.grant(RoleGrant { stack: stack.map(str::to_owned), ..RoleGrant::of(role) }).unwrap();
     account
 }
 

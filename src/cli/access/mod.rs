@@ -167,6 +167,7 @@ pub(crate) struct RemoveKey {
 #[command(after_help = "Examples:
   swarm grant anna viewer                    sees everything but secrets
   swarm grant anna deployer --stack shop     deploys the stack shop, without power over hosts
+  swarm grant anna deployer --label team=a   changes what has this label, in whatever stack
   swarm revoke anna viewer
   swarm grant gitlab deployer --stack shop --claim project_id=42 --claim ref_protected=true
                                              for the jobs of a project: see `swarm provider add`
@@ -180,6 +181,9 @@ pub(crate) struct GrantArgs {
     /// For this stack alone
     #[arg(long, value_name = "STACK")]
     stack: Option<String>,
+    /// For the services, secrets, configs and networks with this label alone
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with = "stack")]
+    label: Option<String>,
     /// For whom the provider says this of; several must all be so
     #[arg(long = "claim", value_name = "NAME=VALUE", value_parser = provider::claim)]
     claims: Vec<(String, String)>,
@@ -444,7 +448,7 @@ impl GrantArgs {
     }
 
     async fn send(self, shell: &mut Shell, what: &str) -> anyhow::Result<()> {
-        let grant = RoleGrant { role: self.role, stack: self.stack };
+        let grant = RoleGrant { role: self.role, stack: self.stack, label: self.label };
         if !self.claims.is_empty() {
             let to = Entitlement::Role(grant);
             return provider::entitle(shell, what, &self.name, self.claims, to).await;

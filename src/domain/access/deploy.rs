@@ -15,6 +15,8 @@ use crate::domain::{Extra, Labels, ServiceSpec, SpecPolicy};
 pub const STACK: &str = "com.docker.stack.namespace";
 /// The label by which a network, secret or config is there for the services of all stacks.
 pub const SHARED: &str = "swarm.shared";
+/// The labels of an object that is gone.
+pub const NO_LABELS: &Labels = &Labels::new();
 
 /// Ports that deployers may publish: those of Kubernetes' node ports, which hosts leave free.
 const PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;

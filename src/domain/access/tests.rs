@@ -11,9 +11,13 @@ fn account(grants: &[(AccessRole, Option<&str>)]) -> Account {
     let mut account = Account { name: "anna".to_owned(), ..Account::default() };
     for (role, stack) in grants {
         let stack = stack.map(str::to_owned);
-        account.grant(RoleGrant { role: *role, stack }).unwrap();
+        account.grant(RoleGrant { stack, ..RoleGrant::of(*role) }).unwrap();
     }
     account
+}
+
+fn of(stack: &str) -> Labels {
+    Labels::from([(STACK.to_owned(), stack.to_owned())])
 }
 
 fn key(digest: &str, until: u64) -> AccessKey {
@@ -28,7 +32,7 @@ fn a_new_account_may_do_nothing_and_grants_add_up() {
     assert!(nobody.may(Right::Know, None, None).is_err());
     let both = account(&[(AccessRole::Viewer, None), (AccessRole::Deployer, Some("shop"))]);
     assert!(both.may(Right::See, None, None).is_ok());
-    assert!(both.may(Right::Deploy, Some("shop"), Some("shop")).is_ok());
+    assert!(both.may(Right::Deploy, Some(&of("shop")), Some(&of("shop"))).is_ok());
     assert!(both.may(Right::Deploy, None, None).is_err());
     assert!(account(&[(AccessRole::Admin, None)]).may(Right::Root, None, None).is_err());
 }
@@ -36,7 +40,10 @@ fn a_new_account_may_do_nothing_and_grants_add_up() {
 #[test]
 fn an_object_is_judged_as_it_is_and_as_it_is_to_be() {
     let anna = account(&[(AccessRole::Deployer, Some("shop"))]);
-    let may = |before, after| anna.may(Right::Deploy, before, after).map_err(|it| it.to_string());
+    let may = |before: Option<&str>, after: Option<&str>| {
+        let (before, after) = (before.map(of), after.map(of));
+        anna.may(Right::Deploy, before.as_ref(), after.as_ref()).map_err(|it| it.to_string())
+    };
     assert_eq!(may(None, Some("shop")), Ok(()));
     let lacks =
         "anna may not do this in the stack blog: it takes `swarm grant anna deployer --stack blog`";
@@ -49,9 +56,35 @@ fn an_object_is_judged_as_it_is_and_as_it_is_to_be() {
 
 #[test]
 fn roles_for_the_whole_swarm_are_for_no_stack() {
-    let grant = RoleGrant { role: AccessRole::Admin, stack: Some("shop".to_owned()) };
+    let grant = RoleGrant { stack: Some("shop".to_owned()), ..RoleGrant::of(AccessRole::Admin) };
     let error = account(&[]).grant(grant).unwrap_err();
     assert!(error.starts_with("stack: admin"), "{error}");
+}
+
+#[test]
+fn a_role_for_a_label_is_for_the_objects_that_have_it() {
+    let by = |role, label: &str| RoleGrant { label: Some(label.to_owned()), ..RoleGrant::of(role) };
+    let mut anna = account(&[]);
+    anna.grant(by(AccessRole::Deployer, "team=a=b")).unwrap();
+    let team = |value: &str| Labels::from([("team".to_owned(), value.to_owned())]);
+    assert_eq!(anna.may(Right::Deploy, Some(&team("a=b")), Some(&team("a=b"))), Ok(()));
+    for other in [team("a"), team("A=b"), of("team"), Labels::new()] {
+        assert!(anna.may(Right::See, Some(&other), None).is_err());
+        let error = anna.may(Right::Deploy, Some(&team("a=b")), Some(&other)).unwrap_err();
+        assert!(error.to_string().contains("needs the label team=a=b"), "{error}");
+    }
+    assert!(anna.may(Right::See, None, None).is_err() && !anna.deploys_stack(""));
+    for (wrong, told) in [
+        (by(AccessRole::Operator, "team=a"), "leave --label out"),
+        (by(AccessRole::Viewer, "team"), "KEY=VALUE"),
+        (by(AccessRole::Viewer, "team="), "KEY=VALUE"),
+        (by(AccessRole::Viewer, "team=a\nb"), "KEY=VALUE"),
+        (by(AccessRole::Viewer, &format!("{STACK}=shop")), "--stack shop"),
+        (RoleGrant { stack: Some("shop".to_owned()), ..by(AccessRole::Viewer, "a=b") }, "two"),
+    ] {
+        let error = anna.grant(wrong).unwrap_err();
+        assert!(error.starts_with("label: ") && error.contains(told), "{error}");
+    }
 }
 
 #[test]
@@ -154,7 +187,7 @@ fn deployers_ask_nothing_of_hosts() {
 #[test]
 fn a_provider_leads_to_what_its_claims_are_granted() {
     let claims = |text: serde_json::Value| text.as_object().unwrap().clone();
-    let to = |role| Entitlement::Role(RoleGrant { role, stack: None });
+    let to = |role| Entitlement::Role(RoleGrant::of(role));
     let grant = |name: &str, value: &str, to| {
         let claims = [(name.to_owned(), value.to_owned())].into();
         ClaimGrant { claims, to }

@@ -1,0 +1,81 @@
+//! A role with the objects that it is for.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{AccessRole, Right, STACK, check_name, stack_of};
+use crate::domain::Labels;
+
+/// The longest label of a grant, in bytes.
+const LABEL_MAX: usize = 256;
+
+/// A role in the whole cluster, for one stack, or for the objects with a label.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RoleGrant {
+    /// The role.
+    pub role: AccessRole,
+    /// The only stack that the role is for, by its exact name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stack: Option<String>,
+    /// The label of the only objects that the role is for: `KEY=VALUE`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+}
+
+impl RoleGrant {
+    /// A role in the whole cluster.
+    #[must_use]
+    pub const fn of(role: AccessRole) -> Self {
+        Self { role, stack: None, label: None }
+    }
+
+    /// Whether the grant gives a right over an object with these labels; `None` is the whole cluster.
+    pub(super) fn gives(&self, right: Right, labels: Option<&Labels>) -> bool {
+        let is_of = |stack: &String| labels.is_some_and(|labels| stack_of(labels) == stack);
+        let has = |label: &String| {
+            let both = label.split_once('=').zip(labels);
+            both.is_some_and(|((key, value), labels)| labels.get(key).is_some_and(|it| it == value))
+        };
+        let covers = self.stack.iter().all(is_of) && self.label.iter().all(has);
+        (covers || right <= Right::Know) && right <= self.role.right()
+    }
+
+    /// Checks the stack or label, and whether the role can be for one.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let field = match (&self.stack, &self.label) {
+            (None, None) => return Ok(()),
+            (Some(stack), None) => check_name("stack", stack).map(|()| "stack")?,
+            (None, Some(label)) => check_label(label).map(|()| "label")?,
+            (Some(_), Some(_)) => {
+                return Err("label: a grant is for a stack or a label: give two grants".to_owned());
+            }
+        };
+        if self.role.fits_a_stack() {
+            return Ok(());
+        }
+        let role = self.role.as_str();
+        Err(format!("{field}: {role} is a role for the whole swarm: leave --{field} out"))
+    }
+}
+
+fn check_label(label: &str) -> Result<(), String> {
+    let parts = label.split_once('=').filter(|(key, value)| !key.is_empty() && !value.is_empty());
+    let is_plain = label.len() <= LABEL_MAX && !label.contains(char::is_control);
+    match parts.filter(|_| is_plain) {
+        None => Err(format!(
+            "label: KEY=VALUE is expected, such as team=shop, of at most {LABEL_MAX} bytes"
+        )),
+        Some((STACK, stack)) => Err(format!("label: this is a stack: say --stack {stack}")),
+        Some(_) => Ok(()),
+    }
+}
+
+impl fmt::Display for RoleGrant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.role.as_str())?;
+        self.stack.iter().try_for_each(|stack| write!(f, " --stack {stack}"))?;
+        self.label.iter().try_for_each(|label| write!(f, " --label {label}"))
+    }
+}

@@ -1,0 +1,102 @@
+//! What an account may do that has an object only by a label. Anybody can write a label on what they make, so it opens
+//! nothing that belongs to others: no stack, no name of one, no data.
+
+use super::{Judge, Verdict};
+use crate::domain::access::{Right, SHARED, owns, stack_of};
+use crate::domain::container::MountKind;
+use crate::domain::placement::Constraint;
+use crate::domain::route::ROUTE_PAGE;
+use crate::domain::route::canary::CANARY;
+use crate::domain::{Labels, ServiceSpec};
+
+/// An object that a service uses: its kind, its name and its labels.
+type UsedObject<'a> = (&'static str, &'a str, &'a Labels);
+
+impl Judge<'_> {
+    /// Judges a spec. The service keeps what it has, and gets only what the account may change itself or is there for all.
+    pub(super) fn spec_by_label(
+        &self,
+        spec: &ServiceSpec,
+        before: Option<&ServiceSpec>,
+    ) -> Verdict {
+        self.stays_in_place("service", &spec.name, before.map(|it| &it.labels), &spec.labels)?;
+        let refused = |what: String, way: &str| {
+            Err(format!("a role for a label does not give service {} {what}: {way}", spec.name))
+        };
+        let had = before.map(|it| self.used(it)).unwrap_or_default();
+        for used @ (kind, name, labels) in self.used(spec) {
+            let is_open = labels.contains_key(SHARED) && kind != "service";
+            if !is_open
+                && !had.contains(&used)
+                && self.may(Right::Deploy, Some(labels), None).is_err()
+            {
+                return refused(format!("the {kind} {name}"), "it needs the same label");
+            }
+        }
+        let by_others = "let an admin do that, or a deployer of its stack";
+        let had: Vec<_> = before.into_iter().flat_map(volumes).collect();
+        if let Some(volume) = volumes(spec).find(|it| !had.contains(it)) {
+            return refused(format!("the volume {volume}"), by_others);
+        }
+        // These name a service and a config.
+        let is_new = |label: &&str| {
+            let value = spec.labels.get(*label);
+            value.is_some() && value != before.and_then(|it| it.labels.get(*label))
+        };
+        match [CANARY, ROUTE_PAGE].into_iter().find(is_new) {
+            Some(label) => refused(format!("the label {label}"), by_others),
+            None => Ok(()),
+        }
+    }
+
+    /// An object stays in its stack, and a new one belongs to none.
+    pub(super) fn stays_in_place(
+        &self,
+        kind: &str,
+        name: &str,
+        before: Option<&Labels>,
+        after: &Labels,
+    ) -> Verdict {
+        let stack = stack_of(after);
+        if before.map(stack_of).unwrap_or_default() != stack {
+            let grant = if stack.is_empty() { String::new() } else { format!(" --stack {stack}") };
+            return Err(format!(
+                "a role for a label does not choose the stack of the {kind} {name}: that takes `deployer{grant}`"
+            ));
+        }
+        if before.is_some() || owns("", name, self.state.stacks()) {
+            return Ok(());
+        }
+        Err(format!("the {kind} {name:?} begins with the name of a stack: choose another name"))
+    }
+
+    /// The secrets, configs and networks of a service, and the services that its constraints name.
+    fn used(&self, spec: &ServiceSpec) -> Vec<UsedObject<'_>> {
+        let state = self.state;
+        let containers = || spec.task_template.containers();
+        let secrets = containers().flat_map(|it| &it.secrets);
+        let secrets = secrets.filter_map(|it| state.secrets.get(&it.secret_id));
+        let mut used: Vec<_> =
+            secrets.map(|it| ("secret", it.spec.name.as_str(), &it.spec.labels)).collect();
+        let configs = containers().flat_map(|it| &it.configs);
+        let configs = configs.filter_map(|it| state.configs.get(&it.config_id));
+        used.extend(configs.map(|it| ("config", it.spec.name.as_str(), &it.spec.labels)));
+        let default = state.cluster.as_ref().map(|it| it.default_network);
+        let networks = state.networks_of(spec).into_iter().filter(|id| Some(*id) != default);
+        let networks = networks.filter_map(|id| state.networks.get(&id));
+        used.extend(networks.map(|it| ("network", it.name.as_str(), &it.labels)));
+        let constraints = spec.task_template.placement.iter().flat_map(|it| &it.constraints);
+        let others = constraints.filter_map(|text| {
+            state.service_beside(spec, Constraint::parse(text).ok()?.beside()?.0)
+        });
+        used.extend(others.map(|it| ("service", it.name.as_str(), state.labels_of_service(it.id))));
+        used
+    }
+}
+
+/// The names of a service's volumes, as its spec has them.
+fn volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
+    let named = mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty());
+    named.map(|it| it.source.as_str())
+}
