@@ -39,11 +39,15 @@ pub(super) async fn name_networks(
     Ok(())
 }
 
-/// Checks the objects that a spec refers to, and replaces names by ids.
+/// Checks the objects that a spec refers to, replaces names by ids, and the engine's
+/// socket by the swarm's where that is wanted.
 ///
 /// # Errors
 /// Docker's texts for missing secrets, configs and networks.
 pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
+    if let Some(cluster) = &state.cluster {
+        spec.exchange_socket(&cluster.spec);
+    }
     let containers = || spec.task_template.containers();
     let missing: Vec<&str> = containers()
         .flat_map(|it| &it.secrets)

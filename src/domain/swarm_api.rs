@@ -5,11 +5,15 @@
 
 use std::path::{Path, PathBuf};
 
-use super::ServiceSpec;
 use super::access::AccessRole;
+use super::cluster::ClusterSpec;
+use super::container::{Mount, MountKind};
+use super::{Labels, ServiceSpec};
 
-/// The label with the role.
+/// The label with the role. At the cluster it is that of all services that mount the engine's socket.
 pub const LABEL_API: &str = "swarm.api";
+/// Its value for those who get the engine of their node when they mount it.
+pub const ENGINE: &str = "engine";
 /// Where containers find the socket.
 pub const SOCKET: &str = "/var/run/docker.sock";
 
@@ -22,12 +26,48 @@ pub fn socket(run_dir: &Path, role: AccessRole) -> PathBuf {
     run_dir.join("api").join(format!("{}.sock", role.as_str()))
 }
 
+/// Whether Docker's clients look for a socket at a path.
+fn is_socket(path: &str) -> bool {
+    matches!(path, SOCKET | "/run/docker.sock")
+}
+
+/// Whether a mount gives a container the engine's socket, where clients look for it.
+fn is_engine(mount: &Mount) -> bool {
+    mount.kind == MountKind::Bind && is_socket(&mount.source) && is_socket(&mount.target)
+}
+
+fn role_of(labels: &Labels) -> Option<AccessRole> {
+    labels.get(LABEL_API)?.parse().ok().filter(|role| ROLES.contains(role))
+}
+
+/// Checks the label of a service or the cluster.
+///
+/// # Errors
+/// What it can be.
+pub(super) fn check_label(labels: &Labels) -> Result<(), String> {
+    match labels.get(LABEL_API) {
+        Some(text) if text != ENGINE && role_of(labels).is_none() => Err(format!(
+            "the label {LABEL_API} is viewer, deployer, operator or {ENGINE}, not {text:?}"
+        )),
+        _ => Ok(()),
+    }
+}
+
 impl ServiceSpec {
+    /// Gives the service the swarm's socket in the place of the engine's, if its label or else the cluster's names a role.
+    pub fn exchange_socket(&mut self, cluster: &ClusterSpec) {
+        let mounts = &mut self.task_template.container_spec.mounts;
+        let says = if self.labels.contains_key(LABEL_API) { &self.labels } else { &cluster.labels };
+        if let Some(role) = role_of(says).filter(|_| mounts.iter().any(is_engine)) {
+            mounts.retain(|mount| !is_engine(mount));
+            self.labels.insert(LABEL_API.to_owned(), role.as_str().to_owned());
+        }
+    }
+
     /// The role that the service's containers have at the swarm's API; `None` if they have no socket.
     #[must_use]
     pub fn api_role(&self) -> Option<AccessRole> {
-        let role = self.labels.get(LABEL_API)?.parse().ok()?;
-        ROLES.contains(&role).then_some(role)
+        role_of(&self.labels)
     }
 
     /// Whether the label makes sense for the service.
@@ -35,15 +75,10 @@ impl ServiceSpec {
     /// # Errors
     /// The reason if it does not.
     pub(super) fn check_api(&self) -> Result<(), String> {
-        let Some(role) = self.labels.get(LABEL_API) else { return Ok(()) };
-        if self.api_role().is_none() {
-            return Err(format!(
-                "the label {LABEL_API} is viewer, deployer or operator, not {role:?}"
-            ));
-        }
+        check_label(&self.labels)?;
         let mounts = &self.task_template.container_spec.mounts;
-        let is_same = |target: &str| matches!(target, SOCKET | "/run/docker.sock");
-        if mounts.iter().any(|mount| is_same(&mount.target)) {
+        let is_in_the_way = |mount: &Mount| is_socket(&mount.target) && !is_engine(mount);
+        if self.api_role().is_some() && mounts.iter().any(is_in_the_way) {
             return Err(format!(
                 "the label {LABEL_API} gives the container {SOCKET}: leave out the mount there"
             ));
@@ -69,5 +104,28 @@ mod tests {
         let mount = serde_json::json!([{"Type": "bind", "Source": "/x", "Target": SOCKET}]);
         spec.task_template.container_spec.mounts = serde_json::from_value(mount).unwrap();
         assert!(spec.check_api().unwrap_err().contains("leave out the mount"));
+    }
+
+    #[test]
+    fn the_swarms_socket_takes_the_place_of_the_engines() {
+        let labels = |role: &str| -> Labels {
+            let label = (LABEL_API.to_owned(), role.to_owned());
+            Some(label).filter(|_| !role.is_empty()).into_iter().collect()
+        };
+        let exchanged = |own: &str, all: &str, target: &str| {
+            let mut spec = ServiceSpec { labels: labels(own), ..ServiceSpec::default() };
+            let mount = serde_json::json!([{"Type": "bind", "Source": SOCKET, "Target": target}]);
+            spec.task_template.container_spec.mounts = serde_json::from_value(mount).unwrap();
+            assert_eq!(spec.check_api(), Ok(()));
+            spec.exchange_socket(&ClusterSpec { labels: labels(all), ..ClusterSpec::default() });
+            (spec.api_role(), spec.task_template.container_spec.mounts.len())
+        };
+        assert_eq!(exchanged("", "", SOCKET), (None, 1));
+        assert_eq!(exchanged("", ENGINE, SOCKET), (None, 1));
+        assert_eq!(exchanged("", "viewer", SOCKET), (Some(AccessRole::Viewer), 0));
+        assert_eq!(exchanged("deployer", "viewer", SOCKET), (Some(AccessRole::Deployer), 0));
+        assert_eq!(exchanged("viewer", "", "/run/docker.sock"), (Some(AccessRole::Viewer), 0));
+        assert_eq!(exchanged(ENGINE, "viewer", SOCKET), (None, 1));
+        assert_eq!(exchanged("", "viewer", "/engine.sock"), (None, 1));
     }
 }

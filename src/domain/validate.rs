@@ -129,6 +129,7 @@ impl ClusterSpec {
             ensure!(!is_set(&self.ca.extra, member), format!("CAConfig.{member}"), what);
         }
         Filling::check_cluster(self).map_err(|reason| wrong("Labels", reason))?;
+        super::swarm_api::check_label(&self.labels).map_err(|reason| wrong("Labels", reason))?;
         let is_share = self.clean_above.is_none_or(|limit| limit <= 100);
         ensure!(
             is_share,

@@ -15,6 +15,7 @@ use crate::domain::Nanos;
 use crate::domain::cluster::ClusterSpec;
 use crate::domain::placement::labels::{PLACEMENT, REBALANCE};
 use crate::domain::route::FrontSpec;
+use crate::domain::swarm_api::{ENGINE, LABEL_API};
 use crate::values::WrongUsage;
 use crate::values::number;
 
@@ -69,6 +70,10 @@ pub(crate) struct SpecFlags {
     /// Let root on workers read the swarm's state at their own socket, without secrets (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     worker_reads: Option<bool>,
+    /// What services get that mount /var/run/docker.sock, from their next change on: the swarm's API with this role, or the
+    /// engine of their node (default engine)
+    #[arg(long, value_name = "ROLE", value_parser = ["viewer", "deployer", "operator", ENGINE])]
+    socket_mounts: Option<String>,
     /// Remove unused images from nodes whose disks are fuller than this, in percent; 0: never (default 0)
     #[arg(long, value_name = "PERCENT")]
     clean_above: Option<u32>,
@@ -110,6 +115,9 @@ impl SpecFlags {
         }
         if let Some(placement) = &self.placement {
             spec.labels.insert(PLACEMENT.to_owned(), placement.clone());
+        }
+        if let Some(role) = &self.socket_mounts {
+            spec.labels.insert(LABEL_API.to_owned(), role.clone());
         }
         if let Some(rebalance) = self.rebalance {
             spec.labels.insert(REBALANCE.to_owned(), rebalance.to_string());
@@ -156,6 +164,7 @@ impl SpecFlags {
             && self.encrypt.is_none()
             && self.guard_hosts.is_none()
             && self.worker_reads.is_none()
+            && self.socket_mounts.is_none()
             && self.clean_above.is_none()
             && self.dispatcher_heartbeat.is_none()
             && self.snapshot_interval.is_none()

@@ -83,8 +83,10 @@ impl PlannedDeploy {
         // The daemon learns of an image without a registry when it is asked for one.
         let mine = ApiPath::new(["services"]).filters(&belongs_to(&name));
         present.services = session.client.get(&mine).await?;
-        let mut plan = plan::plan(&name, &stack, &present, leftovers)?;
         let cluster: reply::ApiCluster = session.client.get(&ApiPath::new(["swarm"])).await?;
+        // The manager would, and the next plan would find a difference.
+        stack.services.values_mut().for_each(|it| it.spec.exchange_socket(&cluster.spec));
+        let mut plan = plan::plan(&name, &stack, &present, leftovers)?;
         checks::admit(&plan, &cluster.spec.spec_policy())?;
         routes::note(session.client, &mut plan).await?;
         Ok(Self { name, stack, plan })

@@ -110,9 +110,11 @@ pub(super) fn read(
     container.image = image;
     container.labels = labelled(fields.pairs("labels"), stack);
     container.mounts = mounts::read(&fields, objects, stack);
-    if container.mounts.iter().any(|it| matches!(&*it.source, SOCKET | "/run/docker.sock")) {
+    let has_engine =
+        container.mounts.iter().any(|it| matches!(&*it.source, SOCKET | "/run/docker.sock"));
+    if has_engine && !spec.labels.contains_key(LABEL_API) {
         let words = format!(
-            "services.{name}.volumes: {SOCKET} is the engine of one node, which knows no services: for a container that is to see the swarm's, write `x-swarm-api: viewer` in place of the mount"
+            "services.{name}.volumes: {SOCKET} is the engine of one node, which knows no services: for a container that is to see the swarm's, write `x-swarm-api: viewer`, unless `swarm update --socket-mounts viewer` says so for all"
         );
         fields.log.note(fields.place, words);
     }
