@@ -20,7 +20,7 @@ use crate::app::local_images::UnknownImages;
 use crate::app::logins::issuers::Issuers;
 use crate::app::volumes::standby;
 use crate::app::volumes::switches::{self, SwitchesInHand};
-use crate::app::{App, Freshness, images, rebalance};
+use crate::app::{App, Freshness, full_disks, rebalance};
 use crate::env::Scope;
 use crate::raft::Store;
 
@@ -69,7 +69,10 @@ impl Ctx {
         ctx.scope.spawn("second-copies", standby::run(ctx.app.clone()));
         ctx.scope.spawn("switches", switches::run(ctx.app.clone()));
         ctx.scope.spawn("rebalance", rebalance::run(ctx.app.clone()));
-        ctx.scope.spawn("images", images::keep_room(ctx.app.clone(), Arc::clone(&ctx.deps.usage)));
+        ctx.scope.spawn(
+            "full-disks",
+            full_disks::keep_room(ctx.app.clone(), Arc::clone(&ctx.deps.usage)),
+        );
         ctx
     }
 

@@ -1,28 +1,20 @@
 //! The images on all nodes, and the removal of those that nobody needs.
-//!
-//! The leading manager removes them by itself on nodes whose disk is fuller than the cluster's spec allows.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::sync::Arc;
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 
-use super::usage::UsageSource;
 use super::{App, Caller, Error, lookup};
 use crate::domain::NodeId;
 use crate::domain::access::Right;
 use crate::domain::node::Reachability;
 use crate::domain::stored_image::{ImageNeed, StoredImage};
-use crate::domain::usage::{About, UsageQuery};
 use crate::state::View;
 
 /// The engines that are asked at a time.
 const AT_ONCE: usize = 32;
-/// How often it is looked whose disk is too full.
-const LOOK: Duration = Duration::from_secs(300);
 
 /// What the engines of all nodes are asked about their images.
 pub(crate) trait ImageStores: Send + Sync + Debug {
@@ -137,30 +129,8 @@ async fn discard(app: &App, row: &ImageRow) -> Result<(), Error> {
     Ok(())
 }
 
-/// Keeps the disks of all nodes below the limit in the cluster's spec, while this manager leads.
-pub(crate) async fn keep_room(app: App, usage: Arc<dyn UsageSource>) {
-    loop {
-        app.env.clock.sleep(LOOK).await;
-        let store = app.store.borrow().clone();
-        let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
-        let view = store.view();
-        let limit = view.cluster.as_ref().and_then(|it| it.spec.clean_above);
-        let Some(limit) = limit.filter(|limit| *limit > 0) else { continue };
-        let query = UsageQuery { about: About::Nodes, ..UsageQuery::default() };
-        let readings = usage.usage(&query).await;
-        let full = readings
-            .iter()
-            .filter(|reading| reading.disk.is_some_and(|disk| disk.percent() >= u64::from(limit)));
-        let full: BTreeSet<NodeId> = full.map(|reading| reading.node).collect();
-        for node in full {
-            if let Err(error) = clean(&app, &view, node).await {
-                tracing::warn!(node.id = %node, %error, "unused images stay on a full disk");
-            }
-        }
-    }
-}
-
-async fn clean(app: &App, view: &View, node: NodeId) -> Result<(), Error> {
+/// Removes the images of a node that nobody needs.
+pub(super) async fn clean(app: &App, view: &View, node: NodeId) -> Result<(), Error> {
     let rows = of_node(app, view, &images_of_services(view), node).await?;
     for row in rows.iter().filter(|row| row.need.is_none()) {
         match discard(app, row).await {

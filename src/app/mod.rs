@@ -14,6 +14,7 @@ mod caller;
 pub(crate) mod cluster;
 pub(crate) mod credentials;
 mod error;
+pub(crate) mod full_disks;
 pub(crate) mod images;
 pub(crate) mod instances;
 pub(crate) mod local_images;

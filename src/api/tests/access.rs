@@ -255,3 +255,37 @@ async fn a_pipeline_comes_with_its_own_identity() {
     let refused = bench.ask_afar(&broken, Method::GET, "/services", &Value::Null).await;
     assert!(refused.message().contains("signature is not its issuer's"), "{refused:?}");
 }
+
+#[tokio::test]
+async fn a_role_for_a_label_shows_and_changes_what_has_it() {
+    let bench = Bench::manager().await;
+    let spec = |name: &str, team: &str| {
+        let template = json!({"ContainerSpec": {"Image": "nginx", "Env": ["PASSWORD=hunter2"]}});
+        json!({"Name": name, "Labels": {"team": team}, "TaskTemplate": template})
+    };
+    assert_eq!(
+        bench.post("/services/create", &spec("theirs", "b")).await.status,
+        StatusCode::CREATED
+    );
+    let anna = bench.account("anna", json!({"Role": "deployer", "Label": "team=a"})).await;
+    let ask = async |method, path, body: Value| bench.ask_afar(&anna, method, path, &body).await;
+    let made = ask(Method::POST, "/services/create", spec("ours", "a")).await;
+    assert_eq!(made.status, StatusCode::CREATED, "{made:?}");
+    let listed = ask(Method::GET, "/services", Value::Null).await.json();
+    assert_eq!(listed.as_array().unwrap().len(), 1, "{listed}");
+    assert_eq!(
+        listed[0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"],
+        json!(["PASSWORD=hunter2"])
+    );
+    for (method, path, body) in [
+        (Method::GET, "/services/theirs", Value::Null),
+        (Method::GET, "/services/theirs/logs?stdout=1", Value::Null),
+        (Method::DELETE, "/services/theirs", Value::Null),
+        (Method::POST, "/services/create", spec("more", "b")),
+    ] {
+        let refused = ask(method, path, body).await;
+        assert_eq!(refused.status, StatusCode::FORBIDDEN, "{path}: {refused:?}");
+        assert!(refused.message().contains("label team=a"), "{refused:?}");
+    }
+    assert_eq!(ask(Method::DELETE, "/services/ours", Value::Null).await.status, StatusCode::OK);
+}

@@ -74,7 +74,7 @@ pub(crate) struct SpecFlags {
     /// engine of their node (default engine)
     #[arg(long, value_name = "ROLE", value_parser = ["viewer", "deployer", "operator", ENGINE])]
     socket_mounts: Option<String>,
-    /// Remove unused images from nodes whose disks are fuller than this, in percent; 0: never (default 0)
+    /// Remove unused images and unnamed volumes from nodes whose disks are fuller than this, in percent; 0: never (default 0)
     #[arg(long, value_name = "PERCENT")]
     clean_above: Option<u32>,
     /// Docker's dispatcher heartbeat period; kept without effect

@@ -1,0 +1,60 @@
+//! The leading manager makes room on nodes whose disk is fuller than the cluster's spec allows: images that nobody needs go,
+//! and volumes without a name that no container has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::usage::UsageSource;
+use super::volumes::space;
+use super::{App, Error, images};
+use crate::domain::NodeId;
+use crate::domain::usage::{About, UsageQuery};
+use crate::env::Instant;
+use crate::state::View;
+
+/// How often it is looked whose disk is too full.
+const LOOK: Duration = Duration::from_secs(300);
+/// How often the volumes of a full disk are looked at: the node counts all their files for that.
+const VOLUMES_EVERY: Duration = Duration::from_secs(3600);
+
+/// Keeps the disks of all nodes below the limit, while this manager leads.
+pub(crate) async fn keep_room(app: App, usage: Arc<dyn UsageSource>) {
+    let mut looked: BTreeMap<NodeId, Instant> = BTreeMap::new();
+    loop {
+        app.env.clock.sleep(LOOK).await;
+        let store = app.store.borrow().clone();
+        let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
+        let view = store.view();
+        let limit = view.cluster.as_ref().and_then(|it| it.spec.clean_above);
+        let Some(limit) = limit.filter(|limit| *limit > 0) else { continue };
+        let query = UsageQuery { about: About::Nodes, ..UsageQuery::default() };
+        let readings = usage.usage(&query).await;
+        let full = readings
+            .iter()
+            .filter(|reading| reading.disk.is_some_and(|disk| disk.percent() >= u64::from(limit)));
+        let full: BTreeSet<NodeId> = full.map(|reading| reading.node).collect();
+        let now = app.env.clock.instant();
+        looked.retain(|_, at| now.since(*at) < VOLUMES_EVERY);
+        for node in full {
+            if let Err(error) = images::clean(&app, &view, node).await {
+                tracing::warn!(node.id = %node, %error, "unused images stay on a full disk");
+            }
+            if *looked.entry(node).or_insert(now) == now
+                && let Err(error) = clean_volumes(&app, &view, node).await
+            {
+                tracing::warn!(node.id = %node, %error, "unused volumes stay on a full disk");
+            }
+        }
+    }
+}
+
+/// Named volumes stay, as somebody may come back to them.
+async fn clean_volumes(app: &App, view: &View, node: NodeId) -> Result<(), Error> {
+    let unused = space::unused(app, view, Some(&node.to_string())).await?;
+    for volume in unused.iter().filter(|it| it.is_anonymous && it.owners.is_empty()) {
+        app.lines()?.discard(node, &volume.name).await?;
+        tracing::info!(node.id = %node, volume = volume.name, "removed an unused volume");
+    }
+    Ok(())
+}
