@@ -44,7 +44,7 @@ front() {
     PATH=$PATH:$(dirname "$(./scripts/tool.sh traefik)")
     table=$(cargo bench --locked --quiet --bench front 2>/dev/null)
     echo "## The front door beside other proxies"; echo
-    echo "\`scripts/bench.sh front\`; $(machine). Pages of 1 KiB for 32 requests at a time, with 1,000 routes; medians of three turns, in brackets the ratio to HAProxy. The steady pace is half of what HAProxy reaches here."
+    echo "\`scripts/bench.sh front\`; $(machine). Pages of 1 KiB for 32 requests at a time, with 1,000 routes; medians of 15 turns of a second, in brackets that of the ratios to HAProxy. The steady pace is half of what HAProxy reaches here."
     echo; echo "$table"
 }
 # A section: the planner in process. The bench prints more sizes.

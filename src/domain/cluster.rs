@@ -174,7 +174,7 @@ pub struct ClusterSpec {
     /// Releases that do not know it keep it in their `extra`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<AccessSpec>,
-    /// Nodes whose disks are fuller than this, in percent, lose the images and unnamed volumes that nobody needs; never if absent or 0.
+    /// Nodes whose disks are fuller than this, in percent, lose unused images and unnamed volumes; never if absent or 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clean_above: Option<u32>,
     /// The managers that a restore or recovery removed, until their hosts join again. Releases that do not

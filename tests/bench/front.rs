@@ -27,9 +27,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 /// How long one proxy is measured in one turn, in seconds.
-const WINDOW: u32 = 3;
-/// The turns, of which the median counts.
-const TURNS: usize = 3;
+const WINDOW: u32 = 1;
+/// The turns, of which the median counts. Many short ones see the same machine, whose speed changes within seconds.
+const TURNS: usize = 15;
 /// The routes of which one is used; the others must not cost anything.
 const ROUTES: usize = 1_000;
 const HOST: &str = "site-500.test";
@@ -324,8 +324,10 @@ fn costs(proxies: &[Proxy]) -> f64 {
                 }
             }
         }
-        let medians: Vec<f64> = costs.into_iter().map(median).collect();
-        let cells = medians.iter().map(|it| format!("{it:.0} µs ({:.2})", it / medians[0]));
+        let cells = costs.iter().map(|own| {
+            let ratios = own.iter().zip(&costs[0]).map(|(own, first)| own / first);
+            format!("{:.0} µs ({:.2})", median(own.clone()), median(ratios.collect()))
+        });
         println!("| {what} | {} |", cells.collect::<Vec<_>>().join(" | "));
     }
     rate

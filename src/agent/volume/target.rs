@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::blocks::{BLOCK, BlockReader, Comparison, Digest, Digests, WantedBlocks, count};
 use super::source::say;
 use super::tree::{Failure, MARK, NameWas, VolumeTree, WHOLE, folder_of, link};
-use super::writer::{BlockWriter, OpenFile};
+use super::writer::{BlockWriter, TargetFile};
 use crate::env::files;
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeBlock, VolumeEnd, VolumeFile, VolumeFileKind as Kind};
@@ -39,7 +39,7 @@ pub(super) struct CopyTarget {
     written: BTreeMap<Bytes, Vec<u64>>,
     writer: Option<BlockWriter>,
     /// The file that gets the next blocks.
-    open: Option<Arc<OpenFile>>,
+    open: Option<Arc<TargetFile>>,
     /// The size for which there is room.
     room: u64,
 }
@@ -211,7 +211,7 @@ impl CopyTarget {
         self.touch_folder(&file.path);
         self.touched.insert(file.path.clone(), file.clone());
         if file.kind() == Kind::Regular {
-            self.open = Some(Arc::new(OpenFile::new(&self.tree, file)?));
+            self.open = Some(Arc::new(TargetFile::new(&self.tree, file)?));
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ const ALIGNMENT: usize = 4 << 10;
 
 /// A file that gets blocks.
 #[derive(Debug)]
-pub(super) struct OpenFile {
+pub(super) struct TargetFile {
     pub(super) path: Bytes,
     /// The path for users.
     shown: String,
@@ -43,7 +43,7 @@ pub(super) struct WrittenBlock {
     pub(super) digest: Option<Digest>,
 }
 
-type BlockOrder = (Arc<OpenFile>, VolumeBlock);
+type BlockOrder = (Arc<TargetFile>, VolumeBlock);
 type Written = Result<Vec<WrittenBlock>, Failure>;
 
 /// The threads that write the whole blocks of a pass, each in its turn.
@@ -69,7 +69,7 @@ impl BlockWriter {
 
     /// Adds a block; waits while the disk is slow. Returns whether the writing goes on: if not,
     /// [`Self::end`] says why.
-    pub(super) fn add(&mut self, file: Arc<OpenFile>, block: VolumeBlock) -> bool {
+    pub(super) fn add(&mut self, file: Arc<TargetFile>, block: VolumeBlock) -> bool {
         self.next = (self.next + 1) % self.queues.len();
         self.queues[self.next].send((file, block)).is_ok()
     }
@@ -106,7 +106,7 @@ fn write_all(orders: &Receiver<BlockOrder>, comparison: &Comparison) -> Written 
     Ok(written)
 }
 
-impl OpenFile {
+impl TargetFile {
     /// Opens a regular file that was made.
     pub(super) fn new(tree: &VolumeTree, file: &VolumeFile) -> Result<Self, Failure> {
         let (path, size) = (file.path.clone(), file.size);
@@ -180,7 +180,8 @@ mod tests {
             File::create(dir.path().join(name)).unwrap();
             let (path, size) = (Bytes::from(name), count * BLOCK as u64);
             let mut file =
-                OpenFile::new(&tree, &VolumeFile { path, size, ..VolumeFile::default() }).unwrap();
+                TargetFile::new(&tree, &VolumeFile { path, size, ..VolumeFile::default() })
+                    .unwrap();
             file.direct = file.direct.filter(|_| may_be_direct);
             let (is_direct, file) = (file.direct.is_some(), Arc::new(file));
             let mut writer = BlockWriter::begin(&comparison).unwrap();
@@ -203,7 +204,7 @@ mod tests {
     fn a_disk_that_fails_stops_the_writing_and_is_named() {
         let full = || File::options().write(true).open("/dev/full").unwrap();
         let (path, shown) = (Bytes::from("x"), "/data/x".to_owned());
-        let file = OpenFile { path, shown, size: u64::MAX, cached: full(), direct: Some(full()) };
+        let file = TargetFile { path, shown, size: u64::MAX, cached: full(), direct: Some(full()) };
         let (file, data) = (Arc::new(file), Bytes::from(vec![1; BLOCK]));
         let mut writer = BlockWriter::begin(&Comparison::Sha256).unwrap();
         let mut add =
