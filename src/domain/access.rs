@@ -184,7 +184,11 @@ impl fmt::Display for Lacking {
         let grant = RoleGrant { stack: named, ..RoleGrant::of(role) };
         write!(f, "{account} may not do this{whose}: ")?;
         if stack.is_some() && !labels.is_empty() {
-            write!(f, "it needs the label {} before and after, or else ", labels.join(" or "))?;
+            write!(
+                f,
+                "the object needs the label {} before and after, or else ",
+                labels.join(" or ")
+            )?;
         }
         match origin {
             AccountOrigin::Stored => write!(f, "it takes `swarm grant {account} {grant}`"),
