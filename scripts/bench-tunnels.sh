@@ -37,15 +37,15 @@ pair() { # NAME OPTION…
 formerly() { LAB_NAME=${LAB_NAME}p LAB_STATE=$LAB_STATE-previous SWARM_BIN=$previous "$@"; }
 currently() { "$@"; }
 # Each measures between the services of a pair.
-streamed() { inside 1 "$1-client" iperf3 --client "$(address 2 "$1-server")" --time 2 --json | received; }
-asked() { inside 1 "$1-client" wrk --threads 2 --connections 32 --duration 2 "${@:2}" "http://$(address 2 "$1-server")/" | rate; }
+streamed() { inside 1 "$1-client" iperf3 --client "$(address 2 "$1-server")" --time 1 --json | received; }
+asked() { inside 1 "$1-client" wrk --threads 2 --connections 32 --duration 1 "${@:2}" "http://$(address 2 "$1-server")/" | rate; }
 connected() { asked "$1" --header 'Connection: close'; }
 
 unused() { # PREVIOUS
     local previous=$1 measure
     in_release() { "$1" "$measure" plain; }
     formerly two_hosts
-    echo; echo "| with neither; medians of 21 runs of 2 s, in turn | this release | the one before both | ratio, and the middle half of the runs |"
+    echo; echo "| with neither; medians of 21 runs of a second, in turn | this release | the one before both | ratio, and the middle half of the runs |"
     echo "|---|---|---|---|"
     measure=streamed; PAIRS=21 compare throughput Gbit/s in_release currently formerly
     measure=asked; PAIRS=21 compare requests /s in_release currently formerly
@@ -72,16 +72,16 @@ encrypted() {
         for way in plain sealed peer; do
             before=$(worked)
             case $way in
-            peer) gbits=$(./scripts/lab.sh exec 1 iperf3 --client 10.97.0.2 --time 2 --json | received) ;;
+            peer) gbits=$(./scripts/lab.sh exec 1 iperf3 --client 10.97.0.2 --time 1 --json | received) ;;
             *) gbits=$(streamed $way) ;;
             esac
             rates[$way]+="$gbits "
-            costs[$way]+="$(awk -v a="$before" -v b="$(worked)" -v rate="$gbits" 'BEGIN {print (b - a) / (rate * 2 / 8)}') "
+            costs[$way]+="$(awk -v a="$before" -v b="$(worked)" -v rate="$gbits" 'BEGIN {print (b - a) / (rate / 8)}') "
         done
     done
     row() { printf '| %s | %.2f Gbit/s | %.1f s |\n' "$1" "$(xargs -n1 <<<"${rates[$2]}" | median)" "$(xargs -n1 <<<"${costs[$2]}" | median)"; }
     cipher=$(swarm 1 status | grep -o 'WireGuard in [a-z ]*[a-z] on' | head -1)
-    echo; echo "| medians of 7 runs of 2 s, in turn | throughput | processor time of the machine for a GB |"; echo "|---|---|---|"
+    echo; echo "| medians of 7 runs of a second, in turn | throughput | processor time of the machine for a GB |"; echo "|---|---|---|"
     row "not encrypted" plain
     row "\`--opt encrypted\`: ${cipher% on}" sealed
     row "Debian's wireguard-go $(dpkg-query --show --showformat '${Version}' wireguard-go | cut -d- -f1), from host to host without VXLAN" peer
@@ -109,12 +109,12 @@ ruled() {
     }
     with_rules() {
         deploy "$1"
-        inside 1 rules_client wrk --threads 2 --connections 32 --duration 2 --header 'Connection: close' \
+        inside 1 rules_client wrk --threads 2 --connections 32 --duration 1 --header 'Connection: close' \
             "http://$(address 2 rules_server)/" | rate
     }
     deploy 1
     answer 2 rules_server
-    echo; echo "| medians of 11 runs of 2 s, in turn | 10,000 rules for the caller | 10 rules | ratio, and the middle half of the runs |"
+    echo; echo "| medians of 11 runs of a second, in turn | 10,000 rules for the caller | 10 rules | ratio, and the middle half of the runs |"
     echo "|---|---|---|---|"
     PAIRS=11 compare connections /s with_rules 1000 1
 }
