@@ -12,6 +12,7 @@ install_tools() {
     command -v nsenter >/dev/null || missing+=(util-linux)
     command -v sysctl >/dev/null || missing+=(procps)
     command -v curl >/dev/null || missing+=(curl)
+    command -v ping >/dev/null || missing+=(iputils-ping)
     [ -x /lib/systemd/systemd ] || missing+=(systemd)   # for the test of the Debian package, which boots a host with systemd
     command -v python3 >/dev/null || missing+=(python3-minimal)
     ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || missing+=(libfaketime)
