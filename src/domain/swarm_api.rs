@@ -27,7 +27,8 @@ pub fn socket(run_dir: &Path, role: AccessRole) -> PathBuf {
 }
 
 /// Whether Docker's clients look for a socket at a path.
-fn is_socket(path: &str) -> bool {
+#[must_use]
+pub fn is_socket(path: &str) -> bool {
     matches!(path, SOCKET | "/run/docker.sock")
 }
 

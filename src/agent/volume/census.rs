@@ -75,7 +75,7 @@ impl VolumeCopier {
         // A large volume takes the engine a while.
         line.to.send(Bytes::new()).await?;
         self.runtime.remove_volume(&wanted.volume).await.map_err(refused)?;
-        tracing::info!(volume = wanted.volume, "a volume is removed, as a user wants");
+        tracing::info!(volume = wanted.volume, "a volume is removed, as a manager wants");
         self.board.copies.send_modify(|count| *count += 1);
         line.to.end().await
     }

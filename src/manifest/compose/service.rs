@@ -10,7 +10,7 @@ use crate::domain::ServiceSpec;
 use crate::domain::container::{ContainerSpec, DnsConfig, Healthcheck, HostDevice, Ulimit};
 use crate::domain::network::NetworkAttachmentSpec;
 use crate::domain::service::{EndpointMode, EndpointSpec, LogDriver, PortConfig, PublishMode};
-use crate::domain::swarm_api::{LABEL_API, SOCKET};
+use crate::domain::swarm_api::{LABEL_API, SOCKET, is_socket};
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::{TreeNode, Value};
 use crate::manifest::{Condition, Dependency, IMAGE, Outside, StackService, decode};
@@ -110,8 +110,7 @@ pub(super) fn read(
     container.image = image;
     container.labels = labelled(fields.pairs("labels"), stack);
     container.mounts = mounts::read(&fields, objects, stack);
-    let has_engine =
-        container.mounts.iter().any(|it| matches!(&*it.source, SOCKET | "/run/docker.sock"));
+    let has_engine = container.mounts.iter().any(|it| is_socket(&it.source));
     if has_engine && !spec.labels.contains_key(LABEL_API) {
         let words = format!(
             "services.{name}.volumes: {SOCKET} is the engine of one node, which knows no services: for a container that is to see the swarm's, write `x-swarm-api: viewer`, unless `swarm update --socket-mounts viewer` says so for all"
