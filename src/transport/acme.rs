@@ -1,36 +1,105 @@
 //! The connection to a certificate authority that speaks ACME.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Request;
+use http::header::LINK;
+use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt as _, Full};
 use instant_acme::{
-    Account, AccountBuilder, BodyWrapper, BytesResponse, CertificateIdentifier, Error, HttpClient,
+    Account, AccountBuilder, AccountCredentials, BodyWrapper, BytesResponse, CertificateIdentifier,
+    Error, HttpClient,
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use serde_json::Value;
 
 use super::web::{ROOTS, ask_whole};
 use crate::env::Env;
 
 /// The time limit of one request.
 const LIMIT: Duration = Duration::from_secs(30);
+/// How many pages of an account's list of orders are read, and how many orders from its end.
+const LISTED_MAX: usize = 100;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct AcmeClient {
     env: Env,
     roots: Vec<&'static str>,
+    /// The last answer.
+    last: Arc<Mutex<Option<Response<Bytes>>>>,
+}
+
+impl AcmeClient {
+    fn new(env: &Env, root: Option<&'static str>) -> Self {
+        let roots = root.map_or_else(|| ROOTS.to_vec(), |root| vec![root]);
+        Self { env: env.clone(), roots, last: Arc::default() }
+    }
+
+    fn replace_last(&self, answer: Option<Response<Bytes>>) -> Option<Response<Bytes>> {
+        std::mem::replace(&mut self.last.lock().unwrap_or_else(PoisonError::into_inner), answer)
+    }
+
+    /// Reads any object of an account that uses this client; also returns the address of its next page.
+    async fn read(&self, account: &Account, url: &str) -> Option<(Value, Option<String>)> {
+        self.replace_last(None);
+        // The library signs such a question only for orders, and keeps to itself what it does not take for one.
+        drop(account.order(url.to_owned()).await);
+        let answer = self.replace_last(None).filter(|it| it.status().is_success())?;
+        Some((serde_json::from_slice(answer.body()).ok()?, next_page(answer.headers())))
+    }
+}
+
+/// The address in a field `Link: <address>; rel="next"`.
+fn next_page(fields: &HeaderMap) -> Option<String> {
+    let links = fields.get_all(LINK).iter().filter_map(|it| it.to_str().ok());
+    let mut links = links.flat_map(|it| it.split('<')).filter_map(|it| it.split_once('>'));
+    let is_next =
+        |about: &str| about.split([';', ',']).any(|it| it.trim().replace('"', "") == "rel=next");
+    links.find(|(_, about)| is_next(about)).map(|(url, _)| url.to_owned())
 }
 
 /// Begins to use an account at an authority. The authority's own certificate must come from a root that this machine
 /// trusts, or from one in the file `root`.
 #[must_use]
 pub fn acme_account(env: &Env, root: Option<&'static str>) -> AccountBuilder {
-    let roots = root.map_or_else(|| ROOTS.to_vec(), |root| vec![root]);
-    Account::builder_with_http(Box::new(AcmeClient { env: env.clone(), roots }))
+    Account::builder_with_http(Box::new(AcmeClient::new(env, root)))
+}
+
+/// The address of an account's order for exactly these names that is not finalized yet, if the authority lists orders
+/// (RFC 8555, 7.1.2.1). Let's Encrypt does not; it answers a new order with such a one.
+pub async fn acme_open_order(
+    env: &Env,
+    root: Option<&'static str>,
+    credentials: AccountCredentials,
+    names: &[String],
+) -> Option<String> {
+    let client = AcmeClient::new(env, root);
+    let builder = Account::builder_with_http(Box::new(client.clone()));
+    let account = builder.from_credentials(credentials).await.ok()?;
+    let (own, _) = client.read(&account, account.id()).await?;
+    let (mut urls, mut page) = (Vec::new(), own["orders"].as_str().map(str::to_owned));
+    for _ in 0..LISTED_MAX {
+        let Some(url) = page.take() else { break };
+        let Some((list, next)) = client.read(&account, &url).await else { break };
+        let listed = list["orders"].as_array().into_iter().flatten();
+        urls.extend(listed.filter_map(Value::as_str).map(str::to_owned));
+        page = next;
+    }
+    let wanted: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+    for url in urls.into_iter().rev().take(LISTED_MAX) {
+        let (order, _) = client.read(&account, &url).await?;
+        let named = order["identifiers"].as_array().into_iter().flatten();
+        let named: BTreeSet<&str> = named.filter_map(|it| it["value"].as_str()).collect();
+        if named == wanted && matches!(order["status"].as_str(), Some("pending" | "ready")) {
+            return Some(url);
+        }
+    }
+    None
 }
 
 /// How an authority names the first certificate of a chain (RFC 9773); `None` if it has no such name.
@@ -45,13 +114,14 @@ impl HttpClient for AcmeClient {
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
-        let (env, roots) = (self.env.clone(), self.roots.clone());
+        let client = self.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
             let request = Request::from_parts(head, body.to_bytes());
-            let answer = ask_whole(&env, request, &roots, LIMIT).await;
+            let answer = ask_whole(&client.env, request, &client.roots, LIMIT).await;
             let answer = answer.map_err(|error| Error::Other(error.into()))?;
+            client.replace_last(Some(answer.clone()));
             Ok(BytesResponse::from(answer.map(Full::new)))
         })
     }

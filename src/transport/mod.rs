@@ -31,7 +31,7 @@ mod webhook;
 mod tests;
 
 pub use accept::{HandshakeLimits, Serving, serve};
-pub use acme::{acme_account, acme_identifier};
+pub use acme::{acme_account, acme_identifier, acme_open_order};
 pub use channels::{Channels, ConnectionState, Detour, Lane};
 pub use clients::{ClientStream, serve_clients};
 pub use direct::{DirectLines, Door};

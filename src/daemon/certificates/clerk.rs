@@ -25,7 +25,7 @@ use crate::env::Env;
 use crate::identity::{NodeKey, site_request};
 use crate::raft::{ProposeError, Store};
 use crate::state::{Change, Expect, Object, ObjectKey};
-use crate::transport::{acme_account, acme_identifier};
+use crate::transport::{acme_account, acme_identifier, acme_open_order};
 
 /// How long the commit of a change may take.
 const PROPOSE_LIMIT: Duration = Duration::from_secs(5);
@@ -125,7 +125,7 @@ impl Clerk {
         let view = self.store.view();
         let known = view.certificates().order(names).map(|order| order.secret);
         let note = match known.and_then(|id| view.secrets.get(&id).cloned()) {
-            Some(note) => note,
+            Some(note) => self.resume(note, names).await?,
             None => self.intend(names).await?,
         };
         if note.spec.labels.contains_key(ACME_ERROR) {
@@ -175,6 +175,23 @@ impl Clerk {
         let note = Arc::new(self.secret("acme-order", first, labels, key));
         self.write(vec![put(&note)]).await?;
         Ok(note)
+    }
+
+    /// A note with the address of its order, if a leader has placed one and died before it could say so.
+    async fn resume(
+        &self,
+        note: Arc<Secret>,
+        names: &[String],
+    ) -> Result<Arc<Secret>, ProposeError> {
+        let is_known = [ACME_URL, ACME_ERROR].iter().any(|it| note.spec.labels.contains_key(*it));
+        let account = self.known_account().filter(|_| !is_known);
+        let credentials = account.and_then(|it| serde_json::from_slice(it.data.expose()).ok());
+        let Some(credentials) = credentials else { return Ok(note) };
+        let Some(url) = acme_open_order(&self.env, self.root, credentials, names).await else {
+            return Ok(note);
+        };
+        self.write(vec![self.relabelled(note.id, [(ACME_URL, Some(url))])?]).await?;
+        Ok(self.store.view().secrets.get(&note.id).cloned().unwrap_or(note))
     }
 
     /// Everything between the intention and the certificate. Returns the end of its validity.

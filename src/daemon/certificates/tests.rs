@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::domain::certificate::{
-    ACME, ACME_SERVER, AcmeNote, CertificateProgress, SiteCertificate,
+    ACME, ACME_SERVER, ACME_URL, AcmeNote, CertificateProgress, SiteCertificate,
 };
 use crate::domain::secret::Sensitive;
 use crate::domain::{Labels, Revision, ServiceSpec};
@@ -188,7 +188,7 @@ async fn certificates_come_and_are_renewed_and_what_fails_says_why() {
     assert!(scope.shutdown(LIMIT).await);
 }
 
-/// Orders a certificate, and dies when the order is noted: before that, nobody can know of it.
+/// Orders a certificate, and dies when the order is noted.
 async fn order_once(clerk: &Clerk, wanted: &[String]) {
     let has_order =
         |view: &View| view.certificates().order(wanted).is_some_and(|order| order.url.is_some());
@@ -214,6 +214,24 @@ async fn however_many_leaders_die_there_is_one_order() {
     let state = view.certificates().state(&wanted, clerk.env.clock.now());
     assert_eq!(state.progress, CertificateProgress::Done);
     assert_eq!(pebble.orders(), 1, "by {leaders} leaders");
+    assert!(scope.shutdown(LIMIT).await);
+}
+
+#[tokio::test]
+async fn an_order_that_nobody_has_noted_is_found_at_the_authority() {
+    let scope = Scope::root("test");
+    let (pebble, clerk) = begin(&scope).await;
+    // Pebble lists three on a page.
+    let hosts = ["a", "b", "c", "d", "e"].map(|it| vec![format!("{it}.a.test")]);
+    for wanted in &hosts {
+        order_once(&clerk, wanted).await;
+    }
+    let wanted = &hosts[3];
+    let note = clerk.store.view().certificates().order(wanted).unwrap().secret;
+    clerk.write(vec![clerk.relabelled(note, [(ACME_URL, None)]).unwrap()]).await.unwrap();
+    clerk.order(wanted, None).await.unwrap();
+    let state = clerk.store.view().certificates().state(wanted, clerk.env.clock.now());
+    assert_eq!((state.progress, pebble.orders()), (CertificateProgress::Done, hosts.len()));
     assert!(scope.shutdown(LIMIT).await);
 }
 
