@@ -42,7 +42,8 @@ front() {
         DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
     fi
     PATH=$PATH:$(dirname "$(./scripts/tool.sh traefik)")
-    table=$(cargo bench --locked --quiet --bench front 2>/dev/null)
+    # BENCH_FRONT and SWARM_BIN name programs that are built already.
+    table=$(${BENCH_FRONT:-cargo bench --locked --quiet --bench front} 2>/dev/null)
     echo "## The front door beside other proxies"; echo
     echo "\`scripts/bench.sh front\`; $(machine). Pages of 1 KiB for 32 requests at a time, with 1,000 routes; medians of 15 turns of a second, in brackets that of the ratios to HAProxy. The steady pace is half of what HAProxy reaches here."
     echo; echo "$table"

@@ -1,6 +1,7 @@
 //! Measures the front door beside HAProxy, nginx and Traefik: `cargo bench --bench front`.
 //!
 //! All lead the same requests of `h2load` to the same task, in turn, on loopback. Those that are not installed are left out.
+//! `SWARM_BIN` names another build of ours.
 //! Goals: for a request at most 1.25 times HAProxy's processor time and a third of Traefik's, also with TLS, with HTTP/2 and
 //! with 1,000 routes; under half load a 99th percentile no worse than HAProxy's; bodies of any size cost the same time for a
 //! byte, and no memory.
@@ -143,7 +144,8 @@ fn swarm(task: u16, dir: &Path) -> Proxy {
     let (http, https) = (listen(), listen());
     let ports = [&http, &https].map(|it| it.local_addr().unwrap().port());
     let (mut ours, theirs) = UnixStream::pair().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_swarm"));
+    let program = std::env::var_os("SWARM_BIN");
+    let mut command = Command::new(program.unwrap_or_else(|| env!("CARGO_BIN_EXE_swarm").into()));
     command
         .arg("front")
         .stdin(OwnedFd::from(theirs))
@@ -304,6 +306,11 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
+/// The median of what one proxy takes in a turn, divided by what another one takes in the same turn.
+fn ratio(own: &[f64], other: &[f64]) -> f64 {
+    median(own.iter().zip(other).map(|(own, other)| own / other).collect())
+}
+
 /// The processor time for a request; returns how many requests a second HAProxy, or the first proxy, has answered.
 fn costs(proxies: &[Proxy]) -> f64 {
     println!(
@@ -324,10 +331,9 @@ fn costs(proxies: &[Proxy]) -> f64 {
                 }
             }
         }
-        let cells = costs.iter().map(|own| {
-            let ratios = own.iter().zip(&costs[0]).map(|(own, first)| own / first);
-            format!("{:.0} µs ({:.2})", median(own.clone()), median(ratios.collect()))
-        });
+        let cells = costs
+            .iter()
+            .map(|own| format!("{:.0} µs ({:.2})", median(own.clone()), ratio(own, &costs[0])));
         println!("| {what} | {} |", cells.collect::<Vec<_>>().join(" | "));
     }
     rate
@@ -352,9 +358,16 @@ fn latencies(proxies: &[Proxy], rate: f64, dir: &Path) {
             tails.push(times[times.len() * 99 / 100]);
         }
     }
-    for (proxy, (middles, tails)) in proxies.iter().zip(found) {
-        let [middle, tail] = [middles, tails].map(|it| median(it) / 1e3);
-        println!("| {} | {middle:.2} ms | {tail:.2} ms |", proxy.name);
+    let cell = |own: &[f64], first: &[f64]| {
+        format!("{:.2} ms ({:.2})", median(own.to_vec()) / 1e3, ratio(own, first))
+    };
+    for (proxy, (middles, tails)) in proxies.iter().zip(&found) {
+        println!(
+            "| {} | {} | {} |",
+            proxy.name,
+            cell(middles, &found[0].0),
+            cell(tails, &found[0].1)
+        );
     }
 }
 
