@@ -2,7 +2,8 @@
 //!
 //! It has no rights, no settings and no files. Its standard input is a socket to the agent, standard output and error are
 //! the listening sockets. One thread talks with the agent (`agent`); the others serve visitors, each with a runtime and
-//! connections of its own. A request's way: `listen`, `serve`, `matcher`, `middleware`, `forward`, `pools`, `connect`.
+//! connections of its own (`spread`, `turns`). A request's way: `listen`, `serve`, `matcher`, `middleware`, `forward`,
+//! `pools`, `connect`.
 
 mod access;
 mod agent;
@@ -24,8 +25,12 @@ mod pages;
 mod pools;
 mod proxy_protocol;
 mod serve;
+mod socket;
+mod spread;
+mod turns;
 mod usage;
 mod visit;
+mod waiting;
 
 use std::io::Write as _;
 use std::net::TcpListener;
@@ -46,6 +51,9 @@ use self::agent::Talk;
 use self::certificates::CertificateShelf;
 use self::desk::{Desk, Hall};
 use self::keeper::{FrontState, Known};
+use self::listen::Entrance;
+use self::spread::ThreadSpread;
+use self::turns::CoreTurns;
 use crate::env::{Env, Scope};
 use crate::front::feed::FrontReport;
 
@@ -195,11 +203,15 @@ async fn serve_visitors(
     };
     scope.spawn("checks", checks::check_all(desk(threads)));
     let (ended, mut ends) = mpsc::channel::<()>(1);
-    for thread in 0..threads {
-        let (desk, ended, tls) = (desk(thread), ended.clone(), tls.clone());
-        let (http, https) = (http.try_clone()?, https.try_clone()?);
+    let (spread, newcomers) = ThreadSpread::new(threads);
+    let (spread, turns) = (Arc::new(spread), Arc::new(CoreTurns::new(threads)));
+    for (thread, newcomers) in newcomers.into_iter().enumerate() {
+        let (desk, ended, turns) = (desk(thread), ended.clone(), Arc::clone(&turns));
+        let listeners = [http.try_clone()?, https.try_clone()?];
+        let entrance =
+            Entrance { listeners, tls: tls.clone(), spread: Arc::clone(&spread), newcomers };
         std::thread::Builder::new().name(format!("front-{thread}")).spawn(move || {
-            if let Err(error) = work(&desk, http, https, tls) {
+            if let Err(error) = work(&desk, entrance, turns) {
                 desk.hall.tell(FrontReport::Problem(format!(
                     "a thread of the front door ended: {error:#}"
                 )));
@@ -214,19 +226,14 @@ async fn serve_visitors(
 }
 
 /// One thread's work.
-fn work(
-    desk: &Arc<Desk>,
-    http: TcpListener,
-    https: TcpListener,
-    tls: TlsAcceptor,
-) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        http.set_nonblocking(true)?;
-        https.set_nonblocking(true)?;
-        let (http, https) =
-            (tokio::net::TcpListener::from_std(http)?, tokio::net::TcpListener::from_std(https)?);
-        let (hall, clock, thread) = (Arc::clone(&desk.hall), Arc::clone(&desk.clock), desk.thread);
+fn work(desk: &Arc<Desk>, entrance: Entrance, turns: Arc<CoreTurns>) -> anyhow::Result<()> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let (clock, thread, parked) = (Arc::clone(&desk.clock), desk.thread, Arc::clone(&turns));
+    runtime.on_thread_park(move || parked.give_way(thread, &*clock));
+    let clock = Arc::clone(&desk.clock);
+    runtime.on_thread_unpark(move || turns.resume(thread, clock.instant()));
+    runtime.enable_all().build()?.block_on(async {
+        let (hall, clock) = (Arc::clone(&desk.hall), Arc::clone(&desk.clock));
         desk.scope.spawn("tidy", async move {
             loop {
                 clock.sleep(TIDY_EVERY).await;
@@ -235,10 +242,7 @@ fn work(
                 tasks.for_each(|(task, _)| task.idle[thread].close_old(clock.instant()));
             }
         });
-        tokio::join!(
-            listen::listen(Arc::clone(desk), http, None),
-            listen::listen(Arc::clone(desk), https, Some(tls)),
-        );
+        listen::listen(desk, entrance).await?;
         let until = desk.clock.instant().after(FAREWELL_MAX);
         // Whoever is still served holds on to the desk.
         while Arc::strong_count(desk) > 1 && desk.clock.instant() < until {

@@ -85,7 +85,7 @@ async fn passes(
     let answer = match line {
         TaskLink::Single(mut line) => {
             request.headers_mut().insert(HOST, HeaderValue::from_str(&host).ok()?);
-            line.send_request(request).await
+            line.sender.send_request(request).await
         }
         TaskLink::Shared(mut line) => {
             *request.uri_mut() = format!("http://{host}{}", check.path).parse().ok()?;

@@ -1,22 +1,22 @@
 //! Connections to tasks: opened when needed, kept for a moment after a request.
 
 use std::io;
-use std::os::fd::AsFd as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
-use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::body::Upload;
-use super::desk::{Desk, Routines};
+use super::desk::{Desk, Routines, start};
 use super::pools::Backend;
+use super::socket::PeerSocket;
 use super::visit::Speech;
+use super::waiting::LazyTimer;
 use crate::domain::route::TaskScheme;
 use crate::env::Instant;
 
@@ -26,8 +26,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 const IDLE_MAX: Duration = Duration::from_secs(4);
 /// Connections without a request that a thread keeps to a task.
 const IDLE_COUNT: usize = 128;
-/// Seconds without a sign of life after which a task's host is asked for one.
-const KEEPALIVE: u32 = 60;
 
 /// One thread's connections to a task.
 #[derive(Debug, Default)]
@@ -36,7 +34,7 @@ pub(super) struct Idle(Mutex<Kept>);
 #[derive(Debug, Default)]
 struct Kept {
     /// Those without a request, the latest last.
-    single: Vec<(http1::SendRequest<Upload>, Instant)>,
+    single: Vec<(SingleLine, Instant)>,
     /// One that takes many requests at a time.
     shared: Option<http2::SendRequest<Upload>>,
 }
@@ -45,9 +43,17 @@ struct Kept {
 #[derive(Debug)]
 pub(super) enum TaskLink {
     /// HTTP/1.1.
-    Single(http1::SendRequest<Upload>),
+    Single(SingleLine),
     /// HTTP/2.
     Shared(http2::SendRequest<Upload>),
+}
+
+/// A connection that takes one request after the other.
+#[derive(Debug)]
+pub(super) struct SingleLine {
+    pub(super) sender: http1::SendRequest<Upload>,
+    /// For all waits for an answer on it.
+    pub(super) timer: LazyTimer,
 }
 
 impl Idle {
@@ -66,7 +72,7 @@ impl Idle {
     }
 
     /// Keeps a connection for the next request.
-    pub(super) fn keep(&self, line: http1::SendRequest<Upload>, now: Instant) {
+    pub(super) fn keep(&self, line: SingleLine, now: Instant) {
         let mut kept = self.kept();
         if kept.single.len() < IDLE_COUNT {
             kept.single.push((line, now));
@@ -82,7 +88,7 @@ impl Idle {
         while let Some((line, since)) = kept.single.pop() {
             if now.since(since) >= IDLE_MAX {
                 kept.single.clear();
-            } else if line.is_ready() {
+            } else if line.sender.is_ready() {
                 return Some(TaskLink::Single(line));
             }
         }
@@ -116,10 +122,8 @@ async fn open(
     speech: Speech,
     greeting: Option<Vec<u8>>,
 ) -> io::Result<TaskLink> {
-    let mut stream = desk.within(CONNECT_MAX, TcpStream::connect(task.addr)).await?;
-    stream.set_nodelay(true)?;
-    setsockopt(&stream.as_fd(), sockopt::KeepAlive, &true)?;
-    setsockopt(&stream.as_fd(), sockopt::TcpKeepIdle, &KEEPALIVE)?;
+    let stream = desk.within(CONNECT_MAX, TcpStream::connect(task.addr)).await?;
+    let mut stream = PeerSocket::new(stream)?;
     if let Some(greeting) = &greeting {
         desk.within(CONNECT_MAX, stream.write_all(greeting)).await?;
     }
@@ -128,9 +132,9 @@ async fn open(
         let protocols =
             vec![if speech == Speech::Http2 { b"h2".to_vec() } else { b"http/1.1".to_vec() }];
         let tls = tls.with_alpn(protocols).connect(ServerName::from(task.addr.ip()), stream);
-        begin(desk, desk.within(CONNECT_MAX, tls).await?, speech).await
+        begin(desk.within(CONNECT_MAX, tls).await?, speech).await
     } else {
-        begin(desk, stream, speech).await
+        begin(stream, speech).await
     };
     let line = line.map_err(io::Error::other)?;
     if let (TaskLink::Shared(line), None) = (&line, greeting) {
@@ -139,18 +143,18 @@ async fn open(
     Ok(line)
 }
 
-async fn begin<S>(desk: &Desk, stream: S, speech: Speech) -> hyper::Result<TaskLink>
+async fn begin<S>(stream: S, speech: Speech) -> hyper::Result<TaskLink>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     if speech == Speech::Http2 {
-        let mut builder = http2::Builder::new(Routines(desk.scope.clone()));
+        let mut builder = http2::Builder::new(Routines);
         builder.initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20);
         let (line, connection) = builder.handshake(TokioIo::new(stream)).await?;
-        desk.scope.spawn("task-http2", async move { drop(connection.await) });
+        start(async move { drop(connection.await) });
         return Ok(TaskLink::Shared(line));
     }
-    let (line, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    desk.scope.spawn("task-http1", async move { drop(connection.with_upgrades().await) });
-    Ok(TaskLink::Single(line))
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    start(async move { drop(connection.with_upgrades().await) });
+    Ok(TaskLink::Single(SingleLine { sender, timer: LazyTimer::default() }))
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use http::HeaderValue;
-use hyper::client::conn::http1;
 
 use super::access::AccessEntry;
-use super::body::{Cargo, Upload};
+use super::body::Cargo;
+use super::connect::SingleLine;
 use super::desk::Desk;
 use super::middleware::Seat;
 use super::pools::Exchange;
@@ -22,8 +22,8 @@ pub(super) struct Course {
     pub(super) visit: Arc<Visit>,
     /// When it came.
     pub(super) begun: Instant,
-    /// Where it is counted.
-    pub(super) book: Arc<Book>,
+    /// Where it is counted, once it has a route.
+    pub(super) book: Option<Arc<Book>>,
     /// Whether it can do no harm twice.
     pub(super) is_repeatable: bool,
     /// Its body, if it has one.
@@ -31,7 +31,7 @@ pub(super) struct Course {
     /// The task that answers.
     pub(super) exchange: Option<Exchange>,
     /// The connection to it, if the next request can use it.
-    pub(super) line: Option<http1::SendRequest<Upload>>,
+    pub(super) line: Option<SingleLine>,
     /// Whether that connection is for this visitor alone.
     pub(super) is_alone: bool,
     /// Whether the task's answer has come to its end.
@@ -55,12 +55,11 @@ impl Course {
     pub(super) fn new(desk: Arc<Desk>, visit: Arc<Visit>) -> Self {
         let begun = desk.clock.instant();
         visit.begins(begun);
-        let book = Arc::clone(&desk.hall.elsewhere);
         Self {
             desk,
             visit,
             begun,
-            book,
+            book: None,
             is_repeatable: false,
             cargo: None,
             exchange: None,
@@ -80,7 +79,7 @@ impl Course {
     pub(super) fn hand_over(&mut self) -> Self {
         let mut rest = Self::new(Arc::clone(&self.desk), Arc::clone(&self.visit));
         rest.begun = self.begun;
-        rest.book = Arc::clone(&self.book);
+        rest.book.clone_from(&self.book);
         rest.exchange = self.exchange.take();
         rest.access = self.access.take();
         rest.seats = std::mem::take(&mut self.seats);
@@ -91,7 +90,7 @@ impl Course {
     /// Lets another task answer instead, which has begun to.
     pub(super) fn change_over(&mut self, mut other: Self) {
         other.begun = self.begun;
-        other.book = Arc::clone(&self.book);
+        other.book.clone_from(&self.book);
         other.access = self.access.take();
         other.seats = std::mem::take(&mut self.seats);
         other.origin = self.origin.take();
@@ -101,7 +100,7 @@ impl Course {
     /// Counts the answer, whose body follows.
     pub(super) fn answers(&mut self, status: u16) {
         let took = self.desk.clock.instant().since(self.begun);
-        self.book.answered(self.desk.thread, self.service(), status, took);
+        self.book().answered(self.desk.thread, self.service(), status, took);
         if let Some(access) = &mut self.access {
             access.status = status;
         }
@@ -110,6 +109,10 @@ impl Course {
     /// Notes bytes from the visitor, and to it, after a change of protocol.
     pub(super) const fn moved(&mut self, bytes: (u64, u64)) {
         self.upgraded = bytes;
+    }
+
+    fn book(&self) -> &Book {
+        self.book.as_ref().unwrap_or(&self.desk.hall.elsewhere)
     }
 
     fn service(&self) -> &str {
@@ -123,7 +126,7 @@ impl Drop for Course {
         self.visit.ends(now);
         let received = self.cargo.as_ref().map_or(0, |it| it.bytes.load(Ordering::Relaxed));
         let bytes = (received + self.upgraded.0, self.bytes + self.upgraded.1);
-        self.book.moved(self.desk.thread, self.service(), bytes);
+        self.book().moved(self.desk.thread, self.service(), bytes);
         if let Some(access) = self.access.take() {
             let task = self.exchange.as_ref().map(|it| &**it.backend());
             self.desk.hall.tell(access.finish(task, bytes, now.since(self.begun)));

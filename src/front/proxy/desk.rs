@@ -60,7 +60,7 @@ pub(super) struct Desk {
     pub(super) clock: Arc<dyn Clock>,
     /// The thread's number.
     pub(super) thread: usize,
-    /// Owns the thread's routines.
+    /// Owns the thread's routines, but for those of connections and requests: see [`start`].
     pub(super) scope: Scope,
     /// The last random number.
     pub(super) chance: AtomicU64,
@@ -103,12 +103,21 @@ impl Desk {
     }
 }
 
+/// Starts the routine of a connection or a request. It ends by itself or with its thread's runtime.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a scope would look for its end whenever the routine wakes"
+)]
+pub(super) fn start(routine: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(routine);
+}
+
 /// Runs what a connection starts beside itself.
-#[derive(Clone, Debug)]
-pub(super) struct Routines(pub(super) Scope);
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Routines;
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Routines {
     fn execute(&self, routine: F) {
-        self.0.spawn("http2", routine);
+        start(routine);
     }
 }

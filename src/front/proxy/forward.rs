@@ -1,23 +1,29 @@
 //! Leads a request to a task: waits for one if there is none, and tries another one if that can do no harm.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::Either;
 use http::header::{CONTENT_TYPE, COOKIE, EXPECT, HOST, SET_COOKIE};
 use http::request::Parts;
 use http::uri::Scheme;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
+};
 use hyper::body::Incoming;
 use tokio::sync::{Notify, watch};
 
 use super::body::{Cargo, Upload};
-use super::connect::{self, TaskLink};
+use super::connect::{self, SingleLine, TaskLink};
 use super::course::Course;
+use super::desk::Desk;
 use super::pages::Refusal;
 use super::pools::{Asker, Backend, Choice, Crew, Exchange};
 use super::proxy_protocol;
 use super::visit::Speech;
+use super::waiting::LazyTimer;
 use crate::domain::route::{ProxyVersion, StickyCookie, TaskScheme};
 use crate::env::Instant;
 
@@ -73,8 +79,8 @@ struct FoundTask {
 /// What came of sending a request.
 enum Sent {
     Answer(Response<Incoming>),
-    /// The task has not seen it.
-    Back(Request<Upload>),
+    /// The task has not seen it; its head is back in its place.
+    Back,
     /// The task may have seen it.
     Lost(Refusal),
 }
@@ -91,88 +97,77 @@ pub(super) fn is_repeatable(method: &Method, body: &Incoming) -> bool {
 pub(super) async fn forward(
     course: &mut Course,
     pool: &str,
-    head: Parts,
+    head: &mut Parts,
 ) -> Result<Response<Incoming>, Refusal> {
-    let desk = Arc::clone(&course.desk);
-    desk.save();
+    course.desk.save();
     let mut search = Search::default();
     let mut resent = 0;
     let mut prepared = None;
-    let mut head = Some(head);
     loop {
-        let asked = head.as_ref().map(|it| &it.headers);
-        let asked = asked
-            .or_else(|| prepared.as_ref().map(|(it, _): &(Request<Upload>, Speech)| it.headers()));
-        let found = find(course, pool, asked, &mut search).await?;
-        let FoundTask { exchange, scheme, proxy_protocol, cookie } = found;
-        let backend = Arc::clone(exchange.backend());
-        if let Some(head) = head.take() {
-            prepared = Some(prepare(course, head, scheme)?);
-        }
-        let Some((request, speech)) = prepared.take() else { return Err(Refusal::Broken) };
+        let found = find(&course.desk, course.visit.client, pool, &head.headers, &mut search);
+        let FoundTask { exchange, scheme, proxy_protocol, cookie } = found.await?;
+        let backend = exchange.backend();
+        let speech = match prepared {
+            Some(speech) => speech,
+            None => *prepared.insert(prepare(head, scheme)?),
+        };
         let greeting = proxy_protocol.map(|version| greeting(course, version));
         course.is_alone = greeting.is_some();
-        let opened = connect::line(&desk, &backend, scheme, speech, greeting).await;
-        let (line, was_used) = match opened {
-            Ok(line) => line,
-            Err(_) => {
-                backend.failed(desk.clock.instant());
-                search.tried.push(backend);
-                prepared = Some((request, speech));
-                continue;
-            }
+        let opened = connect::line(&course.desk, backend, scheme, speech, greeting).await;
+        let Ok((line, was_used)) = opened else {
+            backend.failed(course.desk.clock.instant());
+            search.tried.push(Arc::clone(backend));
+            continue;
         };
-        let copy = course.is_repeatable.then(|| copy_of(&request));
-        let sent_at = desk.clock.instant();
-        match send(course, line, request).await {
+        let copy = course.is_repeatable.then(|| copy_of(&head.headers));
+        let sent_at = course.desk.clock.instant();
+        match send(course, line, head, sent_at).await {
             Sent::Answer(mut answer) => {
                 if let Some(cookie) = cookie {
                     answer.headers_mut().append(SET_COOKIE, cookie);
                 }
-                let now = desk.clock.instant();
+                let now = course.desk.clock.instant();
                 backend.answered(now.since(sent_at), now);
                 course.exchange = Some(exchange);
                 return Ok(answer);
             }
-            Sent::Back(request) => prepared = Some((request, speech)),
+            Sent::Back => {}
             Sent::Lost(refusal) => {
                 resent += 1;
                 let copy = copy.filter(|_| {
-                    refusal == Refusal::Broken && resent <= RESEND_MAX && desk.pay_resend()
+                    refusal == Refusal::Broken && resent <= RESEND_MAX && course.desk.pay_resend()
                 });
-                let Some(mut copy) = copy else {
-                    backend.failed(desk.clock.instant());
+                let Some(copy) = copy else {
+                    backend.failed(course.desk.clock.instant());
                     return Err(refusal);
                 };
-                *copy.body_mut() = Upload::new(course.cargo.clone());
-                prepared = Some((copy, speech));
+                head.headers = copy.into_iter().collect();
             }
         }
         // A connection that was kept may have ended by itself; a new one says something about the task.
         if !was_used {
-            backend.failed(desk.clock.instant());
-            search.tried.push(backend);
+            backend.failed(course.desk.clock.instant());
+            search.tried.push(Arc::clone(backend));
         }
     }
 }
 
 /// Finds a task, if need be by waiting.
 async fn find(
-    course: &Course,
+    desk: &Desk,
+    client: IpAddr,
     pool: &str,
-    asked: Option<&HeaderMap>,
+    asked: &HeaderMap,
     search: &mut Search,
 ) -> Result<FoundTask, Refusal> {
-    let desk = &course.desk;
     loop {
         let now = desk.clock.instant();
         let crew = {
             let known = desk.hall.known.load();
             let crew = known.crews.get(pool).ok_or(Refusal::Off)?;
             let sticky = crew.pool.sticky.as_ref();
-            let named = sticky.and_then(|it| cookie_of(asked?, &it.name));
-            let asker =
-                Asker { sticky: named, client: course.visit.client, chance: desk.chance(), now };
+            let named = sticky.and_then(|it| cookie_of(asked, &it.name));
+            let asker = Asker { sticky: named, client, chance: desk.chance(), now };
             match crew.choose(asker, &search.tried) {
                 Choice::Task(exchange) => {
                     let task = &exchange.backend().task;
@@ -198,7 +193,7 @@ async fn find(
             return Err(Refusal::Unreachable);
         }
         let Some(queue) = &mut search.queue else {
-            search.queue = Some(line_up(course, &crew, now)?);
+            search.queue = Some(line_up(desk, &crew, now)?);
             continue;
         };
         let rest = queue.until.since(now);
@@ -224,19 +219,15 @@ fn greeting(course: &Course, version: ProxyVersion) -> Vec<u8> {
     proxy_protocol::write(version, (visit.client, port), (called, own))
 }
 
-fn line_up(course: &Course, crew: &Crew, now: Instant) -> Result<Queue, Refusal> {
+fn line_up(desk: &Desk, crew: &Crew, now: Instant) -> Result<Queue, Refusal> {
     let (waiting, until) = (Arc::clone(&crew.waiting), now.after(WAIT_MAX));
     let before = waiting.fetch_add(1, Ordering::Relaxed);
-    let queue = Queue { changes: course.desk.hall.changed.subscribe(), until, waiting };
+    let queue = Queue { changes: desk.hall.changed.subscribe(), until, waiting };
     if before < WAITING_MAX { Ok(queue) } else { Err(Refusal::Crowded) }
 }
 
-/// The request as the task gets it, and how it is spoken to.
-fn prepare(
-    course: &Course,
-    mut head: Parts,
-    scheme: TaskScheme,
-) -> Result<(Request<Upload>, Speech), Refusal> {
+/// Gives a head the form in which the task gets it, and says how the task is spoken to.
+fn prepare(head: &mut Parts, scheme: TaskScheme) -> Result<Speech, Refusal> {
     let is_grpc = head
         .headers
         .get(CONTENT_TYPE)
@@ -253,12 +244,20 @@ fn prepare(
         head.uri =
             Uri::from_parts(uri).map_err(|_| Refusal::Malformed("Its address is not valid."))?;
     }
-    let asks_first = head.headers.contains_key(EXPECT);
-    let mut request = Request::from_parts(head, Upload::new(course.cargo.clone()));
-    if let Some(cargo) = course.cargo.as_ref().filter(|_| asks_first) {
+    Ok(speech)
+}
+
+/// The request for one try. It takes the fields along.
+fn request_of(course: &Course, head: &mut Parts) -> Request<Upload> {
+    let mut request = Request::new(Upload::new(course.cargo.clone()));
+    request.method_mut().clone_from(&head.method);
+    request.uri_mut().clone_from(&head.uri);
+    *request.version_mut() = head.version;
+    std::mem::swap(request.headers_mut(), &mut head.headers);
+    if let Some(cargo) = course.cargo.as_ref().filter(|_| request.headers().contains_key(EXPECT)) {
         hold_back(course, cargo, &mut request);
     }
-    Ok((request, speech))
+    request
 }
 
 /// Reads a body only when the task has said that it wants it, or says nothing.
@@ -276,44 +275,44 @@ fn hold_back(course: &Course, cargo: &Cargo, request: &mut Request<Upload>) {
     }));
 }
 
-/// The same request without its body.
-fn copy_of(request: &Request<Upload>) -> Request<Upload> {
-    let mut copy = Request::new(Upload::NONE);
-    copy.method_mut().clone_from(request.method());
-    copy.uri_mut().clone_from(request.uri());
-    *copy.version_mut() = request.version();
-    copy.headers_mut().clone_from(request.headers());
+/// Fields for another try. A list is made more quickly than a map, and is hardly ever needed.
+fn copy_of(fields: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+    let mut copy = Vec::with_capacity(fields.len());
+    copy.extend(fields.iter().map(|(name, value)| (name.clone(), value.clone())));
     copy
 }
 
-async fn send(course: &mut Course, line: TaskLink, request: Request<Upload>) -> Sent {
-    let (clock, cargo) = (Arc::clone(&course.desk.clock), course.cargo.clone());
-    let answered = async {
-        match line {
-            TaskLink::Single(mut line) => {
-                let answer = line.try_send_request(request).await;
-                course.line = Some(line);
-                answer
+async fn send(course: &mut Course, mut line: TaskLink, head: &mut Parts, at: Instant) -> Sent {
+    let mut own = LazyTimer::default();
+    let answer = {
+        let (answered, timer) = match &mut line {
+            TaskLink::Single(SingleLine { sender, timer }) => {
+                (Either::Left(sender.try_send_request(request_of(course, head))), timer)
             }
-            TaskLink::Shared(mut line) => line.try_send_request(request).await,
+            TaskLink::Shared(sender) => (
+                Either::Right(Box::pin(sender.try_send_request(request_of(course, head)))),
+                &mut own,
+            ),
+        };
+        // A large body may take hours.
+        let cargo = course.cargo.as_deref();
+        let deadline = move || cargo.map_or(at, |it| it.moved_at().max(at)).after(ANSWER_MAX);
+        tokio::select! {
+            biased;
+            answer = answered => answer,
+            () = timer.passes(&*course.desk.clock, deadline) => return Sent::Lost(Refusal::Silent),
         }
     };
-    tokio::pin!(answered);
-    let answer = loop {
-        match clock.timeout(ANSWER_MAX, &mut answered).await {
-            Ok(answer) => break answer,
-            // A large body may take hours.
-            Err(_)
-                if cargo
-                    .as_ref()
-                    .is_some_and(|it| clock.instant().since(it.moved_at()) < ANSWER_MAX) => {}
-            Err(_) => return Sent::Lost(Refusal::Silent),
-        }
-    };
+    if let TaskLink::Single(line) = line {
+        course.line = Some(line);
+    }
     match answer {
         Ok(answer) => Sent::Answer(answer),
         Err(mut error) => match error.take_message() {
-            Some(request) => Sent::Back(request),
+            Some(request) => {
+                head.headers = request.into_parts().0.headers;
+                Sent::Back
+            }
             None if error.error().is_user() => {
                 Sent::Lost(Refusal::Malformed("Its body ended too early."))
             }

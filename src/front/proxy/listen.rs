@@ -2,24 +2,27 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd as _;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::join;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::cork::Corked;
-use super::desk::{Desk, Routines};
+use super::desk::{Desk, Routines, start};
 use super::proxy_protocol;
 use super::serve::serve;
+use super::socket::PeerSocket;
+use super::spread::{Newcomer, Newcomers, ThreadPlace, ThreadSpread};
 use super::visit::{Arrival, Heard, Speech, Visit};
+use super::waiting::seldom;
 
 /// The largest head of a request, and the most fields in it (HTTP/1.1: 100 by itself).
 const HEAD_MAX: u32 = 64 << 10;
@@ -31,43 +34,72 @@ const GREETING_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long visitors' idle connections stay open when the process ends, since a request may be on its way.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// Seconds of silence after which a visitor's host is asked for a sign of life.
-const KEEPALIVE: u32 = 60;
+
+/// Where a thread's connections come from.
+pub(super) struct Entrance {
+    /// For HTTP and for HTTPS; all threads have the same.
+    pub(super) listeners: [std::net::TcpListener; 2],
+    pub(super) tls: TlsAcceptor,
+    pub(super) spread: Arc<ThreadSpread>,
+    pub(super) newcomers: Newcomers,
+}
 
 /// Takes connections until the process is to end and none waits.
-pub(super) async fn listen(desk: Arc<Desk>, listener: TcpListener, tls: Option<TlsAcceptor>) {
-    let leaving = desk.hall.leaving.clone();
+pub(super) async fn listen(desk: &Arc<Desk>, entrance: Entrance) -> io::Result<()> {
+    let Entrance { listeners, tls, spread, mut newcomers } = entrance;
+    let [http, https] =
+        listeners.map(|it| it.set_nonblocking(true).and_then(|()| TcpListener::from_std(it)));
+    let admit = |(new, place): (Newcomer, ThreadPlace)| {
+        let (desk, tls) = (Arc::clone(desk), new.secure.then(|| tls.clone()));
+        start(async move {
+            // Whatever ended it, the visitor knows.
+            drop(welcome(desk, new, tls).await);
+            drop(place);
+        });
+    };
+    let take = async |listener: TcpListener, secure: bool| {
+        while let Some((stream, from)) = accept(desk, &listener).await {
+            if let Some(own) = spread.pass_on(desk.thread, Newcomer { stream, from, secure }) {
+                admit(own);
+            }
+        }
+    };
+    let mut accepting = pin!(join(take(http?, false), take(https?, true)));
+    loop {
+        tokio::select! {
+            Some(new) = newcomers.recv() => admit(new),
+            _ = &mut accepting => break,
+        }
+    }
+    // From now on other threads keep what they accept.
+    newcomers.close();
+    while let Some(new) = newcomers.recv().await {
+        admit(new);
+    }
+    Ok(())
+}
+
+/// The next connection, which no thread watches yet; `None` if the process is to end and none waits.
+async fn accept(desk: &Desk, listener: &TcpListener) -> Option<(std::net::TcpStream, SocketAddr)> {
     loop {
         let accepted = tokio::select! {
             biased;
             accepted = listener.accept() => accepted,
-            () = leaving.cancelled() => return,
+            () = desk.hall.leaving.cancelled() => return None,
         };
-        let Ok((stream, from)) = accepted else {
-            desk.clock.sleep(PAUSE).await;
-            continue;
-        };
-        let (welcomed, tls) = (Arc::clone(&desk), tls.clone());
-        desk.scope.spawn("visitor", async move {
-            // Whatever ended it, the visitor knows.
-            drop(welcome(welcomed, stream, from, tls).await);
-        });
+        match accepted.and_then(|(stream, from)| Ok((stream.into_std()?, from))) {
+            Ok(accepted) => return Some(accepted),
+            Err(_) => desk.clock.sleep(PAUSE).await,
+        }
     }
 }
 
-async fn welcome(
-    desk: Arc<Desk>,
-    stream: TcpStream,
-    from: SocketAddr,
-    tls: Option<TlsAcceptor>,
-) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    setsockopt(&stream.as_fd(), sockopt::KeepAlive, &true)?;
-    setsockopt(&stream.as_fd(), sockopt::TcpKeepIdle, &KEEPALIVE)?;
+async fn welcome(desk: Arc<Desk>, new: Newcomer, tls: Option<TlsAcceptor>) -> io::Result<()> {
+    let (stream, from) = (TcpStream::from_std(new.stream)?, new.from);
     let (mut client, mut port) = (from.ip().to_canonical(), from.port());
     let called = stream.local_addr()?.ip().to_canonical();
     let settings = Arc::clone(&desk.hall.known.load().settings);
-    let mut stream = stream;
+    let mut stream = PeerSocket::new(stream)?;
     if settings.speaks_proxy(client) {
         let read = desk.within(GREETING_MAX, proxy_protocol::read(&mut stream)).await?;
         (client, port) = read.map_or((client, port), |client| (client, 0));
@@ -102,18 +134,19 @@ where
         // In a box, since hyper moves it several times.
         service_fn(move |request| Box::pin(serve(Arc::clone(&desk), Arc::clone(&visit), request)))
     };
-    let leaving = desk.hall.leaving.clone();
-    let mut times_out = pin!(visit.times_out(&desk.clock));
+    let times_out = seldom(visit.times_out(&desk.clock));
+    let leaving = seldom(desk.hall.leaving.cancelled());
     if arrival.speech == Speech::Http2 {
-        let mut builder = http2::Builder::new(Routines(desk.scope.clone()));
+        let mut builder = http2::Builder::new(Routines);
         builder.max_header_list_size(HEAD_MAX).max_concurrent_streams(STREAMS_MAX);
         builder.initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20);
         let stream = TokioIo::new(Corked::new(stream));
         let mut connection = pin!(builder.serve_connection(stream, service));
         tokio::select! {
+            biased;
+            () = times_out => {}
+            () = leaving => {}
             ended = &mut connection => return ended.map_err(io::Error::other),
-            () = &mut times_out => {}
-            () = leaving.cancelled() => {}
         }
         connection.as_mut().graceful_shutdown();
         return connection.await.map_err(io::Error::other);
@@ -122,10 +155,16 @@ where
     let mut builder = http1::Builder::new();
     builder.max_header_size(HEAD_MAX as usize);
     let mut connection = pin!(builder.serve_connection(stream, service).with_upgrades());
+    let farewell = async {
+        leaving.await;
+        visit.is_ending.store(true, Ordering::Relaxed);
+        desk.clock.sleep(FAREWELL).await;
+    };
     tokio::select! {
+        biased;
+        () = times_out => return Ok(()),
+        () = farewell => {}
         ended = &mut connection => return ended.map_err(io::Error::other),
-        () = &mut times_out => return Ok(()),
-        () = async { leaving.cancelled().await; desk.clock.sleep(FAREWELL).await } => {}
     }
     connection.as_mut().graceful_shutdown();
     connection.await.map_err(io::Error::other)

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use super::access::AccessEntry;
 use super::asked::{self, Malformed};
 use super::body::{BodySource, Cargo, Download};
 use super::course::Course;
-use super::desk::Desk;
+use super::desk::{Desk, start};
 use super::forward::{forward, is_repeatable};
 use super::headers::{self, FORWARDED_PROTO};
 use super::matcher::{CompiledRoute, Sighting};
@@ -34,48 +35,64 @@ const CHALLENGES: &str = "/.well-known/acme-challenge/";
 /// How long a visitor waits for the page that is to replace an error.
 const PAGE_MAX: Duration = Duration::from_secs(3);
 
+/// A request as it has come. It stays in one place while it is looked at and changed: each copy would make the future of its
+/// answer larger.
+#[derive(Debug)]
+struct Asking {
+    head: Parts,
+    /// Until it is on its way.
+    body: Option<Incoming>,
+}
+
+/// Where a request belongs.
+#[derive(Debug)]
+struct Sorting {
+    route: Arc<CompiledRoute>,
+    host: String,
+    /// The visitor, be it behind a proxy whose word counts.
+    client: IpAddr,
+    reader: Reader,
+}
+
 /// Answers a request.
-pub(super) async fn serve(
+pub(super) fn serve(
     desk: Arc<Desk>,
     visit: Arc<Visit>,
     request: Request<Incoming>,
-) -> Result<Response<Download>, Infallible> {
+) -> impl Future<Output = Result<Response<Download>, Infallible>> {
     let is_old = request.version() < Version::HTTP_2;
     let is_head = request.method() == Method::HEAD;
     let mut course = Course::new(desk, visit);
     let (head, body) = request.into_parts();
-    let (mut answer, content) = match lead(&mut course, head, body).await {
-        Ok(answer) => answer,
-        Err(answer) => {
-            let (head, page) = (*answer).into_parts();
-            course.answers(head.status.as_u16());
-            (
-                Response::from_parts(head, ()),
-                BodySource::Page(if is_head { Bytes::new() } else { page }),
-            )
+    let mut asking = Asking { head, body: Some(body) };
+    async move {
+        let answered = match sort(&mut course, &mut asking.head) {
+            Ok(sorting) => attend(&mut course, &sorting, &mut asking).await.map_err(|answer| {
+                dressed(&course.desk, answer, Some(&sorting.route), &sorting.host)
+            }),
+            Err(answer) => Err(answer),
+        };
+        let mut answer = answered.unwrap_or_else(|answer| {
+            course.answers(answer.status().as_u16());
+            answer.map(|page| BodySource::Page(if is_head { Bytes::new() } else { page }))
+        });
+        if is_old
+            && course.visit.is_ending.load(Ordering::Relaxed)
+            && answer.status() != StatusCode::SWITCHING_PROTOCOLS
+        {
+            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-    };
-    if is_old
-        && course.desk.hall.leaving.is_cancelled()
-        && answer.status() != StatusCode::SWITCHING_PROTOCOLS
-    {
-        answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        Ok(answer.map(|content| Download::new(content, course)))
     }
-    Ok(answer.map(|()| Download::new(content, course)))
 }
 
-/// Finds the route of a request and lets a task answer. `Err` is an answer of our own.
-async fn lead(
-    course: &mut Course,
-    mut head: Parts,
-    body: Incoming,
-) -> Result<(Response<()>, BodySource), OwnAnswer> {
-    let (desk, visit) = (Arc::clone(&course.desk), Arc::clone(&course.visit));
+/// Finds the route of a request. `Err` is an answer of our own.
+fn sort(course: &mut Course, head: &mut Parts) -> Result<Sorting, OwnAnswer> {
     let reader = pages::reader(&head.headers);
-    let host = settle(&mut head).map_err(|it| it.page(reader))?;
-    let known = desk.hall.known.load_full();
+    let host = settle(head).map_err(|it| it.page(reader))?;
+    let (known, visit) = (course.desk.hall.known.load(), &course.visit);
     if known.settings.access_log {
-        course.access = Some(Box::new(entry(course, &head, &host)));
+        course.access = Some(Box::new(entry(course, head, &host)));
     }
     let token = head.uri.path().strip_prefix(CHALLENGES).filter(|_| !visit.secure);
     if let Some(text) = token.and_then(|it| known.challenges.get(it)) {
@@ -83,22 +100,31 @@ async fn lead(
     }
     headers::join_cookies(&mut head.headers);
     visit.origin.tell(&mut head.headers);
-    let seen = Sighting { head: &head, host: &host, client: visit.client, secure: visit.secure };
-    let found = known.routes.find(seen).map(Arc::clone);
+    let seen = Sighting { head, host: &host, client: visit.client, secure: visit.secure };
+    let Some(route) = known.routes.find(seen).map(Arc::clone) else {
+        return Err(dressed(
+            &course.desk,
+            Refusal::NoRoute(host.clone()).page(reader),
+            None,
+            &host,
+        ));
+    };
     let trusts = |sender| known.settings.trusts(sender);
     let visitor = trusts(visit.client).then(|| headers::visitor(&head.headers, trusts)).flatten();
-    let from = (visitor.unwrap_or(visit.client), reader);
-    drop(known);
-    let answered = match &found {
-        Some(lane) => attend(course, lane, &host, from, Request::from_parts(head, body)).await,
-        None => Err(Refusal::NoRoute(host.clone()).page(reader)),
-    };
-    answered.map_err(|mut answer| {
-        if let Some(page) = desk.hall.known.load().page(found.as_deref()) {
-            pages::dress(&mut answer, page, &host);
-        }
-        answer
-    })
+    Ok(Sorting { route, host, client: visitor.unwrap_or(visit.client), reader })
+}
+
+/// An answer of our own with the page that users have given for it, if they have.
+fn dressed(
+    desk: &Desk,
+    mut answer: OwnAnswer,
+    route: Option<&CompiledRoute>,
+    host: &str,
+) -> OwnAnswer {
+    if let Some(page) = desk.hall.known.load().page(route) {
+        pages::dress(&mut answer, page, host);
+    }
+    answer
 }
 
 /// An answer on its way to the visitor.
@@ -127,30 +153,28 @@ impl Reply {
 /// Leads a request through the steps of its route to a task, and the answer back.
 async fn attend(
     course: &mut Course,
-    lane: &CompiledRoute,
-    host: &str,
-    (client, reader): (IpAddr, Reader),
-    request: Request<Incoming>,
-) -> Result<(Response<()>, BodySource), OwnAnswer> {
-    let (mut head, body) = request.into_parts();
-    course.book = Arc::clone(&lane.book);
+    sorting: &Sorting,
+    Asking { head, body }: &mut Asking,
+) -> Result<Response<BodySource>, OwnAnswer> {
+    let (lane, host) = (&*sorting.route, &*sorting.host);
+    course.book = Some(Arc::clone(&lane.book));
     if let Some(access) = &mut course.access {
         access.route.clone_from(&lane.name);
     }
     let secure = head.headers.get(FORWARDED_PROTO).is_some_and(|it| it == "https");
     if !lane.http && !secure && course.desk.hall.certificates.covers(host) {
         let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
-        return Err(pages::redirect(&head, &format!("https://{host}{path}"), Lasting::Forever));
+        return Err(pages::redirect(head, &format!("https://{host}{path}"), Lasting::Forever));
     }
-    let scene = Scene { client, secure, host, reader };
+    let scene = Scene { client: sorting.client, secure, host, reader: sorting.reader };
     let zips = lane.steps.iter().any(|it| matches!(it, RouteStep::Compress))
         && compress::is_taken(&head.headers);
     let upgrade = headers::drop_hops(&mut head.headers);
     let has_pages = lane.steps.iter().any(|it| matches!(it, RouteStep::ErrorPages(_)));
-    let asked = has_pages.then(|| (address_of(scene, &head), head.headers.clone()));
+    let asked = has_pages.then(|| Box::new((address_of(scene, head), head.headers.clone())));
     let (mut passed, mut refused) = (0, None);
     for step in &lane.steps {
-        refused = step.enter(course, scene, &mut head).await.err();
+        refused = step.enter(course, scene, head).await.err();
         if refused.is_some() {
             break;
         }
@@ -164,7 +188,7 @@ async fn attend(
         Some(answer) => Reply::Own(answer),
         None => match pass(course, &lane.pool, head, upgrade, body).await {
             Ok(answer) => Reply::Task(answer),
-            Err(refusal) => Reply::Own(refusal.page(reader)),
+            Err(refusal) => Reply::Own(refusal.page(scene.reader)),
         },
     };
     for step in lane.steps[..passed].iter().rev() {
@@ -182,7 +206,7 @@ async fn attend(
         Ok(zipped) => BodySource::Zipped(Box::new(zipped)),
         Err(body) => BodySource::Task(body),
     };
-    Ok((Response::from_parts(head, ()), content))
+    Ok(Response::from_parts(head, content))
 }
 
 /// Puts the page of another pool in the place of an answer, if it is meant for that and comes in time. The status stays.
@@ -205,7 +229,7 @@ async fn replace(
     let mut errand = Course::new(Arc::clone(&course.desk), Arc::clone(&course.visit));
     errand.is_repeatable = true;
     let clock = Arc::clone(&course.desk.clock);
-    let page = clock.timeout(PAGE_MAX, forward(&mut errand, &pages.pool, head)).await;
+    let page = clock.timeout(PAGE_MAX, forward(&mut errand, &pages.pool, &mut head)).await;
     let Ok(Ok(mut page)) = page else { return reply };
     if matches!(reply, Reply::Own(_)) {
         course.answers(status.as_u16());
@@ -233,16 +257,16 @@ fn settle(head: &mut Parts) -> Result<String, Refusal> {
 async fn pass(
     course: &mut Course,
     pool: &str,
-    mut head: Parts,
+    head: &mut Parts,
     upgrade: Option<HeaderValue>,
-    body: Incoming,
+    body: &mut Option<Incoming>,
 ) -> Result<Response<Incoming>, Refusal> {
     let visitor = head.extensions.remove::<OnUpgrade>();
     if let Some(protocol) = upgrade.filter(|_| visitor.is_some()) {
         headers::set_upgrade(&mut head.headers, protocol);
     }
-    course.is_repeatable = is_repeatable(&head.method, &body);
-    if !body.is_end_stream() {
+    course.is_repeatable = body.as_ref().is_some_and(|body| is_repeatable(&head.method, body));
+    if let Some(body) = body.take().filter(|it| !it.is_end_stream()) {
         let copies = course.is_repeatable.then(Vec::new);
         let (visit, clock) = (Arc::clone(&course.visit), Arc::clone(&course.desk.clock));
         course.cargo = Some(Arc::new(Cargo::new(body, copies, visit, clock)));
@@ -276,8 +300,7 @@ fn join(course: &mut Course, visitor: OnUpgrade, task: OnUpgrade) {
     if let Some(exchange) = &mut course.exchange {
         exchange.lasts();
     }
-    let scope = course.desk.scope.clone();
-    scope.spawn("upgraded", async move {
+    start(async move {
         if let (Ok(visitor), Ok(task)) = (visitor.await, task.await) {
             let (mut visitor, mut task) = (TokioIo::new(visitor), TokioIo::new(task));
             let copied = tokio::io::copy_bidirectional(&mut visitor, &mut task).await;

@@ -271,6 +271,38 @@ async fn a_request_is_repeated_only_if_that_does_no_harm() {
 }
 
 #[tokio::test]
+async fn a_repeated_request_is_the_same_request() {
+    let (mut rig, listener) = (Rig::new().await, task().await);
+    rig.serve_by(&[&listener]).await;
+    let mut visitor = rig.visit().await;
+    visitor.say("PUT /a?b HTTP/1.1\r\nHost: shop.test\r\nX-Twice: 1\r\nX-Twice: 2\r\nContent-Length: 4\r\n\r\nbody").await;
+    let first = rig.accept(&listener).await.hear("body").await;
+    assert!(
+        first.starts_with("PUT /a?b ") && first.contains("x-twice: 1\r\nx-twice: 2"),
+        "{first}"
+    );
+    let mut task = rig.accept(&listener).await;
+    assert_eq!(task.hear("body").await, first);
+    task.say("HTTP/1.1 204 No Content\r\n\r\n").await;
+    visitor.hear("204").await;
+    rig.end([visitor]);
+}
+
+#[tokio::test]
+async fn visitors_hear_with_an_answer_that_the_process_ends() {
+    let (mut rig, listener) = (Rig::new().await, task().await);
+    rig.serve_by(&[&listener]).await;
+    let mut visitor = rig.visit().await;
+    visitor.say("GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n").await;
+    let mut task = rig.accept(&listener).await;
+    task.hear("\r\n\r\n").await;
+    rig.leaving.cancel();
+    task.say("HTTP/1.1 204 No Content\r\n\r\n").await;
+    assert!(visitor.hear("\r\n\r\n").await.contains("connection: close\r\n"));
+    rig.end([visitor]);
+}
+
+#[tokio::test]
 async fn visitors_are_sent_to_https_once_there_is_a_certificate() {
     let (mut rig, listener) = (Rig::new().await, task().await);
     rig.serve_by(&[&listener]).await;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -57,6 +57,8 @@ pub(super) struct Visit {
     pub(super) ends: (u16, IpAddr),
     /// What tasks are told of it.
     pub(super) origin: Origin,
+    /// Set when the process is to end, so that the next answer is the last one.
+    pub(super) is_ending: AtomicBool,
     /// Requests under way.
     requests: AtomicUsize,
     /// What the connection waits for, and since when: milliseconds, and two bits for [`Wait`].
@@ -83,7 +85,8 @@ impl Visit {
         let Arrival { client, port, called, secure, speech, .. } = arrival;
         let (requests, state) = (AtomicUsize::new(0), AtomicU64::new(0));
         let (ends, origin) = ((port, called), Origin::new(arrival));
-        let visit = Self { client, secure, ends, origin, requests, state, speech };
+        let is_ending = AtomicBool::new(false);
+        let visit = Self { client, secure, ends, origin, is_ending, requests, state, speech };
         visit.set(Wait::Head, arrival.at);
         visit
     }

@@ -86,7 +86,7 @@ impl Referee {
         scene: Scene<'_>,
         head: &Parts,
     ) -> Option<(Response<()>, Bytes)> {
-        let question = self.question(head);
+        let mut question = self.question(head);
         let pool = match &self.pool {
             Some(pool) => pool.clone(),
             None => {
@@ -99,7 +99,7 @@ impl Referee {
                 (!lane.is_guarded).then(|| lane.pool.clone())?
             }
         };
-        let (answer, mut body) = forward(errand, &pool, question).await.ok()?.into_parts();
+        let (answer, mut body) = forward(errand, &pool, &mut question).await.ok()?.into_parts();
         let page = read(&mut body).await?;
         errand.is_whole = true;
         Some((Response::from_parts(answer, ()), page))

@@ -1,0 +1,105 @@
+//! Spreads visitors' connections over the threads. Left to the kernel, the thread that wakes first takes all that wait, and
+//! keeps them for hours.
+
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::mpsc;
+
+/// Connections that may be on their way to a thread.
+const PASSING_MAX: usize = 256;
+
+/// A connection that has been accepted.
+#[derive(Debug)]
+pub(super) struct Newcomer {
+    pub(super) stream: TcpStream,
+    pub(super) from: SocketAddr,
+    /// Whether it came to the port for TLS.
+    pub(super) secure: bool,
+}
+
+/// A connection's place at a thread; it is given up when this is dropped.
+#[derive(Debug)]
+pub(super) struct ThreadPlace(Arc<AtomicUsize>);
+
+impl Drop for ThreadPlace {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Where a thread finds the connections that others have accepted for it.
+pub(super) type Newcomers = mpsc::Receiver<(Newcomer, ThreadPlace)>;
+
+/// How many connections a thread has, and the way to it.
+#[derive(Debug)]
+struct ThreadLoad {
+    count: Arc<AtomicUsize>,
+    way: mpsc::Sender<(Newcomer, ThreadPlace)>,
+}
+
+impl ThreadLoad {
+    fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    fn place(&self) -> ThreadPlace {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        ThreadPlace(Arc::clone(&self.count))
+    }
+}
+
+/// All threads that serve visitors.
+#[derive(Debug)]
+pub(super) struct ThreadSpread(Vec<ThreadLoad>);
+
+impl ThreadSpread {
+    pub(super) fn new(threads: usize) -> (Self, Vec<Newcomers>) {
+        let each = (0..threads).map(|_| {
+            let (way, newcomers) = mpsc::channel(PASSING_MAX);
+            (ThreadLoad { count: Arc::default(), way }, newcomers)
+        });
+        let (loads, newcomers) = each.unzip();
+        (Self(loads), newcomers)
+    }
+
+    /// Passes a connection to the thread with the fewest. It stays with the one that has accepted it if that has hardly more,
+    /// or the other one takes none.
+    pub(super) fn pass_on(&self, thread: usize, new: Newcomer) -> Option<(Newcomer, ThreadPlace)> {
+        let own = &self.0[thread];
+        let least = self.0.iter().min_by_key(|it| it.count());
+        let other = least.filter(|it| it.count() + it.count() / 8 < own.count());
+        let new = match other {
+            Some(other) => other.way.try_send((new, other.place())).err()?.into_inner().0,
+            None => new,
+        };
+        Some((new, own.place()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, TcpListener};
+
+    use super::*;
+
+    #[test]
+    fn what_one_thread_accepts_is_served_by_all_that_go_on() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let from = listener.local_addr().unwrap();
+        let (spread, mut others) = ThreadSpread::new(3);
+        let accept = |count: usize| -> Vec<_> {
+            let new =
+                || Newcomer { stream: TcpStream::connect(from).unwrap(), from, secure: false };
+            (0..count).filter_map(|_| spread.pass_on(0, new())).collect()
+        };
+        let kept = accept(12);
+        assert_eq!((kept.len(), others[1].len(), others[2].len()), (4, 4, 4));
+        drop(kept);
+        let kept = accept(4);
+        assert_eq!(kept.len(), 4, "those that have ended do not count");
+        others.iter_mut().for_each(Newcomers::close);
+        assert_eq!(accept(5).len(), 5, "none goes to a thread that has ended");
+    }
+}

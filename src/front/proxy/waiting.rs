@@ -1,0 +1,109 @@
+//! Waits for what hardly ever happens, at no cost for the requests that pass meanwhile.
+
+use std::fmt;
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use crate::env::{Clock, Instant};
+
+/// One timer for many waits, one after the other. It is set anew only when it has run out.
+#[derive(Default)]
+pub(super) struct LazyTimer(Option<Pin<Box<dyn Future<Output = ()> + Send>>>);
+
+impl fmt::Debug for LazyTimer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LazyTimer").finish_non_exhaustive()
+    }
+}
+
+impl LazyTimer {
+    /// Completes when a deadline has passed, which is never earlier than one before it.
+    pub(super) async fn passes(&mut self, clock: &dyn Clock, deadline: impl Fn() -> Instant) {
+        loop {
+            if let Some(sleep) = &mut self.0 {
+                sleep.await;
+                self.0 = None;
+            }
+            let rest = deadline().since(clock.instant());
+            if rest.is_zero() {
+                return;
+            }
+            self.0 = Some(clock.sleep(rest));
+        }
+    }
+}
+
+/// Notes that a future has woken its routine.
+struct WakeNote {
+    is_woken: AtomicBool,
+    routine: Waker,
+}
+
+impl Wake for WakeNote {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, Ordering::Release);
+        self.routine.wake_by_ref();
+    }
+}
+
+/// Awaits a future beside a busy one: it is polled when it has asked for it, and not whenever the routine wakes.
+pub(super) async fn seldom<F: Future>(future: F) -> F::Output {
+    let mut future = pin!(future);
+    let mut note: Option<Arc<WakeNote>> = None;
+    poll_fn(|cx| {
+        let is_quiet = |it: &WakeNote| !it.is_woken.load(Ordering::Acquire);
+        if note.as_ref().is_some_and(|it| is_quiet(it) && it.routine.will_wake(cx.waker())) {
+            return Poll::Pending;
+        }
+        let fresh = WakeNote { is_woken: AtomicBool::new(false), routine: cx.waker().clone() };
+        let waker = Waker::from(Arc::clone(note.insert(Arc::new(fresh))));
+        future.as_mut().poll(&mut Context::from_waker(&waker))
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::sync::oneshot;
+
+    use super::super::desk::start;
+    use super::*;
+    use crate::env::Env;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_timer_of_an_earlier_wait_ends_no_later_one() {
+        let (clock, mut timer) = (Env::system().clock, LazyTimer::default());
+        let second = |count: u64| Instant(Duration::from_secs(count));
+        let first = clock.timeout(second(4).0, timer.passes(&*clock, || second(5))).await;
+        assert!(first.is_err());
+        timer.passes(&*clock, || second(9)).await;
+        assert_eq!(clock.instant().0.as_secs(), 9);
+    }
+
+    #[tokio::test]
+    async fn what_is_seldom_is_polled_when_it_asks() {
+        let ((tell, mut told), (report, polled)) = (oneshot::channel(), oneshot::channel());
+        // As a routine, whose waker stays the same; that of a test need not.
+        start(async move {
+            let mut polls = 0;
+            let counted = poll_fn(|cx| {
+                polls += 1;
+                Pin::new(&mut told).poll(cx)
+            });
+            let busy = async {
+                for _ in 0..10 {
+                    tokio::task::yield_now().await;
+                }
+                tell.send("now").unwrap();
+            };
+            let heard = tokio::join!(seldom(counted), busy).0;
+            report.send((heard, polls)).unwrap();
+        });
+        assert_eq!(polled.await, Ok((Ok("now"), 2)));
+    }
+}
