@@ -6,7 +6,7 @@
 # Runs a program in the network of a service's task on a host.
 inside() { # HOST SERVICE COMMAND…
     local host=$1 service=$2 id pid; shift 2
-    id=$(docker -H "unix://$(sock "$host" docker)" ps -q --filter "label=com.docker.swarm.service.name=$service" | head -1)
+    id=$(docker -H "unix://$(sock "$host" docker)" ps -q --filter "label=com.docker.swarm.service.name=$service" | sed -n 1p)
     pid=$(docker -H "unix://$(sock "$host" docker)" inspect --format '{{.State.Pid}}' "$id")
     ./scripts/lab.sh exec "$host" nsenter --net --target "$pid" "$@"
 }

@@ -80,7 +80,7 @@ encrypted() {
         done
     done
     row() { printf '| %s | %.2f Gbit/s | %.1f s |\n' "$1" "$(xargs -n1 <<<"${rates[$2]}" | median)" "$(xargs -n1 <<<"${costs[$2]}" | median)"; }
-    cipher=$(swarm 1 status | grep -o 'WireGuard in [a-z ]*[a-z] on' | head -1)
+    cipher=$(swarm 1 status | grep -o 'WireGuard in [a-z ]*[a-z] on' | sed -n 1p)
     echo; echo "| medians of 7 runs of a second, in turn | throughput | processor time of the machine for a GB |"; echo "|---|---|---|"
     row "not encrypted" plain
     row "\`--opt encrypted\`: ${cipher% on}" sealed

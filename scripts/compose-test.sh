@@ -146,9 +146,9 @@ cluster_up() {
 }
 three_ready() { [ "$(swarm 1 node ls | grep -c ' Ready ')" = 3 ]; }
 
-task_of() { host "$1" docker ps --quiet --filter label=com.docker.swarm.service.name=web | head -1; }
+task_of() { host "$1" docker ps --quiet --filter label=com.docker.swarm.service.name=web | sed -n 1p; }
 in_task() { local k=$1; shift; host "$k" docker exec "$(task_of "$k")" "$@"; }
-replicas_are() { swarm 1 service ls | grep -qE "\sweb\s.*\s$1(\s|\$)"; }
+replicas_are() { grep -qE "\sweb\s.*\s$1(\s|\$)" <<<"$(swarm 1 service ls)"; }
 # The addresses that a task on host K gets for the name; nslookup prints the server's own address before "Name:".
 addresses() { in_task "$1" nslookup tasks.web | sed -n '/^Name:/,$s/^Address[^:]*: *\([0-9.]*\).*/\1/p' | sort -u; }
 three_addresses() { [ "$(addresses "$1" | wc -l)" = 3 ]; }

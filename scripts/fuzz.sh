@@ -22,7 +22,7 @@ while [ $# -gt 0 ]; do
     esac
     shift 2
 done
-if [ -n "$FUZZ_TARGET" ] && ! targets | grep --quiet --line-regexp "$FUZZ_TARGET"; then
+if [ -n "$FUZZ_TARGET" ] && ! grep --quiet --line-regexp "$FUZZ_TARGET" <<<"$(targets)"; then
     echo "there is no target $FUZZ_TARGET: ./scripts/fuzz.sh --list" >&2
     exit 2
 fi

@@ -72,7 +72,7 @@ lock() { mkdir -p /run/lock; exec 9>/run/lock/swarm-lab; flock 9; }
 unlock() { flock -u 9; exec 9>&-; }
 
 underlay_up() {
-    ip netns list | grep -qw "$UL" && return
+    grep -qw "$UL" <<<"$(ip netns list)" && return
     lock
     ip netns add "$UL"
     ip -n "$UL" link set lo up
@@ -121,7 +121,7 @@ host_up() {
     h=$(name "$k"); d=$LAB_STATE/$h
     mkdir -p "$d/docker" "$d/swarm" "$d/sock"
     lock
-    if ! ip netns list | grep -qw "$h"; then
+    if ! grep -qw "$h" <<<"$(ip netns list)"; then
         ip netns add "$h"
         nat=$(behind "$k")
         if [ -n "$nat" ]; then
@@ -142,7 +142,7 @@ host_up() {
     SWARM_BIN=$(binary)
     export SWARM_BIN
     if [ -n "${LAB_CLOCK:-}" ]; then
-        LAB_CLOCK=$(ls /usr/lib/*/faketime/libfaketimeMT.so.1 2>/dev/null | head -1 || true)
+        LAB_CLOCK=$(ls /usr/lib/*/faketime/libfaketimeMT.so.1 2>/dev/null | sed -n 1p || true)
         [ -n "$LAB_CLOCK" ] || fail "clocks cannot be set: apt-get install libfaketime"
         export LAB_CLOCK
     fi

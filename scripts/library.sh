@@ -15,5 +15,5 @@ install --mode=644 "$target/c/libswarm.so" "$to/lib/libcontainerv.so.0"
 install --mode=644 "$target/c/libswarm.a" "$to/lib/libcontainerv.a"
 ln --symbolic --force libcontainerv.so.0 "$to/lib/libcontainerv.so"
 install --mode=644 src/c/containerv.h "$to/include/containerv.h"
-version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | sed -n 1p)
 sed -e "s#@PREFIX@#$prefix#" -e "s#@VERSION@#$version#" scripts/package/containerv.pc >"$to/lib/pkgconfig/containerv.pc"

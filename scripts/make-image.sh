@@ -2,9 +2,10 @@
 # Writes the root file system of a small image (one static busybox) to standard output, for `docker import`: the tests need no
 # registry. Installs busybox-static if it is missing. With names of Debian packages, their programs are in the image, too.
 set -eu
-if ! ldd "$(command -v busybox || echo /nonexistent)" 2>&1 | grep -q "not a dynamic"; then
-    apt-get install --yes --quiet busybox-static >&2
-fi
+case $(ldd "$(command -v busybox || echo /nonexistent)" 2>&1) in
+*"not a dynamic"*) ;;
+*) apt-get install --yes --quiet busybox-static >&2 ;;
+esac
 tree=$(mktemp -d)
 trap 'rm -rf "$tree"' EXIT
 chmod 755 "$tree"

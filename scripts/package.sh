@@ -19,7 +19,7 @@ done
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
 if [ "$only" = dev ]; then
-    version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
+    version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | sed -n 1p)
 else
     if [ -z "$binary" ]; then cargo build --locked --release; binary=$target/release/swarm; fi
     version=$("$binary" --version); version=${version#swarm }

@@ -87,7 +87,7 @@ run "$SWARM" service create --name web --replicas 3 quickstart/web \
 run "$SWARM" service ls
 run "$SWARM" service ps web
 say "Containers find it by name"
-one=$(docker -H "unix://$ENGINE" ps --quiet --filter label=com.docker.swarm.service.name=web | head -1)
+one=$(docker -H "unix://$ENGINE" ps --quiet --filter label=com.docker.swarm.service.name=web | sed -n 1p)
 run docker -H "unix://$ENGINE" exec "$one" nslookup tasks.web
 run docker -H "unix://$ENGINE" exec "$one" wget -q -O - http://web/
 printf '\n\033[1mWhat to try next\033[0m\n'

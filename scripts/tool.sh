@@ -29,7 +29,7 @@ fetch_dockerd() {
         -o Dir::Etc::SourceList="$PWD/sources" -o Dir::Etc::SourceParts=/dev/null -o Dir::Etc::PreferencesParts=/dev/null
         -o Dir::State::Lists="$PWD/lists" -o Dir::State::Status="$PWD/status" -o Dir::Cache="$PWD/cache"
         -o Acquire::Languages=none -o APT::Sandbox::User=root)
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' | grep -m 1 '/debian/$') ||
+    mirror=$(grep -m 1 '/debian/$' <<<"$(apt-get indextargets --format '$(REPO_URI)')") ||
         { echo "apt has no mirror of Debian's packages" >&2; return 1; }
     echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror unstable main" >sources
     mkdir lists cache bin lib; touch status
@@ -42,7 +42,7 @@ fetch_dockerd() {
     # Where this machine's C library is too old for a program, the program gets the one of its own suite.
     loader=$(cd lib; echo ld-linux*)
     for program in bin/*; do
-        ldd "$program" 2>&1 | grep -q 'version .* not found' || continue
+        grep -q 'version .* not found' <<<"$(ldd "$program" 2>&1)" || continue
         root/usr/bin/patchelf --set-interpreter "$final/lib/$loader" --set-rpath "$final/lib" "$program"
     done
     rm -rf ./*.deb root lists cache sources status

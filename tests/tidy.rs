@@ -452,6 +452,24 @@ fn no_merge_is_left_half_done() {
     report(&problems);
 }
 
+/// With `pipefail`, a reader that ends at its first line fails the pipeline whenever the writer has more to write.
+#[test]
+fn scripts_read_their_pipes_to_the_end() {
+    let readers = ["grep -q", "grep --quiet", "grep -m", "head -1", "head -n"];
+    let mut problems = Vec::new();
+    for entry in std::fs::read_dir(root().join("scripts")).unwrap() {
+        let path = entry.unwrap().path();
+        let Ok(text) = std::fs::read_to_string(&path) else { continue };
+        for (number, line) in text.lines().enumerate() {
+            if let Some(reader) = readers.iter().find(|it| line.contains(&format!(" | {it}"))) {
+                let place = format!("{}:{}", path.display(), number + 1);
+                problems.push(format!("{place}: `{reader}` ends early: use <<< or `sed -n 1p`"));
+            }
+        }
+    }
+    report(&problems);
+}
+
 /// The anchors of a document's headings, as links write them.
 fn anchors(text: &str) -> BTreeSet<String> {
     let mut is_code = false;
