@@ -1,5 +1,6 @@
 //! A request from its head to the end of its answer: what must be given back and written down then.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -20,6 +21,8 @@ use crate::env::Instant;
 pub(super) struct Course {
     pub(super) desk: Arc<Desk>,
     pub(super) visit: Arc<Visit>,
+    /// The visitor, be it behind a proxy whose word counts.
+    pub(super) client: IpAddr,
     /// When it came.
     pub(super) begun: Instant,
     /// Where it is counted, once it has a route.
@@ -57,6 +60,7 @@ impl Course {
         visit.begins(begun);
         Self {
             desk,
+            client: visit.client,
             visit,
             begun,
             book: None,
@@ -73,6 +77,14 @@ impl Course {
             cookies: Vec::new(),
             access: None,
         }
+    }
+
+    /// A request without a body that is made on this one's behalf.
+    pub(super) fn errand(&self) -> Self {
+        let mut errand = Self::new(Arc::clone(&self.desk), Arc::clone(&self.visit));
+        errand.client = self.client;
+        errand.is_repeatable = true;
+        errand
     }
 
     /// What goes on after the answer's head, when the protocol changes.

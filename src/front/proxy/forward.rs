@@ -104,7 +104,7 @@ pub(super) async fn forward(
     let mut resent = 0;
     let mut prepared = None;
     loop {
-        let found = find(&course.desk, course.visit.client, pool, &head.headers, &mut search);
+        let found = find(&course.desk, course.client, pool, &head.headers, &mut search);
         let FoundTask { exchange, scheme, proxy_protocol, cookie } = found.await?;
         let backend = exchange.backend();
         let speech = match prepared {
@@ -216,7 +216,7 @@ fn greeting(course: &Course, version: ProxyVersion) -> Vec<u8> {
     let visit = &course.visit;
     let (port, called) = visit.ends;
     let own = if visit.secure { 443 } else { 80 };
-    proxy_protocol::write(version, (visit.client, port), (called, own))
+    proxy_protocol::write(version, (course.client, port), (called, own))
 }
 
 fn line_up(desk: &Desk, crew: &Crew, now: Instant) -> Result<Queue, Refusal> {

@@ -1,7 +1,6 @@
 //! A request, from its head to the head of its answer.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -49,8 +48,6 @@ struct Asking {
 struct Sorting {
     route: Arc<CompiledRoute>,
     host: String,
-    /// The visitor, be it behind a proxy whose word counts.
-    client: IpAddr,
     reader: Reader,
 }
 
@@ -91,6 +88,10 @@ fn sort(course: &mut Course, head: &mut Parts) -> Result<Sorting, OwnAnswer> {
     let reader = pages::reader(&head.headers);
     let host = settle(head).map_err(|it| it.page(reader))?;
     let (known, visit) = (course.desk.hall.known.load(), &course.visit);
+    visit.origin.tell(&mut head.headers);
+    let trusts = |sender| known.settings.trusts(sender);
+    let visitor = trusts(visit.client).then(|| headers::visitor(&head.headers, trusts)).flatten();
+    course.client = visitor.unwrap_or(visit.client);
     if known.settings.access_log {
         course.access = Some(Box::new(entry(course, head, &host)));
     }
@@ -99,7 +100,6 @@ fn sort(course: &mut Course, head: &mut Parts) -> Result<Sorting, OwnAnswer> {
         return Err(pages::challenge(text));
     }
     headers::join_cookies(&mut head.headers);
-    visit.origin.tell(&mut head.headers);
     let seen = Sighting { head, host: &host, client: visit.client, secure: visit.secure };
     let Some(route) = known.routes.find(seen).map(Arc::clone) else {
         return Err(dressed(
@@ -109,9 +109,7 @@ fn sort(course: &mut Course, head: &mut Parts) -> Result<Sorting, OwnAnswer> {
             &host,
         ));
     };
-    let trusts = |sender| known.settings.trusts(sender);
-    let visitor = trusts(visit.client).then(|| headers::visitor(&head.headers, trusts)).flatten();
-    Ok(Sorting { route, host, client: visitor.unwrap_or(visit.client), reader })
+    Ok(Sorting { route, host, reader })
 }
 
 /// An answer of our own with the page that users have given for it, if they have.
@@ -166,7 +164,7 @@ async fn attend(
         let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
         return Err(pages::redirect(head, &format!("https://{host}{path}"), Lasting::Forever));
     }
-    let scene = Scene { client: sorting.client, secure, host, reader: sorting.reader };
+    let scene = Scene { client: course.client, secure, host, reader: sorting.reader };
     let zips = lane.steps.iter().any(|it| matches!(it, RouteStep::Compress))
         && compress::is_taken(&head.headers);
     let upgrade = headers::drop_hops(&mut head.headers);
@@ -226,8 +224,7 @@ async fn replace(
     for name in [CONTENT_LENGTH, EXPECT, RANGE, IF_NONE_MATCH, IF_MODIFIED_SINCE] {
         head.headers.remove(name);
     }
-    let mut errand = Course::new(Arc::clone(&course.desk), Arc::clone(&course.visit));
-    errand.is_repeatable = true;
+    let mut errand = course.errand();
     let clock = Arc::clone(&course.desk.clock);
     let page = clock.timeout(PAGE_MAX, forward(&mut errand, &pages.pool, &mut head)).await;
     let Ok(Ok(mut page)) = page else { return reply };
@@ -315,7 +312,7 @@ fn entry(course: &Course, head: &Parts, host: &str) -> AccessEntry {
         |name| head.headers.get(name).map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
     AccessEntry {
         at: course.desk.clock.now(),
-        client: course.visit.client.to_string(),
+        client: course.client.to_string(),
         method: head.method.to_string(),
         scheme: if course.visit.secure { "https" } else { "http" },
         host: host.to_owned(),

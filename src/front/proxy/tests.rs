@@ -11,7 +11,7 @@ use crate::domain::route::{
     ForwardAuth, Middleware, PoolMember, ProxyVersion, Route, RouteRule, RouteTable, TaskPool,
 };
 use crate::env::Clock;
-use crate::front::feed::{FrontCertificate, FrontOrder, FrontTask};
+use crate::front::feed::{FrontCertificate, FrontOrder, FrontSettings, FrontTask};
 
 /// How long anything may take here.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -487,4 +487,42 @@ async fn a_task_hears_by_the_proxy_protocol_who_comes() {
         visitor.hear("204").await;
     }
     rig.end([visitor]);
+}
+
+#[tokio::test]
+async fn visitors_behind_a_trusted_proxy_are_told_apart() {
+    let (mut rig, old, new) = (Rig::new().await, task().await, task().await);
+    let version = |listener: &tokio::net::TcpListener, weight| {
+        let (addr, port) = (Ipv4Addr::LOCALHOST.into(), listener.local_addr().unwrap().port());
+        FrontTask { id: port.to_string(), addr, port: Some(port), weight }
+    };
+    let tasks = Some(vec![version(&old, 600_000), version(&new, 400_000)]);
+    rig.tell(FrontOrder::Tasks { service: "shop".to_owned(), tasks }).await;
+    let proxy_protocol = Some(ProxyVersion::V1);
+    rig.lead(Vec::new(), TaskPool { proxy_protocol, ..TaskPool::default() }).await;
+    let trusted = vec!["127.0.0.1".to_owned()];
+    let settings = FrontSettings { trusted, access_log: true, ..FrontSettings::default() };
+    rig.tell(FrontOrder::Settings(settings)).await;
+    let (mut proxy, mut by_new) = (rig.visit().await, 0);
+    for visitor in (1..=40).map(|last| Ipv4Addr::new(192, 0, 2, last)) {
+        let request =
+            format!("GET / HTTP/1.1\r\nHost: shop.test\r\nX-Forwarded-For: {visitor}\r\n\r\n");
+        proxy.say(&request).await;
+        let mut task = tokio::select! {
+            task = rig.accept(&old) => task,
+            task = rig.accept(&new) => { by_new += 1; task }
+        };
+        let told = task.hear("\r\n\r\n").await;
+        assert!(told.starts_with(&format!("PROXY TCP4 {visitor} ")), "{told}");
+        task.say("HTTP/1.1 204 No Content\r\n\r\n").await;
+        proxy.hear("\r\n\r\n").await;
+        let line = loop {
+            if let FrontReport::Access(line) = rig.report().await {
+                break line;
+            }
+        };
+        assert!(line.contains(&format!(r#""client":"{visitor}""#)), "{line}");
+    }
+    assert!((8..=24).contains(&by_new), "{by_new} of 40 get the new version");
+    rig.end([proxy]);
 }

@@ -56,8 +56,7 @@ impl Referee {
         scene: Scene<'_>,
         head: &mut Parts,
     ) -> Result<(), OwnAnswer> {
-        let mut errand = Course::new(Arc::clone(&course.desk), Arc::clone(&course.visit));
-        errand.is_repeatable = true;
+        let mut errand = course.errand();
         let clock = Arc::clone(&errand.desk.clock);
         let asked = self.ask(&mut errand, scene, head);
         let Ok(Some((answer, page))) = clock.timeout(ANSWER_MAX, asked).await else {
