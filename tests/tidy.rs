@@ -76,7 +76,7 @@ const HOMES: &[(&str, &[&str])] = &[
     // The API shows the issuer of the root certificate (`TLSInfo`), and may not import `identity`.
     ("x509_parser", &["identity", "domain/certificate", "api/convert/cluster.rs", "front/proxy"]),
     ("instant_acme", &["transport/acme.rs", "daemon/certificates"]),
-    ("rustls", &["identity", "transport", "front/proxy", "client/tls.rs"]),
+    ("rustls", &["env/seal/site_key.rs", "identity", "transport", "front/proxy", "client/tls.rs"]),
     ("tokio_rustls", &["identity", "transport", "front/proxy", "client/tls.rs"]),
     ("bollard", &["runtime"]),
     ("hickory_server", &["dns"]),

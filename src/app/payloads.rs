@@ -8,7 +8,7 @@ use crate::domain::certificate::{self, CERTIFICATE};
 use crate::domain::secret::{PayloadSpec, Sensitive};
 use crate::domain::validate::InvalidField;
 use crate::domain::{Config, ConfigId, Meta, Revision, Secret, SecretId};
-use crate::env::seal::same;
+use crate::env::seal::{check_site_key, same};
 use crate::raft::Store;
 use crate::state::{Change, Expect, Object, ObjectKey};
 
@@ -67,7 +67,7 @@ pub(crate) async fn create_secret(
     let (spec, data) = wish.checked(PayloadSpec::validate_secret_size)?;
     check_template(&store, &spec)?;
     if spec.labels.contains_key(CERTIFICATE) {
-        let checked = certificate::check_pem(&data);
+        let checked = certificate::check_pem(&data).and_then(|_| Ok(check_site_key(&data)?));
         checked.map_err(|error| Error::invalid(format!("label {CERTIFICATE}: {error}")))?;
     }
     let id = SecretId::from_bytes(app.draw("secret", by, &store));

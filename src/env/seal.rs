@@ -5,6 +5,7 @@
 //! the keys.
 
 mod signature;
+mod site_key;
 mod tag;
 
 use std::fmt;
@@ -15,6 +16,7 @@ use ring::{digest, hmac, pbkdf2};
 use super::Entropy;
 
 pub use signature::has_signed;
+pub use site_key::check_site_key;
 pub use tag::TagKey;
 
 /// Bytes that encryption adds: a nonce of 12 and a tag of 16.

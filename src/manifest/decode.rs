@@ -22,6 +22,14 @@ pub(crate) fn text(bytes: &[u8]) -> Result<String, String> {
     if bytes.len() > FILE_MAX {
         return Err(format!("larger than {} MiB, which no stack file is", FILE_MAX >> 20));
     }
+    text_of_any_size(bytes)
+}
+
+/// The same for a file whose reader has a limit of its own.
+///
+/// # Errors
+/// An explanation, when the file is no text.
+pub(crate) fn text_of_any_size(bytes: &[u8]) -> Result<String, String> {
     match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),

@@ -26,6 +26,7 @@ use serde_json::Value;
 #[cfg(test)]
 pub(crate) use compose::fuzz;
 pub(crate) use compose::{StackPayload, VariableLookup};
+pub(crate) use decode::text_of_any_size;
 pub(crate) use kubernetes::KUSTOMIZATIONS;
 pub(crate) use source::Diagnostics;
 use source::SourcePosition;

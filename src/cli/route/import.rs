@@ -13,6 +13,7 @@ use crate::client::ApiPath;
 use crate::client::reply;
 use crate::domain::certificate::{BY_ACME, CERTIFICATE, check_pem};
 use crate::domain::{Timestamp, base64};
+use crate::manifest::text_of_any_size;
 
 /// The largest file that is read, in bytes.
 const FILE_MAX: usize = 64 << 20;
@@ -97,7 +98,8 @@ impl RouteImport {
 /// The certificates in Traefik's file.
 fn read(file: &[u8]) -> anyhow::Result<Vec<ImportedCertificate>> {
     let about = "it is not the acme.json of a Traefik";
-    let value: Value = serde_json::from_slice(file).context(about)?;
+    let text = text_of_any_size(file).map_err(anyhow::Error::msg).context(about)?;
+    let value: Value = serde_json::from_str(&text).context(about)?;
     let Value::Object(members) = value else { bail!("{about}: an object is expected") };
     // Traefik 1 knew one resolver only, and kept its members at the top.
     let resolvers = match members.contains_key("Certificates") {
@@ -152,6 +154,9 @@ mod tests {
             "unused": { "Account": null, "Certificates": null },
         });
         let found = read(file.to_string().as_bytes()).unwrap();
+        let units = format!("\u{feff}{file}\r\n").encode_utf16().collect::<Vec<_>>();
+        let saved: Vec<u8> = units.into_iter().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(&saved).unwrap(), found, "as PowerShell saves what a command prints");
         let [only] = &found[..] else { panic!("{found:?}") };
         assert_eq!(only.hosts, "127.0.0.1");
         assert!(only.secret.starts_with("certificate-127.0.0.1-2"), "{}", only.secret);
