@@ -6,7 +6,7 @@ use tracing_subscriber::EnvFilter;
 
 /// The log levels of dependencies: most of their lines matter only when something is wrong.
 const QUIET: &str = "openraft=error,sled=warn,h2=warn,hyper=warn,tonic=warn,tower=warn,rustls=warn,\
-                     hickory_server=error,hickory_proto=error,hickory_net=error,netlink_proto=warn,netlink_packet_route=error,bollard=warn";
+                     hickory_server=error,hickory_proto=error,hickory_net=error,netlink_proto=error,netlink_packet_route=error,bollard=warn";
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
