@@ -7,6 +7,7 @@ use crate::domain::admission::{Leads, SpecPolicy};
 use crate::domain::container::{PullOptions, RegistryAuth};
 use crate::domain::job::LABEL_SCHEDULE;
 use crate::domain::network_rule::LABEL_RULES;
+use crate::domain::route::check_route_labels;
 use crate::domain::secret::variable;
 use crate::domain::validate::ENGINE_NETWORKS;
 use crate::domain::{Format, ServiceSpec, SpecVersion};
@@ -173,6 +174,15 @@ fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
 /// What the cluster lets its users have of the hosts.
 pub(super) fn policy(state: &State) -> SpecPolicy {
     state.cluster.as_ref().map(|it| it.spec.spec_policy()).unwrap_or_default()
+}
+
+/// Checks the labels for the front door, but for mistakes that the service has already.
+///
+/// # Errors
+/// The labels, and what is expected there.
+pub(super) fn routes(spec: &ServiceSpec, current: Option<&ServiceSpec>) -> Result<(), Error> {
+    check_route_labels(&spec.labels, current.map(|it| &it.labels))
+        .map_err(|text| Error::control(Code::InvalidArgument, format!("invalid Labels: {text}")))
 }
 
 /// Checks the host access that a spec demands against the cluster's policy. A container spec that

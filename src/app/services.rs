@@ -61,12 +61,15 @@ pub(crate) async fn create(
     }
     admit::name_networks(app, view, &mut spec).await?;
     admit::resolve(view, &mut spec)?;
+    admit::routes(&spec, None)?;
     let leads = admit::admit(view, &spec, None)?;
     wait_for_name(app, store, &spec.name).await?;
     let mut warnings = spec.without_effect();
     warnings.extend(ServiceRoom::excess(view, id, &spec));
-    let changes = creation(Service::create(id, spec, view.format()), leads);
-    app.propose(store, by, changes).await?;
+    let made = Service::create(id, spec, view.format());
+    let spec = Arc::clone(&made.1.spec);
+    app.propose(store, by, creation(made, leads)).await?;
+    warnings.extend(crate::health::lost_web_ports(&store.view(), &spec));
     Ok(CreatedService { id, warnings })
 }
 
@@ -155,6 +158,7 @@ pub(crate) async fn update(
     let ServiceUpdate { mut spec, credentials, is_newest_wanted } = update;
     admit::name_networks(app, view, &mut spec).await?;
     admit::resolve(view, &mut spec)?;
+    admit::routes(&spec, Some(&current.spec))?;
     let known = |version: Option<VersionNumber>| {
         let version = version.and_then(|number| view.spec(service.id, number))?;
         version.spec.task_template.container_spec.registry_auth().cloned()
@@ -220,13 +224,14 @@ async fn settle(
     (changes, mut notes): ((Service, SpecVersion), Vec<String>),
 ) -> Result<Vec<String>, Error> {
     let OpenService { read, service, current } = open;
-    let spec = &changes.1.spec;
+    let spec = Arc::clone(&changes.1.spec);
     notes.extend(spec.without_effect());
     if spec.replicas() != current.spec.replicas() {
-        notes.extend(ServiceRoom::excess(&read.view, service.id, spec));
+        notes.extend(ServiceRoom::excess(&read.view, service.id, &spec));
     }
     let changes = with_precondition(changes, service.meta.spec_revision);
     app.propose(&read.store, by, changes).await?;
+    notes.extend(crate::health::lost_web_ports(&read.store.view(), &spec));
     Ok(notes)
 }
 

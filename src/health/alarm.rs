@@ -167,6 +167,7 @@ pub fn alarms(facts: &Facts<'_>) -> Vec<Alarm> {
         found.extend(even_managers(state));
         found.extend(super::registries::refusals(state));
         found.extend(super::routes::alarms(state, facts.now));
+        found.extend(super::web_ports::alarms(state));
         found.extend(rotation(state));
         found.extend(state.cluster.iter().flat_map(|cluster| super::alerts::alarms(cluster)));
         for id in &facts.local.contested {

@@ -19,6 +19,7 @@ pub mod services;
 pub mod tracker;
 mod tunnels;
 pub mod volumes;
+mod web_ports;
 
 #[cfg(test)]
 mod tests;
@@ -29,3 +30,4 @@ pub use images::{different_images, newer_images};
 pub use report::{Census, HealthReport, Hint, report};
 pub use services::ServiceBehind;
 pub use tracker::{HealthChange, Raised, Tracker};
+pub use web_ports::lost_web_ports;

@@ -56,6 +56,7 @@ pub fn routes(state: &State, now: Timestamp) -> (Vec<RouteRow>, Vec<RouteNote>) 
     });
     let mut notes: Vec<RouteNote> = table.notes.iter().cloned().chain(absent).collect();
     notes.dedup();
+    notes.extend(super::web_ports::notes(state));
     (rows.collect(), notes)
 }
 

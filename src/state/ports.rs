@@ -39,15 +39,25 @@ impl State {
         if ports.is_empty() {
             return Ok(());
         }
-        for other in self.services.values().filter(|it| it.id != service && !it.removing) {
-            let Some(spec) = self.current_spec(other) else { continue };
-            for theirs in held(other, spec) {
-                if let Some(port) = ports.iter().find(|port| clash(port, theirs)) {
-                    return Err(taken(port, theirs, other));
-                }
+        for (other, theirs) in self.ports_held().filter(|(other, _)| other.id != service) {
+            if let Some(port) = ports.iter().find(|port| clash(port, theirs)) {
+                return Err(taken(port, theirs, other));
             }
         }
         Ok(())
+    }
+
+    /// A service that holds this TCP port of the nodes.
+    #[must_use]
+    pub fn service_at_port(&self, number: u16) -> Option<&Service> {
+        let port = PortConfig { published_port: number, ..PortConfig::default() };
+        self.ports_held().find(|(_, theirs)| clash(&port, theirs)).map(|(service, _)| service)
+    }
+
+    fn ports_held(&self) -> impl Iterator<Item = (&Service, &PortConfig)> {
+        let services = self.services.values().filter(|it| !it.removing);
+        let specs = services.filter_map(|it| Some((&**it, self.current_spec(it)?)));
+        specs.flat_map(|(service, spec)| held(service, spec).map(move |port| (service, port)))
     }
 
     /// Checks in the same way all ports that a service holds with a spec.

@@ -154,6 +154,48 @@ async fn a_first_version_cannot_be_rolled_back_nor_renamed_nor_change_its_mode()
 }
 
 #[tokio::test]
+async fn a_label_that_would_close_a_route_is_refused() {
+    let bench = Bench::manager().await;
+    bench.web().await;
+    let shown = bench.get("/services/web").await.json();
+    let mut spec = shown["Spec"].clone();
+    spec["Labels"] = json!({"swarm.route": "shop.test", "swarm.route.limit": "fast"});
+    let update = format!("/services/web/update?version={}", shown["Version"]["Index"]);
+    let updated = bench.post(&update, &spec).await;
+    spec["Name"] = json!("other");
+    for answer in [updated, bench.post("/services/create", &spec).await] {
+        assert_eq!(answer.status, StatusCode::BAD_REQUEST);
+        assert!(answer.message().contains("swarm.route.limit: \"fast\""), "{}", answer.message());
+    }
+    assert_eq!(bench.get("/services/web").await.json()["Spec"], shown["Spec"]);
+}
+
+#[tokio::test]
+async fn a_service_that_takes_a_port_from_routes_is_named() {
+    let bench = Bench::manager().await;
+    let create = async |name: &str, labels: Value, ports: &[u16]| {
+        let ports = ports.iter().map(|port| json!({"TargetPort": 80, "PublishedPort": port}));
+        let spec = json!({"Name": name, "Labels": labels, "EndpointSpec": {"Ports": ports.collect::<Vec<_>>()},
+            "TaskTemplate": {"ContainerSpec": {"Image": "busybox"}}});
+        let answer = bench.post("/services/create", &spec).await;
+        assert_eq!(answer.status, StatusCode::CREATED, "{}", answer.message());
+        answer.json()["Warnings"].to_string()
+    };
+    let traefik = json!({"traefik.http.routers.old.rule": "Host(`old.test`)"});
+    assert!(!create("old", traefik, &[]).await.contains("publishes"));
+    assert!(!create("own", json!({}), &[80]).await.contains("publishes"));
+    let said = create("shop", json!({"swarm.route": "shop.test"}), &[]).await;
+    assert!(
+        said.contains("service own publishes port 80: it takes this port's visitors from a route"),
+        "{said}"
+    );
+    let said = create("tls", json!({}), &[443]).await;
+    assert!(said.contains("service tls publishes port 443") && !said.contains("own"), "{said}");
+    let notes = bench.get("/x/v1/routes").await.json()["Notes"].to_string();
+    assert!(notes.contains("port 80") && notes.contains("port 443"), "{notes}");
+}
+
+#[tokio::test]
 async fn a_removed_service_is_gone_at_once_and_its_name_when_its_tasks_are() {
     let bench = Bench::manager().await;
     let web = bench.web().await;

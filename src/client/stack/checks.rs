@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::plan::{DesiredObject, ObjectKind, PlanAction, Present, StackPlan};
 use super::wild;
+use crate::domain::route::check_route_labels;
 use crate::domain::{ServiceSpec, SpecPolicy};
 use crate::manifest::Stack;
 
@@ -45,6 +46,20 @@ pub(super) fn missing(stack: &Stack, present: &Present) -> anyhow::Result<()> {
 
 fn external<T>(objects: &BTreeMap<String, Option<T>>) -> Box<dyn Iterator<Item = &str> + '_> {
     Box::new(objects.iter().filter(|(_, own)| own.is_none()).map(|(name, _)| name.as_str()))
+}
+
+/// Refuses a stack with new mistakes in its labels for the front door.
+///
+/// # Errors
+/// The error names each service and label.
+pub(super) fn routes(stack: &Stack, present: &Present) -> anyhow::Result<()> {
+    let wrong = stack.services.iter().filter_map(|(key, service)| {
+        let before = present.services.iter().find(|it| it.spec.name == service.spec.name);
+        let checked = check_route_labels(&service.spec.labels, before.map(|it| &it.spec.labels));
+        checked.err().map(|text| format!("service {key}: {text}"))
+    });
+    let wrong: Vec<String> = wrong.collect();
+    if wrong.is_empty() { Ok(()) } else { anyhow::bail!("{}", wrong.join("\n")) }
 }
 
 /// Checks new settings against the swarm's policy. The error names all permissions that the stack

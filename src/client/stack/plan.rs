@@ -148,7 +148,7 @@ pub(crate) enum Leftovers {
 /// Computes the plan.
 ///
 /// # Errors
-/// When an external object does not exist.
+/// When an external object does not exist, or a route is wrong.
 pub(crate) fn plan(
     name: &str,
     stack: &Stack,
@@ -156,6 +156,7 @@ pub(crate) fn plan(
     leftovers: Leftovers,
 ) -> anyhow::Result<StackPlan> {
     checks::missing(stack, present)?;
+    checks::routes(stack, present)?;
     let mut steps = networks(stack, present);
     let (secrets, secret_names) =
         payloads(ObjectKind::Secret, &stack.secrets, &present.secrets, present);

@@ -320,7 +320,8 @@ fn labels_without_effect_are_noted_unless_they_are_for_a_traefik() {
     image: nginx
     deploy:
       labels:
-        swarm.route: shop.test:80
+        swarm.route: shop.test
+        swarm.route.auth: http://nobody:9091
         traefik.http.routers.web.rule: Host(`shop.test`)
         traefik.http.routers.web.middlewares: known,unknown
   astray:
@@ -345,7 +346,7 @@ fn labels_without_effect_are_noted_unless_they_are_for_a_traefik() {
     let all = notes("nginx");
     let expected = [
         "below `deploy`",
-        "swarm.route gives no route: shop.test:80",
+        "swarm.route.auth gives no route: the front door knows no service nobody",
         "unknown: no service defines",
     ];
     assert!(
@@ -353,4 +354,12 @@ fn labels_without_effect_are_noted_unless_they_are_for_a_traefik() {
         "{all:?}"
     );
     assert_eq!(notes("docker.io/library/traefik:v3@sha256:0"), all[1..2]);
+}
+
+#[test]
+fn a_wrong_route_refuses_the_whole_stack() {
+    let files =
+        stack("services: {web: {image: nginx, deploy: {labels: {swarm.route: 'a.test:80'}}}}");
+    let said = plan("t", &files, &Present::default(), Leftovers::Kept).unwrap_err().to_string();
+    assert!(said.starts_with("service web: the label swarm.route: a.test:80"), "{said}");
 }

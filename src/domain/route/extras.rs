@@ -21,7 +21,7 @@ pub(super) fn middlewares(
     notes: &mut Notes<'_>,
 ) -> Option<Vec<Middleware>> {
     type Reader = fn(&str) -> Result<Middleware, String>;
-    let mut made = Vec::new();
+    let (mut made, mut is_understood) = (Vec::new(), true);
     let readers: [(&str, Reader); 3] = [("allow", allow), ("limit", limit), ("password", password)];
     for (setting, read) in readers {
         let Some(text) = settings.take(setting) else { continue };
@@ -29,7 +29,7 @@ pub(super) fn middlewares(
             Ok(middleware) => made.push(middleware),
             Err(error) => {
                 notes.missing(setting, error);
-                return None;
+                is_understood = false;
             }
         }
     }
@@ -45,12 +45,12 @@ pub(super) fn middlewares(
             Ok(auth) => made.push(Middleware::ForwardAuth(Box::new(auth))),
             Err(error) => {
                 notes.missing("auth", error);
-                return None;
+                is_understood = false;
             }
         }
     }
     made.extend(headers(settings, notes));
-    Some(made)
+    is_understood.then_some(made)
 }
 
 fn allow(text: &str) -> Result<Middleware, String> {
@@ -123,12 +123,12 @@ pub(super) fn proxy_protocol(settings: &mut LabelGroup) -> Result<Option<ProxyVe
     }
 }
 
-/// Sends visitors to the same path of another address.
+/// Sends visitors to the same path of another address. They keep their scheme, since the address may have no certificate yet.
 pub(super) fn redirect(target: &RouteAddress) -> Middleware {
-    let scheme = if target.https { "https" } else { "http" };
+    let scheme = if target.https { "${1}" } else { "http" };
     Middleware::RedirectRegex {
-        regex: "^[a-z]+://[^/]+(.*)$".to_owned(),
-        replacement: format!("{scheme}://{}{}${{1}}", target.host, target.path),
+        regex: "^([a-z]+)://[^/]+(.*)$".to_owned(),
+        replacement: format!("{scheme}://{}{}${{2}}", target.host, target.path),
         permanent: true,
     }
 }

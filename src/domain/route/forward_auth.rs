@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::labels::LabelGroup;
 use super::middleware::is_field;
 use super::neighbours::{are_neighbours, service_near};
+use super::ours::ROUTE_AUTH;
 use super::rule::{hosts, pattern};
 use super::{
     ForwardAuth, Middleware, PoolMember, ROUTE, ROUTE_PORT, RouteNote, RouteTable, TaskPool,
@@ -82,7 +83,7 @@ pub fn unseen_deciders(services: &[(&str, &Labels)]) -> Vec<(String, u16)> {
     for (service, labels) in services.iter().filter(|(_, labels)| concerns(labels)) {
         let addresses = labels.iter().filter(|(label, _)| {
             let label = label.to_ascii_lowercase();
-            label == "swarm.route.auth" || label.ends_with(".forwardauth.address")
+            label == ROUTE_AUTH || label.ends_with(".forwardauth.address")
         });
         for auth in addresses.filter_map(|(_, address)| parse(address).ok()) {
             let name = service_near(&all, service, auth.name()).filter(|it| !is_seen(it));

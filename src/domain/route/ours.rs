@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::RouteAddress;
-use super::labels::{LabelGroup, Notes};
+use super::labels::{LabelGroup, Notes, is_on};
 use super::{
     Middleware, PoolMember, Route, RouteTable, StickyCookie, TaskPool, TaskScheme, extras,
 };
@@ -13,7 +13,8 @@ use crate::domain::Labels;
 pub const ROUTE: &str = "swarm.route";
 /// The label with the container's port that gets the requests.
 pub const ROUTE_PORT: &str = "swarm.route.port";
-
+/// The label with the address of who decides who may pass.
+pub(super) const ROUTE_AUTH: &str = "swarm.route.auth";
 /// The label with the config that is the page for visitors while nothing serves.
 pub const ROUTE_PAGE: &str = "swarm.route.page";
 
@@ -95,7 +96,7 @@ pub(super) fn add<'a>(
     };
     let pool = pool(&mut settings, service, port, &mut notes);
     let common = extras::middlewares(&mut settings, owners.all, &mut notes);
-    let is_stripped = settings.take_switch("strip");
+    let is_stripped = switch(&mut settings, "strip", &mut notes);
     let former = settings.take("redirect").unwrap_or_default();
     for setting in settings.0.keys() {
         notes.idle(setting, format!("this is not known: {KNOWN}"));
@@ -167,6 +168,16 @@ pub(super) fn scheme(text: &str) -> Option<TaskScheme> {
     }
 }
 
+/// Takes a switch out; absent means off.
+fn switch(settings: &mut LabelGroup, setting: &str, notes: &mut Notes<'_>) -> bool {
+    let text = settings.take(setting).unwrap_or_default();
+    let is_off = ["", "0", "f", "false"].iter().any(|it| text.trim().eq_ignore_ascii_case(it));
+    if !is_off && !is_on(&text) {
+        notes.idle(setting, format!("{text:?} is neither true nor false"));
+    }
+    is_on(&text)
+}
+
 /// The service's tasks; `None` if no request may go there.
 fn pool(
     settings: &mut LabelGroup,
@@ -174,32 +185,20 @@ fn pool(
     port: Option<u16>,
     notes: &mut Notes<'_>,
 ) -> Option<TaskPool> {
-    let port = match settings.take("port") {
-        None => port,
-        Some(text) => match text.trim().parse() {
-            Ok(port) if port > 0 => Some(port),
-            _ => {
-                notes.missing(
-                    "port",
-                    format!("{text} is not a port of the container, such as 3000"),
-                );
-                return None;
-            }
-        },
-    };
-    let scheme = match settings.take("scheme") {
-        None => TaskScheme::Http,
-        Some(text) => {
-            let known = scheme(&text);
-            if known.is_none() {
-                notes.missing("scheme", format!("{text} is not http, https or h2c"));
-            }
-            known?
-        }
-    };
+    let port = settings.take("port").map_or(Ok(port), |text| match text.trim().parse() {
+        Ok(port) if port > 0 => Ok(Some(port)),
+        _ => Err(format!("{text} is not a port of the container, such as 3000")),
+    });
+    let port = port.map_err(|error| notes.missing("port", error));
+    let text = settings.take("scheme").unwrap_or_default();
+    let scheme = scheme(&text);
+    if scheme.is_none() {
+        notes.missing("scheme", format!("{text} is not http, https or h2c"));
+    }
     let proxy_protocol = extras::proxy_protocol(settings);
     let proxy_protocol = proxy_protocol.map_err(|error| notes.missing("proxy-protocol", error));
-    let sticky = settings.take_switch("sticky").then(|| cookie(service));
-    let members = vec![PoolMember { service: service.to_owned(), port, share: None }];
-    Some(TaskPool { members, scheme, sticky, check: None, proxy_protocol: proxy_protocol.ok()? })
+    let sticky = switch(settings, "sticky", notes).then(|| cookie(service));
+    let members = vec![PoolMember { service: service.to_owned(), port: port.ok()?, share: None }];
+    let (scheme, proxy_protocol) = (scheme?, proxy_protocol.ok()?);
+    Some(TaskPool { members, scheme, sticky, check: None, proxy_protocol })
 }

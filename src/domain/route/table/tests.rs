@@ -413,7 +413,7 @@ fn short_labels_say_what_happens_on_the_way() {
     assert_eq!(table.pools["shop"].proxy_protocol, Some(crate::domain::route::ProxyVersion::V2));
     let made: Vec<_> =
         table.routes.iter().map(|it| format!("{} {:?}", it.name, it.middlewares)).collect();
-    let to = r#"[RedirectRegex { regex: "^[a-z]+://[^/]+(.*)$", replacement: "https://shop.test${1}", permanent: true }]"#;
+    let to = r#"[RedirectRegex { regex: "^([a-z]+)://[^/]+(.*)$", replacement: "${1}://shop.test${2}", permanent: true }]"#;
     assert_eq!(
         made,
         [
