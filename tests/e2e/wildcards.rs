@@ -52,7 +52,7 @@ pub(crate) fn a_wildcard_gets_its_certificate(lab: &Lab) {
     let path = |name: &str| folder.join(name).to_str().unwrap().to_owned();
     let start = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(program);
-        command.args(arguments).env("PEBBLE_VA_NOSLEEP", "1");
+        command.args(arguments).env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_WFE_NONCEREJECT", "0");
         command.stdout(Stdio::null()).stderr(Stdio::null());
         Running(lab.within(1, || command.spawn()).unwrap())
     };

@@ -339,7 +339,7 @@ impl Clerk {
         if let Some(url) = note.spec.labels.get(ACME_URL) {
             match account.order(url.clone()).await {
                 // The authority has forgotten the order.
-                Err(instant_acme::Error::Api(problem)) => {
+                Err(instant_acme::Error::Api(problem)) if !is_passing(&problem) => {
                     tracing::debug!(%problem, "another order")
                 }
                 found => return Ok(found?),
@@ -458,6 +458,12 @@ pub(super) fn put(secret: &Arc<Secret>) -> Change {
 /// The removal of a secret; it may be gone already.
 pub(super) const fn remove(secret: SecretId) -> Change {
     Change::Delete { key: ObjectKey::Secret(secret), expect: Expect::Any }
+}
+
+/// Whether a refusal says nothing about what was asked for, so that the same question may succeed later.
+pub(super) fn is_passing(problem: &Problem) -> bool {
+    let kind = problem.r#type.as_deref().and_then(|it| it.rsplit(':').next());
+    matches!(kind, Some("badNonce" | "rateLimited" | "serverInternal"))
 }
 
 /// Why an authority has turned an order down: what it found at each host.

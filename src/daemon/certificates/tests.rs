@@ -69,6 +69,8 @@ impl Pebble {
         let start = |program: &str, arguments: &[&str], log: Stdio| {
             let command = &mut Command::new(program);
             let command = command.args(arguments).env("PEBBLE_VA_NOSLEEP", "1");
+            // It would refuse nonces by chance, at times more often in a row than a request is repeated.
+            let command = command.env("PEBBLE_WFE_NONCEREJECT", "0");
             let child = command.stdout(log).stderr(Stdio::null()).spawn();
             child.unwrap_or_else(|error| panic!("{program} (apt-get install pebble): {error}"))
         };
@@ -233,6 +235,16 @@ async fn an_order_that_nobody_has_noted_is_found_at_the_authority() {
     let state = clerk.store.view().certificates().state(wanted, clerk.env.clock.now());
     assert_eq!((state.progress, pebble.orders()), (CertificateProgress::Done, hosts.len()));
     assert!(scope.shutdown(LIMIT).await);
+}
+
+#[test]
+fn a_busy_authority_has_not_forgotten_an_order() {
+    let passes = |kind: &str| {
+        let problem = json!({ "type": format!("urn:ietf:params:acme:error:{kind}") });
+        clerk::is_passing(&serde_json::from_value(problem).unwrap())
+    };
+    assert!(passes("badNonce") && passes("rateLimited") && passes("serverInternal"));
+    assert!(!passes("malformed") && !passes("unauthorized"));
 }
 
 /// Answers as an authority that says when it wants its certificates to be renewed, which Pebble does not.
