@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::calls;
 use crate::ipv6;
-use crate::lab::{IMAGE, Lab};
+use crate::lab::{IMAGE, Lab, state};
 use crate::nat;
 
 /// A shell script whose page on port 80 names the server and the client's address.
@@ -85,24 +85,7 @@ pub(crate) fn open_everywhere(lab: &Lab) {
         }
     }
     answer_at_docker_s_address(lab, &own[0]);
-    // Clients notice nothing while all tasks are replaced.
-    let asked = std::thread::scope(|scope| {
-        let visitor = scope.spawn(|| {
-            let line = "fails=0; n=0; while [ ! -e /tmp/networks-done ]; do n=$((n+1)); \
-                        busybox timeout 3 wget -q -O /dev/null http://10.99.0.3:8080/cgi-bin/who || fails=$((fails+1)); \
-                        done; rm /tmp/networks-done; echo $n $fails";
-            lab.outside(&["sh", "-c", line]).out
-        });
-        lab.swarm(
-            1,
-            &["service", "update", "--env-add", "NEW=1", "--update-order", "start-first", "web"],
-        );
-        lab.swarm(1, &["service", "scale", "web=1"]);
-        std::fs::write("/tmp/networks-done", "").unwrap();
-        visitor.join().unwrap()
-    });
-    let (count, fails) = asked.split_once(' ').unwrap();
-    assert!(count.parse::<u32>().unwrap() > 10 && fails == "0", "{asked}: requests, failures");
+    clients_notice_no_update(lab);
     // A program of the host keeps its port, and the user learns of the conflict.
     lab.exec(3, &["sh", "-c", "busybox nc -ll -p 8022 -e echo host </dev/null >/dev/null 2>&1 &"]);
     serve(lab, "taken", &["--publish", "8022:80"]);
@@ -114,6 +97,27 @@ pub(crate) fn open_everywhere(lab: &Lab) {
     assert!(visits(lab, "10.99.0.1:8022").first().is_some_and(|said| said.contains(" saw ")));
     name_the_filter_that_drops_visitors(lab);
     lab.swarm(1, &["service", "rm", "web", "client", "taken"]);
+}
+
+/// No request fails while all tasks are replaced.
+fn clients_notice_no_update(lab: &Lab) {
+    let done = state().join("updated");
+    let line = "while [ ! -e \"$0\" ]; do \
+                curl -fsS -m 10 -o /dev/null http://10.99.0.3:8080/cgi-bin/who; echo asked; done";
+    let asked = std::thread::scope(|scope| {
+        let visitor = scope.spawn(|| lab.outside(&["sh", "-c", line, done.to_str().unwrap()]));
+        // Without a probe, a task gets requests as soon as its shell runs, which is before its server listens.
+        let probe = "--startup=tcp://:80,interval=1s,failures=60";
+        let update = ["service", "update", "--env-add", "NEW=1", "--update-order", "start-first"];
+        let updated = lab.try_swarm(1, &[&update[..], &[probe, "web"]].concat());
+        let scaled = lab.try_swarm(1, &["service", "scale", "web=1"]);
+        std::fs::write(&done, "").unwrap();
+        assert!(updated.ok && scaled.ok, "{}{}", updated.err, scaled.err);
+        visitor.join().unwrap()
+    });
+    std::fs::remove_file(done).unwrap();
+    let count = asked.out.lines().count();
+    assert!(count > 10 && asked.err.is_empty(), "of {count} requests: {}", asked.err);
 }
 
 /// Many programs are told to ask the name server that Docker has in every container.
