@@ -108,6 +108,7 @@ mod tests {
             restarts: Restarts::default(),
             paused: false,
             run: 0,
+            volumes: Vec::new(),
             status: TaskStatus::default(),
         };
         [Item::SpecVersion(Arc::new(version)), Item::Task(Arc::new(task))]

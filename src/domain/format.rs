@@ -69,8 +69,10 @@ impl Format {
     pub const DUAL_NETWORKS: Self = Self(4);
     /// Nodes may be behind NAT.
     pub const NAT: Self = Self(4);
+    /// Claims and tasks record which data a volume holds, and a volume moves without a change of specs.
+    pub const DATA_SETS: Self = Self(5);
     /// The newest format that this release knows.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
 
     /// Whether this format includes a feature.
     #[must_use]

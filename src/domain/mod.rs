@@ -19,6 +19,7 @@ pub mod cluster;
 pub mod companion;
 pub mod container;
 pub mod cron;
+pub mod data_set;
 pub mod endpoint;
 pub mod format;
 pub mod hook;

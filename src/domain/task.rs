@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::data_set::TaskVolume;
 use super::service::{PortConfig, VersionNumber};
 use super::{Meta, NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
@@ -52,6 +53,8 @@ pub struct Task {
     pub paused: bool,
     /// The number of the run that the task belongs to, if its service is a job with a schedule; otherwise 0.
     pub run: u64,
+    /// The volumes with tracked data that the task mounts on its node; empty until it has a node.
+    pub volumes: Vec<TaskVolume>,
 }
 
 impl Task {

@@ -368,6 +368,7 @@ impl ServicePlan {
             status,
             paused: false,
             run: self.run,
+            volumes: Vec::new(),
         };
         let created = PlannedTask {
             outline: TaskOutline::of(&task),

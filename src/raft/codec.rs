@@ -34,7 +34,7 @@ use crate::wire::types;
 pub(super) const FORMAT: u8 = 1;
 /// The newest format of entries and snapshots that this release reads; they are written in the
 /// cluster's format.
-pub(super) const NEWEST: u8 = 4;
+pub(super) const NEWEST: u8 = 5;
 
 const LIMIT: usize = 64 << 20;
 const CONFIG: bincode::config::Configuration<

@@ -104,6 +104,7 @@ pub(crate) fn task(number: u8, service: u8) -> Task {
         not_before: Timestamp(0),
         paused: false,
         run: 0,
+        volumes: Vec::new(),
         restarts: Restarts::default(),
         status: TaskStatus::default(),
     }

@@ -147,6 +147,7 @@ impl From<&Task> for types::Task {
             status: Some(types::TaskStatus::from(&it.status)),
             paused: it.paused,
             run: it.run,
+            volumes: it.volumes.iter().map(Into::into).collect(),
             restarts: it.restarts.count,
             restarting_since: it.restarts.since.0,
         }
@@ -171,6 +172,7 @@ impl TryFrom<types::Task> for Task {
             status: it.status.unwrap_or_default().try_into()?,
             paused: it.paused,
             run: it.run,
+            volumes: it.volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         })
     }
 }

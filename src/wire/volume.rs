@@ -1,8 +1,9 @@
 //! Claims on volumes ⇄ messages.
 
-use super::parts::{id, id_to, meta};
+use super::parts::{id, id_to, meta, wrong};
 use super::task::{slot, slot_to};
 use super::{DecodeError, types};
+use crate::domain::data_set::TaskVolume;
 use crate::domain::volume::{Standby, VolumeSwitch};
 use crate::domain::{Claim, ClaimId, NodeId, Timestamp};
 
@@ -80,4 +81,19 @@ fn switch(it: types::VolumeSwitch) -> Result<VolumeSwitch, DecodeError> {
         rate: it.rate,
         constraints: it.constraints,
     })
+}
+
+impl From<&TaskVolume> for types::TaskVolume {
+    fn from(it: &TaskVolume) -> Self {
+        Self { name: it.name.clone(), data_set: it.data_set.to_string(), must_exist: it.must_exist }
+    }
+}
+
+impl TryFrom<types::TaskVolume> for TaskVolume {
+    type Error = DecodeError;
+
+    fn try_from(it: types::TaskVolume) -> Result<Self, DecodeError> {
+        let data_set = it.data_set.parse().map_err(|text: String| wrong("data_set", text))?;
+        Ok(Self { name: it.name, data_set, must_exist: it.must_exist })
+    }
 }

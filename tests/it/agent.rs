@@ -249,6 +249,7 @@ async fn agent_on_a_real_engine() {
         not_before: Timestamp(0),
         paused: false,
         run: 0,
+        volumes: Vec::new(),
         restarts: Restarts::default(),
         status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
     };

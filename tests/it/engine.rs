@@ -75,6 +75,7 @@ impl Case {
             not_before: Timestamp(0),
             paused: false,
             run: 0,
+            volumes: Vec::new(),
             restarts: Restarts::default(),
             status: TaskStatus::default(),
         };

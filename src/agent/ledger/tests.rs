@@ -44,6 +44,7 @@ fn task(number: u8) -> Task {
         not_before: Timestamp(0),
         paused: false,
         run: 0,
+        volumes: Vec::new(),
         restarts: Restarts::default(),
         status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
     }

@@ -54,6 +54,7 @@ pub(super) fn state() -> (State, Task) {
         not_before: Timestamp(0),
         paused: false,
         run: 0,
+        volumes: Vec::new(),
         restarts: Restarts::default(),
         status,
     };

@@ -432,6 +432,7 @@ pub(super) fn running(service: &Service, number: u8) -> Task {
         not_before: Timestamp(0),
         paused: false,
         run: 0,
+        volumes: Vec::new(),
         restarts: Restarts::default(),
         status: TaskStatus {
             state: TaskState::Running,

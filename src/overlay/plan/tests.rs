@@ -362,6 +362,7 @@ fn each_state_follows_from_any_other_as_if_built_anew() {
         not_before: Timestamp(0),
         paused: false,
         run: 0,
+        volumes: Vec::new(),
         restarts: Restarts::default(),
         status: TaskStatus::default(),
     })));

@@ -361,6 +361,19 @@ pub struct Task {
     /// of a job with a schedule
     #[prost(uint64, tag = "40")]
     pub run: u64,
+    #[prost(message, repeated, tag = "41")]
+    pub volumes: ::prost::alloc::vec::Vec<TaskVolume>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskVolume {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// as domain/data_set writes it
+    #[prost(string, tag = "2")]
+    pub data_set: ::prost::alloc::string::String,
+    /// the node must not create an empty volume in its place
+    #[prost(bool, tag = "3")]
+    pub must_exist: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskAddress {

@@ -131,6 +131,7 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         not_before: Timestamp(0),
         paused: false,
         run: 0,
+        volumes: Vec::new(),
         restarts: Restarts::default(),
         status: TaskStatus::default(),
     })));

@@ -210,6 +210,7 @@ fn task() -> Task {
         status: status(),
         paused: false,
         run: 0,
+        volumes: Vec::new(),
     }
 }
 

@@ -6,6 +6,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
+use crate::domain::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::admission::Leads;
 use crate::domain::assignment::{AssignmentDiff, Item, ItemKey, OverlayPeer};
 use crate::domain::autoscale::{Autoscale, Scaled};
@@ -135,6 +136,8 @@ fn task() -> impl Strategy<Value = Task> {
         let restarts = Restarts { count: u32::MAX, since: Timestamp(since) };
         let (slot, node, addresses) = place;
         let not_before = Timestamp(not_before);
+        let data_set = DataSet::new(DataOrigin::Copy, id.to_bytes());
+        let volume = TaskVolume { name: "db".to_owned(), data_set, must_exist: spec % 2 == 0 };
         Task {
             id,
             meta,
@@ -148,6 +151,7 @@ fn task() -> impl Strategy<Value = Task> {
             restarts,
             paused,
             run: not_before.0 % 3,
+            volumes: vec![volume; usize::from(paused)],
             status,
         }
     })

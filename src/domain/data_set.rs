@@ -1,0 +1,119 @@
+//! The identity of the data in a volume.
+//!
+//! A volume's name does not say which data it holds: after `volume detach` the same name is an empty volume. A data set is
+//! one unbroken history of writes. A move keeps it; `volume detach`, `volume use` and `volume restore` begin a new one. Later
+//! data replaces earlier data, in a copy or among backups, only within one data set.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// One unbroken history of writes to a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct DataSet {
+    /// What the volume held when the history began.
+    pub origin: DataOrigin,
+    /// A random number that tells the data sets of one volume name apart.
+    pub id: u32,
+}
+
+/// What a volume held when its data set began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DataOrigin {
+    /// Nothing: a first start, or one after `volume detach`.
+    Empty,
+    /// Data that was there before the cluster recorded data sets, or that somebody put there.
+    Existing,
+    /// A copy that a person chose with `volume use`.
+    Copy,
+    /// A backup or a snapshot.
+    Restore,
+}
+
+impl DataOrigin {
+    const ALL: [Self; 4] = [Self::Empty, Self::Existing, Self::Copy, Self::Restore];
+
+    /// The word for the origin in the text of a data set.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Empty => "new",
+            Self::Existing => "existing",
+            Self::Copy => "copy",
+            Self::Restore => "restored",
+        }
+    }
+}
+
+impl DataSet {
+    /// A new data set, identified by the first of some random bytes.
+    #[must_use]
+    pub const fn new(origin: DataOrigin, random: [u8; 16]) -> Self {
+        Self { origin, id: u32::from_be_bytes([random[0], random[1], random[2], random[3]]) }
+    }
+}
+
+/// The text is stored, and is part of the names of backups: `new-1a2b3c4d`.
+impl fmt::Display for DataSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:08x}", self.origin.as_str(), self.id)
+    }
+}
+
+impl FromStr for DataSet {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let read = || {
+            let (word, digits) = text.split_once('-')?;
+            let origin = DataOrigin::ALL.into_iter().find(|it| it.as_str() == word)?;
+            let data_set = Self { origin, id: u32::from_str_radix(digits, 16).ok()? };
+            (data_set.to_string() == text).then_some(data_set)
+        };
+        read().ok_or_else(|| format!("{text:?} is not a data set, such as new-1a2b3c4d"))
+    }
+}
+
+impl From<DataSet> for String {
+    fn from(data_set: DataSet) -> Self {
+        data_set.to_string()
+    }
+}
+
+impl TryFrom<String> for DataSet {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+/// A volume of a task whose data the cluster tracks, as the task's node learns of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskVolume {
+    /// The volume's name on the node.
+    pub name: String,
+    /// The data that the volume holds.
+    pub data_set: DataSet,
+    /// Whether a task has used the volume on this node, so that the node must not create an empty one in its place.
+    pub must_exist: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_data_set_has_exactly_one_text() {
+        for origin in DataOrigin::ALL {
+            let data_set = DataSet { origin, id: 0x0a2b_3c4d };
+            assert_eq!(data_set.to_string().parse(), Ok(data_set));
+        }
+        assert_eq!(DataSet::new(DataOrigin::Empty, [0x1a; 16]).to_string(), "new-1a1a1a1a");
+        for text in ["", "new", "new-1a", "new-1A2B3C4D", "old-1a2b3c4d", "new-+a2b3c4d"] {
+            assert!(text.parse::<DataSet>().is_err(), "{text}");
+        }
+    }
+}
