@@ -79,13 +79,15 @@ impl Answerer {
             }
             Some(Kind::VolumeSource(wanted)) => self.volumes.give(wanted, line).await,
             Some(Kind::VolumeTarget(wanted)) => self.volumes.take(wanted, line).await,
-            Some(Kind::VolumeBackup(wanted)) => {
+            Some(Kind::VolumeBackup(wanted) | Kind::StrictVolumeBackup(wanted)) => {
                 if !wanted.command.is_empty() {
                     self.volumes.guard.permits_engine().map_err(LineError::Refused)?;
                 }
                 self.volumes.permitted(&wanted.directory, Access::Write).await?;
                 self.volumes.back_up(wanted, line).await
             }
+            Some(Kind::BackupListing(wanted)) => self.volumes.list_backups(wanted, line).await,
+            Some(Kind::DumpRestore(wanted)) => self.volumes.restore_dump(wanted, line).await,
             Some(Kind::VolumeSnapshot(wanted)) => self.volumes.snapshot(wanted, line).await,
             Some(Kind::VolumeRestore(wanted)) => {
                 self.volumes.permitted(&wanted.file, Access::Read).await?;

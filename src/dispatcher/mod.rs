@@ -12,6 +12,7 @@
 
 mod attachments;
 mod audit;
+mod backups;
 mod confirmations;
 mod feed;
 #[cfg(test)]
@@ -30,6 +31,7 @@ mod volumes;
 
 pub use attachments::{AttachError, Attachments};
 pub use audit::{AuditCheck, AuditLog, AuditPlace};
+pub use backups::{BackupsFound, LoadCommand, OutputChunk};
 pub use lines::NodeLines;
 pub use logs::{AgentLogItem, LogBroker, LogSelection};
 pub use usage::UsageBroker;

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::lines::NodeLines;
 use crate::domain::container::RegistryAuth;
+use crate::domain::data_set::DataSet;
 use crate::domain::{Labels, NodeId};
 use crate::env::Scope;
 use crate::transport::{Line, LineError, LineReceiver, LineSender};
@@ -93,6 +94,12 @@ pub struct BackupWish {
     pub keep: String,
     /// The keys of the object store; empty if the node has them.
     pub credentials: Bytes,
+    /// The data that the volume holds, if the cluster tracks it.
+    pub data_set: Option<DataSet>,
+    /// The service in whose container the commands run; empty for the one that writes the volume.
+    pub service: String,
+    /// After how many seconds each of them is killed; 0 for the default.
+    pub timeout_seconds: u64,
 }
 
 /// A backup that a volume gets back.
@@ -106,6 +113,15 @@ pub struct RestoreWish {
     pub passphrase: Bytes,
     /// As [`BackupWish::credentials`].
     pub credentials: Bytes,
+    /// The node's file with the passphrase, for a sealed backup without one; may be empty.
+    pub passphrase_file: String,
+}
+
+impl From<RestoreWish> for VolumeRestore {
+    fn from(wish: RestoreWish) -> Self {
+        let RestoreWish { volume, file, passphrase, credentials, passphrase_file } = wish;
+        Self { volume, file, passphrase, credentials, passphrase_file }
+    }
 }
 
 /// A backup that was written and compared.
@@ -188,6 +204,10 @@ impl NodeLines {
     /// # Errors
     /// When the node is away or cannot do it, with its name.
     pub async fn back_up(&self, node: NodeId, wish: BackupWish) -> Result<StoredBackup, LineError> {
+        // An earlier release would remove backups of other data sets, choose any container, and wait without end.
+        let is_strict = (wish.data_set.is_some() && !wish.keep.is_empty())
+            || !wish.service.is_empty()
+            || wish.timeout_seconds > 0;
         let wanted = VolumeBackup {
             volume: wish.volume,
             directory: wish.directory,
@@ -198,8 +218,12 @@ impl NodeLines {
             passphrase: wish.passphrase,
             keep: wish.keep,
             credentials: wish.credentials,
+            data_set: wish.data_set.map(String::from).unwrap_or_default(),
+            service: wish.service,
+            timeout_seconds: wish.timeout_seconds,
         };
-        let kind = Some(Request::VolumeBackup(wanted));
+        let request = if is_strict { Request::StrictVolumeBackup } else { Request::VolumeBackup };
+        let kind = Some(request(wanted));
         let mut line = self.open(node, LineRequest { kind }).await?;
         let stored =
             archive_of(&mut line).await.map_err(|error| error.of_node(&self.name(node)))?;
@@ -227,9 +251,7 @@ impl NodeLines {
         node: NodeId,
         wish: RestoreWish,
     ) -> Result<UnpackedVolume, LineError> {
-        let RestoreWish { volume, file, passphrase, credentials } = wish;
-        let wanted = VolumeRestore { volume, file, passphrase, credentials };
-        let kind = Some(Request::VolumeRestore(wanted));
+        let kind = Some(Request::VolumeRestore(wish.into()));
         let line = self.open(node, LineRequest { kind }).await?;
         let mut unpacked = UnpackedVolume { node: self.name(node), line };
         unpacked.wait_for(|frame| matches!(frame, Frame::Ready(_))).await?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::container::{Mount, MountKind};
 use super::cron::Recurrence;
 use super::retention::Keep;
+use super::route::millis;
 use super::{ServiceSpec, Timestamp};
 
 /// The beginning of the labels.
@@ -14,6 +15,8 @@ const LABEL: &str = "swarm.backup.";
 const BUCKET: &str = "s3://";
 /// How late a backup may be before it is overdue: large volumes take their time.
 const PATIENCE: Duration = Duration::from_secs(3 * 3600);
+/// The longest timeout of a command.
+const TIMEOUT_MAX: Duration = Duration::from_secs(720 * 3600);
 
 /// When and how a volume is backed up. Empty texts are no wishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,12 +39,22 @@ pub struct BackupPlan {
     pub passphrase_file: String,
     /// The cluster's secret with the keys of the object store.
     pub credentials: String,
+    /// The service in whose container the commands run.
+    pub service: String,
+    /// How long each command may run, such as `30m`.
+    pub timeout: String,
 }
 
 impl BackupPlan {
     /// The plan in the labels of a mounted volume, if they have a schedule.
     #[must_use]
     pub fn of(mount: &Mount) -> Option<Self> {
+        Self::in_labels(mount).filter(|plan| !plan.schedule.is_empty())
+    }
+
+    /// What the labels of a mounted volume say about its backups, with or without a schedule.
+    #[must_use]
+    pub fn in_labels(mount: &Mount) -> Option<Self> {
         let labels = mount.extra.get("VolumeOptions")?.get("Labels")?.as_object()?;
         let text = |name: &str| {
             let value = labels.get(&format!("{LABEL}{name}")).and_then(|it| it.as_str());
@@ -57,8 +70,10 @@ impl BackupPlan {
             after: text("post"),
             passphrase_file: text("passphrase-file"),
             credentials: text("credentials"),
+            service: text("service"),
+            timeout: text("timeout"),
         };
-        (mount.kind == MountKind::Volume && !plan.schedule.is_empty()).then_some(plan)
+        (mount.kind == MountKind::Volume).then_some(plan)
     }
 
     /// The plans of a service, with the volumes' names as the spec has them.
@@ -77,12 +92,24 @@ impl BackupPlan {
         times.map_err(|reason| format!("{LABEL}schedule or {LABEL}timezone: {reason}"))
     }
 
+    /// The timeout of each command in seconds; 0 if the labels set none.
+    ///
+    /// # Errors
+    /// What is wrong with the label.
+    pub fn timeout_seconds(&self) -> Result<u64, String> {
+        if self.timeout.is_empty() {
+            return Ok(0);
+        }
+        timeout_seconds(&self.timeout).map_err(|reason| format!("{LABEL}timeout: {reason}"))
+    }
+
     /// Checks what can be checked without the node.
     ///
     /// # Errors
     /// What is wrong, with the label's name.
     pub fn check(&self) -> Result<(), String> {
         self.times()?;
+        self.timeout_seconds()?;
         self.keep.parse::<Keep>().map_err(|reason| format!("{LABEL}keep: {reason}"))?;
         if !self.to.starts_with('/') && !is_bucket(&self.to) {
             return Err(format!(
@@ -100,6 +127,16 @@ impl BackupPlan {
         let due = self.times().ok()?.last(Timestamp(patient))?;
         (due > last && due >= used).then_some(due)
     }
+}
+
+/// Parses the timeout of a dump or a hook.
+///
+/// # Errors
+/// What is expected.
+pub fn timeout_seconds(text: &str) -> Result<u64, String> {
+    let seconds = millis(text).map(|millis| millis.div_ceil(1000));
+    let seconds = seconds.filter(|seconds| (1..=TIMEOUT_MAX.as_secs()).contains(seconds));
+    seconds.ok_or_else(|| format!("{text:?}: expected a duration from 1s to 720h, such as 30m"))
 }
 
 /// Whether a place for backups is in an object store, not a path of the node.
@@ -141,6 +178,16 @@ mod tests {
             (labels("0 3 * * *", "", "backup"), "swarm.backup.to"),
         ] {
             assert!(wrong.check().unwrap_err().contains(name), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_timeout_is_a_positive_duration() {
+        assert_eq!(["90", "1h30m", "1500ms"].map(timeout_seconds), [90, 5400, 2].map(Ok));
+        for wrong in ["0", "-1s", "soon", "721h"] {
+            let labels =
+                json!({"swarm.backup.schedule": "0 3 * * *", "swarm.backup.timeout": wrong});
+            assert!(plan(&labels).unwrap().check().unwrap_err().contains("swarm.backup.timeout"));
         }
     }
 

@@ -1,19 +1,10 @@
 //! Which backups of a volume stay: the newest of each of the last hours, days, weeks, months and
 //! years.
-//!
-//! The names of backups have their times, so that a directory tells by itself what is in it.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use super::Timestamp;
-
-/// The end of the name of a backup that was not compared yet.
-pub const DRAFT: &str = ".unverified";
-/// The ends of the names of backups: files, and the output of a dump.
-const SUFFIXES: [&str; 2] = [".tar.zst", ".dump.zst"];
-/// The length of a time in a name: `2026-12-21T030000Z`.
-const STAMP: usize = 18;
+use super::backup_name::BackupName;
 
 /// The name of the period that a time lies in.
 type PeriodName = fn(&str) -> String;
@@ -58,44 +49,15 @@ impl FromStr for Keep {
     }
 }
 
-/// What is in a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BackupKind {
-    /// The files of the volume.
-    Files,
-    /// The output of a command.
-    Dump,
-}
-
-/// The name of a backup of a volume.
+/// The backups that expire now that `made` is stored. Only backups of the same data and kind displace each other, and
+/// neither `made` nor the newest one expires.
 #[must_use]
-pub fn archive_name(volume: &str, at: Timestamp, kind: BackupKind) -> String {
-    let stamp: String = at.to_string().chars().take(19).filter(|it| *it != ':').collect();
-    format!("{volume}-{stamp}Z{}", SUFFIXES[usize::from(kind == BackupKind::Dump)])
-}
-
-/// The time in the name of a verified backup of a volume.
-fn stamp<'a>(name: &'a str, volume: &str) -> Option<&'a str> {
-    let rest = name.strip_prefix(volume)?.strip_prefix('-')?;
-    let stamp = SUFFIXES.iter().find_map(|suffix| rest.strip_suffix(suffix))?;
-    let is_time = stamp.len() == STAMP && stamp.starts_with(|it: char| it.is_ascii_digit());
-    (is_time && stamp.is_ascii()).then_some(stamp)
-}
-
-/// The newest verified backup of a volume among the files of a directory.
-#[must_use]
-pub fn newest(volume: &str, names: Vec<String>) -> Option<String> {
-    names.into_iter().filter(|it| stamp(it, volume).is_some()).max()
-}
-
-/// The backups that have had their time; never the newest.
-#[must_use]
-pub fn surplus(volume: &str, names: Vec<String>, keep: &Keep) -> Vec<String> {
+pub fn surplus(made: &BackupName, stored: &[BackupName], keep: &Keep) -> Vec<BackupName> {
     if *keep == Keep::default() {
         return Vec::new();
     }
-    let mut found: Vec<_> = names.into_iter().filter(|it| stamp(it, volume).is_some()).collect();
-    found.sort_unstable_by(|a, b| b.cmp(a));
+    let mut group: Vec<_> = stored.iter().filter(|it| may_displace(made, it)).collect();
+    group.sort_unstable_by(|a, b| b.cmp(a));
     let periods: [(usize, PeriodName); 6] = [
         (keep.last, str::to_owned),
         (keep.hourly, |stamp| stamp[..13].to_owned()),
@@ -104,18 +66,23 @@ pub fn surplus(volume: &str, names: Vec<String>, keep: &Keep) -> Vec<String> {
         (keep.monthly, |stamp| stamp[..7].to_owned()),
         (keep.yearly, |stamp| stamp[..4].to_owned()),
     ];
-    let mut kept: BTreeSet<String> = found.first().cloned().into_iter().collect();
+    let mut kept = BTreeSet::from([made]);
     for (count, period) in periods {
         let mut seen = BTreeSet::new();
-        for name in &found {
-            let of = stamp(name, volume).map(period).unwrap_or_default();
-            if seen.len() < count && seen.insert(of) {
-                kept.insert(name.clone());
+        for backup in &group {
+            if seen.len() < count && seen.insert(period(&backup.time_text())) {
+                kept.insert(backup);
             }
         }
     }
-    found.retain(|name| !kept.contains(name));
-    found
+    group.into_iter().filter(|it| !kept.contains(it)).cloned().collect()
+}
+
+/// Backups of earlier releases name no node, and count among all that have no data set.
+fn may_displace(made: &BackupName, other: &BackupName) -> bool {
+    let are_untracked =
+        made.volume == other.volume && made.data_set.is_none() && other.node.is_none();
+    made.kind == other.kind && (made.has_same_data(other) || are_untracked)
 }
 
 /// The number of the week that a time lies in; weeks begin on Monday.
@@ -132,36 +99,55 @@ fn week(stamp: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::Timestamp;
+    use crate::domain::backup_name::BackupKind;
 
     const DAY: u64 = 86_400 * 1_000_000_000;
     /// Monday, 2026-12-21, at midnight.
     const MONDAY: u64 = 1_797_811_200 * 1_000_000_000;
 
-    #[test]
-    fn names_tell_volume_and_time() {
-        let name = archive_name("db", Timestamp(MONDAY + 3 * 3_600_000_000_000), BackupKind::Files);
-        assert_eq!(name, "db-2026-12-21T030000Z.tar.zst");
-        assert_eq!(stamp(&name, "db"), Some("2026-12-21T030000Z"));
-        for other in
-            ["db-data-2026-12-21T030000Z.tar.zst", "db-2026-12-21T030000Z.tar.zst.unverified"]
-        {
-            assert_eq!(stamp(other, "db"), None, "{other}");
-        }
+    fn backup(days_ago: u64, node: &str, data_set: &str) -> BackupName {
+        let time = Timestamp(MONDAY - days_ago * DAY);
+        BackupName::new("db", time, node, data_set.parse().ok(), BackupKind::Files)
     }
 
     #[test]
     fn the_newest_of_each_period_stays() {
-        let at = |days: u64| archive_name("db", Timestamp(MONDAY - days * DAY), BackupKind::Files);
+        let at = |days| backup(days, "a", "new-00000001");
         let all: Vec<_> = (0..40).map(at).collect();
         let left = |keep: &str| {
-            let gone = surplus("db", all.clone(), &keep.parse().unwrap());
+            let gone = surplus(&at(0), &all, &keep.parse().unwrap());
             all.iter().filter(|it| !gone.contains(it)).cloned().collect::<Vec<_>>()
         };
         assert_eq!(left("2"), [at(0), at(1)]);
         assert_eq!(left("daily=2,weekly=3"), [at(0), at(1), at(8)]);
         assert_eq!(left("monthly=2"), [at(0), at(21)]);
         assert_eq!(left("").len(), 40);
-        assert_eq!(newest("db", all.clone()), Some(at(0)));
+    }
+
+    #[test]
+    fn a_backup_displaces_only_those_of_its_data_set_and_kind() {
+        let before_a_move = backup(3, "a", "new-00000001");
+        let of_an_earlier_release = BackupName { node: None, ..backup(9, "", "") };
+        let stored = [
+            backup(0, "b", "new-00000001"),
+            backup(0, "c", ""),
+            BackupName { kind: BackupKind::Dump, ..backup(1, "b", "new-00000001") },
+            backup(1, "b", "new-00000002"),
+            backup(2, "b", "new-00000002"),
+            backup(2, "d", ""),
+            before_a_move.clone(),
+            of_an_earlier_release.clone(),
+        ];
+        let keep = "1".parse().unwrap();
+        assert_eq!(surplus(&stored[0], &stored, &keep), [before_a_move]);
+        assert_eq!(surplus(&stored[1], &stored, &keep), [of_an_earlier_release]);
+    }
+
+    #[test]
+    fn a_backup_from_the_future_does_not_displace_the_new_one() {
+        let stored = [backup(0, "a", "new-00000001"), backup(5, "b", "new-00000001")];
+        assert_eq!(surplus(&stored[1], &stored, &"1".parse().unwrap()), []);
     }
 
     #[test]

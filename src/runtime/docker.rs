@@ -6,6 +6,7 @@
 
 mod answers;
 mod calls;
+mod command;
 mod exec;
 mod former;
 mod group;

@@ -4,6 +4,7 @@
 //! to the real engine; `model` is an engine in memory for tests, and one contract test holds both
 //! to the same rules.
 
+pub mod command;
 mod credentials;
 pub mod docker;
 mod docker_models;
@@ -31,6 +32,7 @@ use futures::future::BoxFuture;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
+use self::command::{CommandEvent, StreamedCommand};
 use crate::domain::container::RegistryAuth;
 use crate::domain::hook::HookCommand;
 use crate::domain::instance::CheckResult;
@@ -420,13 +422,12 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Ok(()) })
     }
 
-    /// Runs a shell command in a running container. Its output comes in pieces; if it fails, the
-    /// last item says why.
+    /// Runs a command in a running container. Dropping the receiver kills it.
     fn exec<'a>(
         &'a self,
         _container: &'a str,
-        _command: &'a str,
-    ) -> BoxFuture<'a, Result<mpsc::Receiver<Result<Bytes, Error>>, Error>> {
+        _command: StreamedCommand,
+    ) -> BoxFuture<'a, Result<mpsc::Receiver<CommandEvent>, Error>> {
         Box::pin(async move { Err(Error::Missing) })
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -181,6 +181,10 @@ where
     parts.headers.insert(header::HOST, host);
     let agent = HeaderValue::from_static(concat!("swarm/", env!("CARGO_PKG_VERSION")));
     parts.headers.insert(header::USER_AGENT, agent);
+    // hyper sends no length with an empty body, which Amazon S3 answers with status 411.
+    if [Method::PUT, Method::POST, Method::PATCH].contains(&parts.method) {
+        parts.headers.insert(header::CONTENT_LENGTH, body.len().into());
+    }
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| root_cause(&error))?;

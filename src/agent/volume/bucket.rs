@@ -7,38 +7,28 @@
 //! An object has its name from the moment when it is whole, and renaming would copy it, so a second
 //! one beside it says that it does not count yet. Memory holds a few parts, however large a backup is.
 
+mod request;
+
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::{Request, StatusCode, header};
-use rusty_s3::signing::sign;
+use http::header;
 use rusty_s3::{Bucket, Credentials, Method, UrlStyle};
 use tokio::sync::mpsc;
 
+use self::request::{Payload, SILENCE_LIMIT, TRIES, elements, tags, told};
 use super::pack::Packed;
+use super::storage::{BackupReader, StoredFile, blocking};
 use super::tree::Failure;
-use crate::domain::retention::{DRAFT, Keep, surplus};
+use crate::domain::backup_name::UNVERIFIED;
 use crate::env::{Env, Scope};
-use crate::transport::{WebAnswer, ask_web};
 
 /// The sizes of parts: uneven ones are not taken everywhere, some servers take 1,000, others 10,000.
 const PART_MIN: u64 = 16 << 20;
 const PART_USUAL_MAX: u64 = 64 << 20;
 const PARTS_FEW: u64 = 900;
 const PARTS_MAX: u16 = 10_000;
-/// For how long the signature of a request holds, in seconds.
-const SIGNED: u64 = 3600;
-/// How long a request may take until its answer begins: parts go over slow lines, too.
-const ANSWER_LIMIT: Duration = Duration::from_secs(15 * 60);
-/// How long a server may pause within an answer.
-const SILENCE_LIMIT: Duration = Duration::from_secs(60);
-/// How often a request is made, and the first pause; each further one is twice as long.
-const TRIES: u32 = 6;
-const PAUSE: Duration = Duration::from_millis(500);
-/// The most bytes of an answer that is no backup.
-const TEXT_MAX: usize = 8 << 20;
 /// Pieces that wait between the network and the thread that packs or unpacks.
 const QUEUE: usize = 2;
 
@@ -60,7 +50,7 @@ impl fmt::Debug for ObjectStore {
 
 /// Takes what is written, for the network.
 #[derive(Debug)]
-pub(super) struct PieceWriter(mpsc::Sender<Bytes>);
+struct PieceWriter(mpsc::Sender<Bytes>);
 
 impl Write for PieceWriter {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
@@ -75,17 +65,20 @@ impl Write for PieceWriter {
 
 /// Gives what came from the network.
 #[derive(Debug)]
-pub(super) struct PieceReader {
-    pieces: mpsc::Receiver<Result<Bytes, Failure>>,
+struct PieceReader {
+    /// `None` is the end of the object; a channel that closes before it has broken off.
+    pieces: mpsc::Receiver<Result<Option<Bytes>, Failure>>,
     piece: Bytes,
+    has_ended: bool,
 }
 
 impl Read for PieceReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            match self.pieces.blocking_recv() {
-                Some(piece) => self.piece = piece.map_err(io::Error::other)?,
-                None => return Ok(0),
+        while self.piece.is_empty() && !self.has_ended {
+            let next = self.pieces.blocking_recv().ok_or(io::ErrorKind::ConnectionAborted)?;
+            match next.map_err(io::Error::other)? {
+                Some(piece) => self.piece = piece,
+                None => self.has_ended = true,
             }
         }
         let count = buffer.len().min(self.piece.len());
@@ -144,12 +137,11 @@ impl ObjectStore {
         format!("s3://{}/{}{name}", self.bucket.name(), self.prefix)
     }
 
-    /// The store and the name that an address of one backup means.
-    pub(super) fn split(mut self) -> (Self, String) {
-        let path = self.prefix.trim_end_matches('/').to_owned();
-        let (prefix, name) = path.rsplit_once('/').unwrap_or(("", &path));
-        self.prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        (self, name.to_owned())
+    /// Writes, reads and removes an empty object.
+    pub(super) async fn check_writable(&self, name: &str) -> Result<(), Failure> {
+        self.ask(Method::Put, name, &[], Payload::new(Bytes::new())).await?;
+        let read = self.ask(Method::Get, name, &[], Payload::None).await.map(drop);
+        read.and(self.remove(name).await)
     }
 
     /// Writes a backup of about `size` bytes at most, and compares what the store gives back.
@@ -161,11 +153,11 @@ impl ObjectStore {
         compare: C,
     ) -> Result<Packed, Failure>
     where
-        P: FnOnce(PieceWriter) -> Result<Packed, Failure> + Send + 'static,
-        C: FnOnce(PieceReader, Packed) -> Result<(), Failure> + Send + 'static,
+        P: FnOnce(&mut dyn Write) -> Result<Packed, Failure> + Send + 'static,
+        C: FnOnce(BackupReader, Packed) -> Result<(), Failure> + Send + 'static,
     {
-        let mark = format!("{name}{DRAFT}");
-        self.ask(Method::Put, &mark, &[], Bytes::new()).await?;
+        let mark = format!("{name}{UNVERIFIED}");
+        self.ask(Method::Put, &mark, &[], Payload::new(Bytes::new())).await?;
         let stored = async {
             let packed = self.upload(scope, (name, size), pack).await?;
             self.read(scope, name, move |reader| compare(reader, packed)).await?;
@@ -187,16 +179,16 @@ impl ObjectStore {
         pack: P,
     ) -> Result<Packed, Failure>
     where
-        P: FnOnce(PieceWriter) -> Result<Packed, Failure> + Send + 'static,
+        P: FnOnce(&mut dyn Write) -> Result<Packed, Failure> + Send + 'static,
     {
-        let begun = self.ask(Method::Post, name, &[("uploads", "")], Bytes::new()).await?;
+        let begun = self.ask(Method::Post, name, &[("uploads", "")], Payload::None).await?;
         let begun = self.text(begun).await?;
         let id = tags(&begun, "UploadId").next();
         let id = id.ok_or_else(|| format!("{}: the server begins no upload", self.shown(name)))?;
         let (writer, pieces) = mpsc::channel(QUEUE);
-        let packing = scope.blocking(move || pack(PieceWriter(writer)));
+        let packing = scope.blocking(move || pack(&mut PieceWriter(writer)));
         let (packed, sent) =
-            tokio::join!(packing, self.send_parts((name, &id), part_size(size), pieces));
+            tokio::join!(packing, self.send_parts(scope, (name, &id), part_size(size), pieces));
         // If the server refuses a part, packing only knows that nobody listens.
         let done = match sent {
             Ok(parts) => match packed.unwrap_or_else(|| Err("the backup was stopped".to_owned())) {
@@ -206,7 +198,7 @@ impl ObjectStore {
             Err(error) => Err(error),
         };
         if done.is_err() {
-            let aborted = self.ask(Method::Delete, name, &[("uploadId", &id)], Bytes::new()).await;
+            let aborted = self.ask(Method::Delete, name, &[("uploadId", &id)], Payload::None).await;
             if let Err(error) = aborted {
                 tracing::warn!(error, "parts of a backup remain in an object store");
             }
@@ -217,6 +209,7 @@ impl ObjectStore {
     /// Uploads pieces as parts. Returns the tag of each part.
     async fn send_parts(
         &self,
+        scope: &Scope,
         (name, id): (&str, &str),
         size: usize,
         mut pieces: mpsc::Receiver<Bytes>,
@@ -238,6 +231,7 @@ impl ObjectStore {
             let number = u16::try_from(tags.len() + 1).ok().filter(|it| *it <= PARTS_MAX);
             let number = number.ok_or("the backup has more parts than an object may have")?;
             let query = [("partNumber", &*number.to_string()), ("uploadId", id)];
+            let body = blocking(scope, move || Ok(Payload::new(body))).await?;
             let answer = self.ask(Method::Put, name, &query, body).await?;
             let tag = answer.headers.get(header::ETAG).and_then(|tag| tag.to_str().ok());
             let tag = tag.ok_or_else(|| format!("{}: a part got no ETag", self.shown(name)))?;
@@ -253,7 +247,8 @@ impl ObjectStore {
         };
         let parts: String = parts.iter().enumerate().map(part).collect();
         let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-        let answer = self.ask(Method::Post, name, &[("uploadId", id)], body.into()).await?;
+        let answer =
+            self.ask(Method::Post, name, &[("uploadId", id)], Payload::new(body.into())).await?;
         // The status comes before the work is done.
         let text = self.text(answer).await?;
         match tags(&text, "Code").next() {
@@ -266,22 +261,22 @@ impl ObjectStore {
     pub(super) async fn read<T, W>(&self, scope: &Scope, name: &str, work: W) -> Result<T, Failure>
     where
         T: Send + 'static,
-        W: FnOnce(PieceReader) -> Result<T, Failure> + Send + 'static,
+        W: FnOnce(BackupReader) -> Result<T, Failure> + Send + 'static,
     {
-        let mut answer = self.ask(Method::Get, name, &[], Bytes::new()).await?;
+        let mut answer = self.ask(Method::Get, name, &[], Payload::None).await?;
         let (to, pieces) = mpsc::channel(QUEUE);
-        let reader = PieceReader { pieces, piece: Bytes::new() };
+        let reader = Box::new(PieceReader { pieces, piece: Bytes::new(), has_ended: false });
         let working = scope.blocking(move || work(reader));
         let feeding = async move {
             let (mut at, mut began, mut failures) = (0, 0, 0);
             loop {
                 let next = self.env.clock.timeout(SILENCE_LIMIT, answer.next()).await;
                 match next.unwrap_or_else(|late| Err(late.to_string())) {
-                    Ok(None) => return,
-                    Ok(Some(piece)) => {
-                        at += piece.len();
+                    Ok(piece) => {
+                        let is_end = piece.is_none();
+                        at += piece.as_ref().map_or(0, Bytes::len);
                         // The work may have seen enough.
-                        if to.send(Ok(piece)).await.is_err() {
+                        if to.send(Ok(piece)).await.is_err() || is_end {
                             return;
                         }
                     }
@@ -290,7 +285,7 @@ impl ObjectStore {
                         began = at;
                         let again = match failures {
                             0..TRIES => {
-                                self.request(Method::Get, name, &[], (Bytes::new(), at)).await
+                                self.ask(Method::Get, name, &[], Payload::ResumeAt(at)).await
                             }
                             _ => Err(format!("{}: {error}", self.shown(name))),
                         };
@@ -309,128 +304,31 @@ impl ObjectStore {
         worked.unwrap_or_else(|| Err("the work was stopped".to_owned()))
     }
 
-    /// The names of the backups that begin with a text and count.
-    pub(super) async fn names(&self, begin: &str) -> Result<Vec<String>, Failure> {
+    /// The objects whose names begin with a text.
+    pub(super) async fn list(&self, begin: &str) -> Result<Vec<StoredFile>, Failure> {
         let prefix = format!("{}{begin}", self.prefix);
-        let (mut names, mut next) = (Vec::new(), None::<String>);
+        let (mut files, mut next) = (Vec::new(), None::<String>);
+        let file = |object: &str| {
+            let name = tags(object, "Key").next()?.strip_prefix(&self.prefix)?.to_owned();
+            let bytes = tags(object, "Size").next().and_then(|size| size.parse().ok());
+            Some(StoredFile { name, bytes: bytes.unwrap_or_default() })
+        };
         loop {
             let mut query = vec![("list-type", "2"), ("prefix", &*prefix)];
             if let Some(next) = &next {
                 query.insert(0, ("continuation-token", next));
             }
-            let answer = self.request(Method::Get, "", &query, (Bytes::new(), 0)).await?;
-            let page = self.text(answer).await?;
-            let keys = tags(&page, "Key");
-            names.extend(keys.filter_map(|key| Some(key.strip_prefix(&self.prefix)?.to_owned())));
-            next = tags(&page, "NextContinuationToken").next();
+            let page = self.text(self.ask(Method::Get, "", &query, Payload::None).await?).await?;
+            files.extend(elements(&page, "Contents").filter_map(file));
+            next = tags(&page, "NextContinuationToken").next().filter(|it| !it.is_empty());
             if next.is_none() {
-                break;
+                return Ok(files);
             }
         }
-        let marked = |name: &String| names.contains(&format!("{name}{DRAFT}"));
-        Ok(names.iter().filter(|name| !marked(name)).cloned().collect())
     }
 
-    /// Removes the verified backups of a volume that have had their time.
-    pub(super) async fn thin_out(&self, volume: &str, keep: &Keep) -> Result<(), Failure> {
-        if *keep == Keep::default() {
-            return Ok(());
-        }
-        for old in surplus(volume, self.names(volume).await?, keep) {
-            self.remove(&old).await?;
-            tracing::info!(file = self.shown(&old), "an old backup of a volume has had its time");
-        }
-        Ok(())
-    }
-
-    async fn remove(&self, name: &str) -> Result<(), Failure> {
-        self.ask(Method::Delete, name, &[], Bytes::new()).await.map(drop)
-    }
-
-    async fn ask(
-        &self,
-        method: Method,
-        name: &str,
-        query: &[(&str, &str)],
-        body: Bytes,
-    ) -> Result<WebAnswer, Failure> {
-        self.request(method, name, query, (body, 0)).await
-    }
-
-    /// Makes a request, again if the server is busy or the connection fails. An empty name means the
-    /// bucket; `query` is in order. `from` leaves out the first bytes of an object.
-    async fn request(
-        &self,
-        method: Method,
-        name: &str,
-        query: &[(&str, &str)],
-        (body, from): (Bytes, usize),
-    ) -> Result<WebAnswer, Failure> {
-        let mut pause = PAUSE;
-        for tries in 1.. {
-            let mut request = Request::builder().method(method.to_str());
-            if from > 0 {
-                request = request.header(header::RANGE, format!("bytes={from}-"));
-            }
-            let request = request.uri(self.signed(method, name, query)?).body(body.clone());
-            let request = request.map_err(|error| error.to_string())?;
-            let answer = self.env.clock.timeout(ANSWER_LIMIT, ask_web(request)).await;
-            let error = match answer.unwrap_or_else(|late| Err(late.to_string())) {
-                Ok(answer) if answer.status.is_success() => return Ok(answer),
-                Ok(answer) => {
-                    let status = answer.status;
-                    let text = self.text(answer).await.unwrap_or_default();
-                    let code = tags(&text, "Code").next().unwrap_or_else(|| status.to_string());
-                    let error = told(&code, &text);
-                    let passes =
-                        status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-                    if !passes {
-                        return Err(format!("{}: {error}", self.shown(name)));
-                    }
-                    error
-                }
-                Err(error) => error,
-            };
-            if tries >= TRIES {
-                return Err(format!("{}: {error}", self.shown(name)));
-            }
-            tracing::debug!(error, "an object store is asked again");
-            self.env.clock.sleep(pause).await;
-            pause *= 2;
-        }
-        Err("the store was not asked".to_owned())
-    }
-
-    fn signed(
-        &self,
-        method: Method,
-        name: &str,
-        query: &[(&str, &str)],
-    ) -> Result<String, Failure> {
-        let now = self.env.clock.now().brief().parse();
-        let now = now.map_err(|error| format!("the clock of this machine: {error}"))?;
-        let address = match name {
-            "" => self.bucket.base_url().clone(),
-            name => self.bucket.object_url(&format!("{}{name}", self.prefix)),
-        };
-        let (key, secret) = (self.credentials.key(), self.credentials.secret());
-        let (token, region) = (self.credentials.token(), self.bucket.region());
-        let query = query.iter().copied();
-        let none = std::iter::empty();
-        let signed = sign(&now, method, address, key, secret, token, region, SIGNED, query, none);
-        Ok(signed.into())
-    }
-
-    async fn text(&self, mut answer: WebAnswer) -> Result<String, Failure> {
-        let mut text = Vec::new();
-        loop {
-            let next = self.env.clock.timeout(SILENCE_LIMIT, answer.next()).await;
-            match next.unwrap_or_else(|late| Err(late.to_string()))? {
-                Some(piece) if text.len() + piece.len() <= TEXT_MAX => text.extend(piece),
-                Some(_) => return Err(format!("{}: the answer is too long", self.shown(""))),
-                None => return Ok(String::from_utf8_lossy(&text).into_owned()),
-            }
-        }
+    pub(super) async fn remove(&self, name: &str) -> Result<(), Failure> {
+        self.ask(Method::Delete, name, &[], Payload::None).await.map(drop)
     }
 }
 
@@ -445,65 +343,9 @@ fn variable(text: &str, name: &str) -> Option<String> {
     let lines = text.lines().map(|line| line.trim().trim_start_matches("export "));
     let mut found = lines.filter_map(|line| line.split_once('='));
     let (_, value) = found.find(|(key, _)| key.trim().eq_ignore_ascii_case(name))?;
+    let value = value.split_once(" #").map_or(value, |(value, _comment)| value);
     Some(value.trim().trim_matches(['"', '\'']).to_owned())
 }
 
-/// A server's refusal, for people.
-fn told(code: &str, text: &str) -> String {
-    match tags(text, "Message").next() {
-        Some(message) => format!("{code}: {message}"),
-        None => format!("the server's answer is {code}"),
-    }
-}
-
-/// The texts of all elements of a name. The answers of these servers are flat enough for that.
-fn tags<'a>(text: &'a str, name: &str) -> impl Iterator<Item = String> + use<'a> {
-    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
-    let mut rest = text;
-    std::iter::from_fn(move || {
-        let (_, after) = rest.split_once(&open)?;
-        let (value, after) = after.split_once(&close)?;
-        rest = after;
-        let marks =
-            [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&#34;", "\""), ("&amp;", "&")];
-        Some(marks.iter().fold(value.to_owned(), |all, (mark, plain)| all.replace(mark, plain)))
-    })
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_come_from_lines_and_an_address_has_bucket_and_prefix() {
-        let env = Env::system();
-        let lines = b"# MinIO\nexport AWS_ACCESS_KEY_ID=me\nAWS_SECRET_ACCESS_KEY=\"x=y\"\n\
-            aws_endpoint_url = http://127.0.0.1:9000\n";
-        let store = ObjectStore::new(&env, "s3://bucket/a/b/", lines).unwrap();
-        assert_eq!(store.shown("db"), "s3://bucket/a/b/db");
-        assert_eq!(store.credentials.secret(), "x=y");
-        let signed = store.signed(Method::Get, "db", &[]).unwrap();
-        assert!(signed.starts_with("http://127.0.0.1:9000/bucket/a/b/db?X-Amz-"), "{signed}");
-        let (store, name) = store.split();
-        assert_eq!((store.shown(""), &*name), ("s3://bucket/a/".to_owned(), "b"));
-        let wrong = ObjectStore::new(&env, "s3://bucket", b"AWS_ACCESS_KEY_ID=me").unwrap_err();
-        assert!(wrong.contains("AWS_SECRET_ACCESS_KEY"), "{wrong}");
-        assert!(ObjectStore::new(&env, "s3:///x", lines).unwrap_err().contains("no bucket"));
-    }
-
-    #[test]
-    fn a_backup_has_not_too_many_parts() {
-        for size in [0, 1 << 30, 50 << 30, 1 << 40, 5 << 40] {
-            let part = part_size(size) as u64;
-            assert!(part >= PART_MIN && size / part < u64::from(PARTS_MAX), "{size}");
-        }
-        assert_eq!(part_size(100 << 30) as u64, PART_USUAL_MAX);
-    }
-
-    #[test]
-    fn elements_are_found_in_an_answer() {
-        let page = "<R><Key>a</Key><Size>1</Size><Key>b&amp;lt;</Key></R>";
-        assert_eq!(tags(page, "Key").collect::<Vec<_>>(), ["a", "b&lt;"]);
-        assert_eq!(told("Busy", "<Message>wait</Message>"), "Busy: wait");
-    }
-}
+mod tests;

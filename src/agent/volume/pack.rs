@@ -130,7 +130,8 @@ fn purpose(number: u64, place: PiecePlace) -> [u8; 9] {
 /// The frames in a sealed file.
 struct Opened<R: Read> {
     source: R,
-    key: SealKey,
+    /// The keys that the passphrase may stand for.
+    keys: Vec<SealKey>,
     number: u64,
     /// The length of the next piece; `None` at the end.
     next: Option<usize>,
@@ -169,9 +170,10 @@ impl<R: Read> Read for Opened<R> {
             self.next = Self::length(&mut self.source)?;
             let is_last = self.next.is_none();
             let place = if is_last { PiecePlace::Last } else { PiecePlace::Within };
-            let opened = self.key.open(&purpose(self.number, place), &sealed);
+            let purpose = purpose(self.number, place);
+            let opened = self.keys.iter().find_map(|key| key.open(&purpose, &sealed).ok());
             let text = "the passphrase does not open this backup, or it is damaged";
-            self.piece = io::Cursor::new(opened.map_err(|_| io::Error::other(text))?);
+            self.piece = io::Cursor::new(opened.ok_or_else(|| io::Error::other(text))?);
             self.number += 1;
         }
     }
@@ -185,11 +187,16 @@ pub(super) struct Unpacker {
 }
 
 impl Unpacker {
-    pub(super) fn new(source: impl Read + 'static, passphrase: &[u8]) -> io::Result<Self> {
+    pub(super) fn new(mut source: impl Read + 'static, passphrase: &[u8]) -> io::Result<Self> {
+        // The first read from a network may be shorter than the magic.
+        let mut magic = Vec::new();
+        source.by_ref().take(MAGIC.len() as u64).read_to_end(&mut magic)?;
+        let is_sealed = magic == MAGIC;
+        let source = io::Cursor::new(magic).chain(source);
         let mut source = BufReader::new(Box::new(source) as Box<dyn Read>);
-        if source.fill_buf()?.starts_with(MAGIC) {
+        if is_sealed {
             if passphrase.is_empty() {
-                return Err(io::Error::other("this backup is sealed: it needs its passphrase"));
+                return Err(io::Error::other("it is sealed: give its --passphrase-file"));
             }
             let mut head = [0; 28];
             source.read_exact(&mut head)?;
@@ -199,9 +206,13 @@ impl Unpacker {
             if rounds > ROUNDS_MAX {
                 return Err(io::Error::other("this backup is damaged"));
             }
-            let key = SealKey::new(&stretch(passphrase, &head[8..24], rounds));
+            // A schedule drops all white space at the end of a passphrase file, the command line one line break.
+            let mut spellings = vec![passphrase, passphrase.trim_ascii_end()];
+            spellings.dedup();
+            let key = |it: &&[u8]| SealKey::new(&stretch(it, &head[8..24], rounds));
+            let keys = spellings.iter().map(key).collect();
             let next = Opened::length(&mut source)?;
-            let opened = Opened { source, key, number: 0, next, piece: io::Cursor::default() };
+            let opened = Opened { source, keys, number: 0, next, piece: io::Cursor::default() };
             let opened: Box<dyn Read> = Box::new(opened);
             source = BufReader::new(opened);
         }
@@ -223,6 +234,10 @@ impl Read for Unpacker {
             let count = frame.read(buffer)?;
             if count > 0 || buffer.is_empty() {
                 return Ok(count);
+            }
+            let stored = frame.decoder.get_checksum_from_data();
+            if stored.is_some() && stored != frame.decoder.get_calculated_checksum() {
+                return Err(io::Error::other("it is damaged: a checksum does not match"));
             }
             self.source = self.frame.take().map(StreamingDecoder::into_inner);
         }
@@ -261,6 +276,19 @@ mod tests {
         let cut = file[..file.len() / 2].to_vec();
         assert!(unpacked(cut, b"correct horse").is_err());
         assert_eq!(unpacked(packed(b"", b"x").0, b"x").unwrap(), b"");
+    }
+
+    #[test]
+    fn the_passphrase_file_of_a_schedule_opens_its_backups_with_white_space_at_its_end() {
+        assert_eq!(unpacked(packed(b"data", b"key").0, b"key \n").unwrap(), b"data");
+    }
+
+    #[test]
+    fn a_changed_byte_is_noticed_without_a_seal() {
+        let (mut file, _) = packed(b"0123456789", b"");
+        let at = file.windows(4).position(|it| it == b"4567").unwrap();
+        file[at] ^= 1;
+        assert!(unpacked(file, b"").unwrap_err().to_string().contains("checksum"));
     }
 
     #[test]

@@ -1,48 +1,36 @@
 //! The return of a backup: it is unpacked beside the volume, and takes the place of the data once no
 //! container uses the volume. The former data gets a volume of its own.
 
-use std::fmt;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use prost::Message as _;
 
-use super::backup::remove_all;
-use super::bucket::ObjectStore;
-use super::pack::Unpacker;
+use super::census::disk_usage;
+use super::lookup::FoundBackup;
+use super::room::check_room;
+use super::scratch::{ScratchUse, remove_all};
+use super::storage::{blocking, failed_at};
 use super::tree::{Failure, MARK, VolumeTree};
-use super::{LOOK, VolumeCopier, encoded, refused};
+use super::{LOOK, VolumeCopier, encoded, is_partial, refused};
 use crate::domain::Labels;
-use crate::domain::backup_plan::is_bucket;
-use crate::domain::retention::newest;
+use crate::domain::backup_name::BackupKind;
 use crate::env::files;
 use crate::transport::{Line, LineError, LineReceiver};
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeArchive, VolumeFrame, VolumeRestore};
 
-/// The directory beside a volume's files into which a backup is unpacked.
+/// The directory beside a volume's files that has a completely unpacked backup, and after the exchange the former data.
 const RESTORED: &str = "swarm-restored";
 
-/// Where a backup is.
+/// What a volume's files are restored from.
 #[derive(Debug)]
-enum FoundBackup {
-    File(PathBuf),
-    Object(Box<ObjectStore>, String),
+enum RestoreSource {
+    Backup(FoundBackup),
     /// A volume of the same node.
-    Snapshot(String),
-}
-
-impl fmt::Display for FoundBackup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(path) => path.display().fmt(f),
-            Self::Object(store, name) => store.shown(name).fmt(f),
-            Self::Snapshot(name) => write!(f, "the volume {name}"),
-        }
-    }
+    Snapshot(String, VolumeTree),
 }
 
 impl VolumeCopier {
@@ -52,25 +40,19 @@ impl VolumeCopier {
         wanted: VolumeRestore,
         line: Line,
     ) -> Result<(), LineError> {
-        let VolumeRestore { volume, file, passphrase, credentials } = wanted;
         let Line { to, mut from } = line;
         // An object store may take its time.
         to.send(Bytes::new()).await?;
-        let found = self.find(&volume, &file, &credentials).await.map_err(LineError::Refused)?;
-        let root = match self.runtime.volume_dir(&volume).await.map_err(refused)? {
-            Some(root) => root,
-            None => {
-                let made = self.runtime.create_volume(&volume, &Labels::new()).await;
-                made.map_err(refused)?
-            }
-        };
-        let VolumeTree { root, owner } = self.tree(root).await?;
+        let source = self.restore_source(&wanted).await.map_err(LineError::Refused)?;
+        let VolumeRestore { volume, file: shown, .. } = wanted;
+        let lock = self.lock_scratch(&volume, ScratchUse::Restore).await;
+        let _lock = lock.map_err(LineError::Refused)?;
+        let (root, bytes) = self.unpack_beside(&volume, source).await?;
         let beside = root.with_file_name(RESTORED);
-        let copy = VolumeTree { root: beside.clone(), owner };
-        let shown = found.to_string();
-        let unpacked = self.unpack(copy, found, passphrase).await;
-        let bytes = unpacked.map_err(LineError::Refused)?;
-        to.send(encoded(Frame::Ready(true))).await?;
+        if let Err(error) = to.send(encoded(Frame::Ready(true))).await {
+            self.remove_scratch(beside).await;
+            return Err(error);
+        }
         let exchanged =
             self.exchange(&volume, (root.as_path(), beside.as_path()), &to, &mut from).await;
         // Tasks may wait for their volume.
@@ -85,63 +67,73 @@ impl VolumeCopier {
         to.end().await
     }
 
-    /// Finds the backup at a place: a file, or the newest of the volume in a directory.
-    async fn find(&self, volume: &str, place: &str, keys: &[u8]) -> Result<FoundBackup, Failure> {
-        if !place.contains('/') {
-            return Ok(FoundBackup::Snapshot(place.to_owned()));
-        }
-        let found = if is_bucket(place) {
-            let store = ObjectStore::new(&self.env, place, keys)?;
-            if place.ends_with(".zst") {
-                let (store, name) = store.split();
-                FoundBackup::Object(Box::new(store), name)
-            } else {
-                let none = || format!("{} has no backup of {volume}", store.shown(""));
-                let name = newest(volume, store.names(volume).await?).ok_or_else(none)?;
-                FoundBackup::Object(Box::new(store), name)
+    async fn restore_source(&self, wanted: &VolumeRestore) -> Result<RestoreSource, Failure> {
+        let file = &wanted.file;
+        if !file.contains('/') {
+            let tree = self.tree_of(file).await?;
+            if is_partial(&tree.root) {
+                return Err(format!(
+                    "volume {file} is an incomplete copy: restore a backup instead"
+                ));
             }
-        } else {
-            let (place, name) = (PathBuf::from(place), volume.to_owned());
-            let found = self.scope.blocking(move || find(&place, &name)).await;
-            let stopped = || Err("the backup was not looked for".to_owned());
-            FoundBackup::File(found.unwrap_or_else(stopped)?)
-        };
-        let shown = found.to_string();
-        if shown.ends_with(".dump.zst") {
-            return Err(format!(
-                "{shown} is the output of a dump: give it to the service, as in `zstd -dc FILE | docker exec -i CONTAINER psql -U postgres`"
-            ));
+            return Ok(RestoreSource::Snapshot(file.clone(), tree));
         }
-        Ok(found)
+        let found = self.find_backup(wanted, BackupKind::Files).await?;
+        found.check_kind(BackupKind::Files)?;
+        Ok(RestoreSource::Backup(found))
     }
 
-    /// Unpacks a backup into a new directory. Returns the size of its files.
-    async fn unpack(
+    /// Unpacks a backup into [`RESTORED`]. Returns the volume's directory, and the size of the files. A failure leaves nothing,
+    /// not even a volume that was made for it.
+    async fn unpack_beside(
         &self,
-        copy: VolumeTree,
-        found: FoundBackup,
-        passphrase: Bytes,
-    ) -> Result<u64, Failure> {
-        let shown = found.to_string();
-        let failed = move |error: io::Error| format!("{shown}: {error}");
-        match found {
-            FoundBackup::Snapshot(name) => {
-                let from = self.tree_of(&name).await?;
-                self.beside(&name, from, &copy.root).await.map(|_| 0)
-            }
-            FoundBackup::File(path) => {
-                let work = move || {
-                    let source = File::open(path).map_err(&failed)?;
-                    unpack(&copy, source, &passphrase, failed)
-                };
-                let unpacked = self.scope.blocking(work).await;
-                unpacked.unwrap_or_else(|| Err("the restore was stopped".to_owned()))
-            }
-            FoundBackup::Object(store, name) => {
-                let work = move |source| unpack(&copy, source, &passphrase, failed);
-                store.read(&self.scope, &name, work).await
+        volume: &str,
+        source: RestoreSource,
+    ) -> Result<(PathBuf, u64), LineError> {
+        let known = self.runtime.volume_dir(volume).await.map_err(refused)?;
+        let root = match &known {
+            Some(root) => root.clone(),
+            None => self.runtime.create_volume(volume, &Labels::new()).await.map_err(refused)?,
+        };
+        let VolumeTree { root, owner } = self.tree(root).await?;
+        let scratch = ScratchUse::Restore.directory(&root);
+        let unpacked = self.unpack(VolumeTree { root: scratch.clone(), owner }, source).await;
+        if unpacked.is_err() {
+            self.remove_scratch(scratch).await;
+            if known.is_none() {
+                // The first error says more than one of the removal.
+                self.runtime.remove_volume(volume).await.ok();
             }
         }
+        Ok((root, unpacked.map_err(LineError::Refused)?))
+    }
+
+    async fn unpack(&self, copy: VolumeTree, source: RestoreSource) -> Result<u64, Failure> {
+        let (scratch, restored) = (copy.root.clone(), copy.root.with_file_name(RESTORED));
+        let (new, stale) = (scratch.clone(), restored.clone());
+        let prepare = move || {
+            let removed = remove_all(&stale).and_then(|()| remove_all(&new));
+            removed.and_then(|()| std::fs::create_dir(&new)).map_err(failed_at(&new))
+        };
+        blocking(&self.scope, prepare).await?;
+        let bytes = match source {
+            RestoreSource::Snapshot(name, from) => {
+                let root = from.root.clone();
+                let check = move || {
+                    let bytes = disk_usage(&root, None).map_err(failed_at(&root))?;
+                    check_room(&copy.root, bytes).map(|()| bytes)
+                };
+                let bytes = blocking(&self.scope, check).await?;
+                self.beside(&name, from, &scratch).await.map(|_| bytes)?
+            }
+            RestoreSource::Backup(found) => {
+                let unpack =
+                    move |content| copy.unarchive(content, |bytes| check_room(&copy.root, bytes));
+                found.read(unpack).await?
+            }
+        };
+        std::fs::rename(&scratch, restored).map_err(failed_at(&scratch))?;
+        Ok(bytes)
     }
 
     /// Keeps containers from starting on the volume, waits until none uses it, and puts the restored
@@ -201,33 +193,4 @@ impl VolumeCopier {
         exchanged.map_err(|error| failed(error.into()))?;
         remove_all(&beside).map(|()| name).map_err(failed)
     }
-}
-
-/// The backup at a path: a file, or the newest of the volume in a directory.
-fn find(place: &Path, volume: &str) -> Result<PathBuf, Failure> {
-    let failed = |error: io::Error| format!("{}: {error}", place.display());
-    if !std::fs::metadata(place).map_err(failed)?.is_dir() {
-        return Ok(place.to_owned());
-    }
-    let found = files::list(place, volume).map_err(failed)?;
-    let names = found.iter().filter_map(|it| it.file_name()?.to_str().map(str::to_owned));
-    let newest = newest(volume, names.collect());
-    let none = || format!("{} has no backup of {volume}", place.display());
-    Ok(place.join(newest.ok_or_else(none)?))
-}
-
-/// Unpacks a backup into a new directory. Returns the size of its files.
-fn unpack(
-    copy: &VolumeTree,
-    source: impl Read + 'static,
-    passphrase: &[u8],
-    failed: impl Fn(io::Error) -> Failure,
-) -> Result<u64, Failure> {
-    remove_all(&copy.root).and_then(|()| std::fs::create_dir(&copy.root)).map_err(&failed)?;
-    let unpacked = Unpacker::new(source, passphrase).map_err(&failed);
-    let unpacked = unpacked.and_then(|source| copy.unarchive(source));
-    if unpacked.is_err() {
-        drop(remove_all(&copy.root));
-    }
-    unpacked
 }

@@ -1,123 +1,228 @@
 //! Scheduled backups of the volumes that are used here. The labels of a volume say when and where,
 //! so the node needs no manager for them; it reports how far they are.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 
 use super::VolumeCopier;
 use super::tree::Failure;
 use crate::domain::admission::Access;
 use crate::domain::assignment::Item;
+use crate::domain::backup_container::ServiceChoice;
 use crate::domain::backup_plan::{BackupPlan, is_bucket};
+use crate::domain::data_set::DataSet;
 use crate::domain::volume::{BackupState, volume_name};
 use crate::domain::{TaskState, Timestamp};
 use crate::env::{Instant, files};
 use crate::wire::node::VolumeBackup;
 
-/// How often it is looked what is due.
-const LOOK: Duration = Duration::from_secs(20);
-/// The pause after a backup that failed.
-const RETRY: Duration = Duration::from_secs(5 * 60);
+/// The interval at which it is checked what is due.
+const POLL_INTERVAL: Duration = Duration::from_secs(20);
+/// The delay before a failed backup is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
+/// How long a backup waits for the one before. One at a time needs the least disk space, but one that hangs must not stop
+/// the others.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The beginning of the names of notes about the last backups.
 const NOTE: &str = "backed-up-";
+
+/// The backups that a volume's labels ask for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ScheduledVolume {
+    volume: String,
+    data_set: Option<DataSet>,
+    plan: BackupPlan,
+}
+
+/// The last good backup of a volume on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct LastBackup {
+    began: Timestamp,
+    data_set: Option<DataSet>,
+}
+
+/// Decides which backup starts next.
+#[derive(Debug, Default)]
+struct BackupQueue {
+    last: BTreeMap<String, LastBackup>,
+    failed: BTreeMap<String, (ScheduledVolume, Instant)>,
+    running: BTreeMap<String, Instant>,
+    /// The volumes in the order of their last starts, so that a slow one that is always due lets the others in.
+    started: Vec<String>,
+}
+
+impl BackupQueue {
+    /// Starts a backup that is due, if its turn has come.
+    fn start_next(
+        &mut self,
+        scheduled: Vec<ScheduledVolume>,
+        now: Timestamp,
+        instant: Instant,
+    ) -> Option<ScheduledVolume> {
+        if self.running.values().any(|began| instant.since(*began) < QUEUE_TIMEOUT) {
+            return None;
+        }
+        let due = scheduled.into_iter().filter(|it| self.is_due(it, now, instant));
+        let next = due.min_by_key(|it| self.started.iter().position(|name| *name == it.volume))?;
+        self.started.retain(|name| *name != next.volume);
+        self.started.push(next.volume.clone());
+        self.running.insert(next.volume.clone(), instant);
+        Some(next)
+    }
+
+    /// Whether the last backup is older than the last time of the schedule. The first of a data set is due at once, and so
+    /// is a retry with other labels.
+    fn is_due(&self, it: &ScheduledVolume, now: Timestamp, instant: Instant) -> bool {
+        let failure = self.failed.get(&it.volume).filter(|(failed, _)| failed == it);
+        if self.running.contains_key(&it.volume)
+            || failure.is_some_and(|(_, at)| instant.since(*at) < RETRY_DELAY)
+        {
+            return false;
+        }
+        let (Some(last), Ok(times)) = (self.last_of(it), it.plan.times()) else { return true };
+        times.last(now) > Some(last)
+    }
+
+    fn last_of(&self, it: &ScheduledVolume) -> Option<Timestamp> {
+        let last = self.last.get(&it.volume).filter(|last| last.data_set == it.data_set);
+        last.map(|last| last.began)
+    }
+
+    /// Records how a backup has ended. Returns what the node reports.
+    fn finish(
+        &mut self,
+        it: &ScheduledVolume,
+        outcome: Result<LastBackup, Failure>,
+        instant: Instant,
+    ) -> BackupState {
+        self.running.remove(&it.volume);
+        self.failed.remove(&it.volume);
+        let error = match outcome {
+            Ok(made) => {
+                self.last.insert(it.volume.clone(), made);
+                String::new()
+            }
+            Err(error) => {
+                self.failed.insert(it.volume.clone(), (it.clone(), instant));
+                error
+            }
+        };
+        BackupState { last: self.last_of(it).unwrap_or_default(), error }
+    }
+}
+
+impl LastBackup {
+    /// Parses a note: the time in nanoseconds, then the data set if there is one.
+    fn parse(note: &str) -> Option<Self> {
+        let mut words = note.split_whitespace();
+        let began = Timestamp(words.next()?.parse().ok()?);
+        Some(Self { began, data_set: words.next().map(str::parse).transpose().ok()? })
+    }
+
+    fn note(self) -> String {
+        let data_set = self.data_set.map(String::from).unwrap_or_default();
+        format!("{} {data_set}", self.began.0)
+    }
+}
 
 impl VolumeCopier {
     /// Makes backups when they are due.
     pub(in crate::agent) async fn keep_schedules(self) {
         let clock = &self.env.clock;
-        let noted = self.noted();
-        if !noted.is_empty() {
-            self.board.backups.send_replace(noted);
+        let mut queue = BackupQueue { last: self.noted(), ..BackupQueue::default() };
+        for (volume, last) in &queue.last {
+            self.report(volume, BackupState { last: last.began, error: String::new() });
         }
-        let mut failed: BTreeMap<String, Instant> = BTreeMap::new();
+        while !self.remove_stale_scratch().await {
+            clock.sleep(POLL_INTERVAL).await;
+        }
+        let mut running = FuturesUnordered::new();
         loop {
-            for (volume, plan) in self.planned() {
-                let waits = |at: &Instant| clock.instant().since(*at) < RETRY;
-                if failed.get(&volume).is_some_and(waits) || !self.is_due(&volume, &plan) {
-                    continue;
-                }
-                let begun = clock.now();
-                let made = self.back_up_as_planned(&volume, &plan).await;
-                let last = self.state(&volume).last;
-                let state = match made {
-                    Ok(()) => {
-                        failed.remove(&volume);
-                        BackupState { last: begun, error: String::new() }
-                    }
-                    Err(error) => {
-                        tracing::error!(volume, error, "no backup of a volume was made");
-                        failed.insert(volume.clone(), clock.instant());
-                        BackupState { last, error }
-                    }
-                };
-                self.board.backups.send_modify(|all| drop(all.insert(volume, state)));
+            if let Some(next) = queue.start_next(self.scheduled(), clock.now(), clock.instant()) {
+                running.push(async {
+                    let outcome = self.back_up_as_scheduled(&next).await;
+                    (next, outcome)
+                });
             }
-            clock.sleep(LOOK).await;
+            tokio::select! {
+                biased;
+                Some((ended, outcome)) = running.next() => {
+                    if let Err(error) = &outcome {
+                        tracing::error!(volume = ended.volume, error, "no backup of a volume was made");
+                    }
+                    self.report(&ended.volume, queue.finish(&ended, outcome, clock.instant()));
+                }
+                () = clock.sleep(POLL_INTERVAL) => {}
+            }
         }
     }
 
-    /// The volumes of running tasks that have a schedule.
-    fn planned(&self) -> BTreeMap<String, BackupPlan> {
+    fn report(&self, volume: &str, state: BackupState) {
+        self.board.backups.send_modify(|all| drop(all.insert(volume.to_owned(), state)));
+    }
+
+    /// The volumes of running tasks that have a schedule. Among several tasks, the newest one has the valid labels.
+    fn scheduled(&self) -> Vec<ScheduledVolume> {
         let set = self.board.assignments.borrow().clone();
         let runs = |id| self.board.status(id).is_some_and(|it| it.state == TaskState::Running);
-        let mut planned = BTreeMap::new();
-        for task in set.tasks().filter(|task| runs(task.id)) {
+        let mut tasks: Vec<_> =
+            set.tasks().filter(|it| it.desired <= TaskState::Running && runs(it.id)).collect();
+        tasks.sort_by_key(|task| std::cmp::Reverse(task.meta.created_at));
+        // A reader with the schedule may not be told the data set that a writer is told.
+        let data_set = |volume: &str| {
+            let mut volumes = tasks.iter().flat_map(|task| &task.volumes);
+            volumes.find(|it| it.name == volume).map(|it| it.data_set)
+        };
+        let (mut scheduled, mut seen) = (Vec::new(), BTreeSet::new());
+        for task in &tasks {
             let Some(version) = set.spec(task.service, task.spec) else { continue };
             for (source, plan) in BackupPlan::all(&version.spec) {
-                let name = volume_name(source, &version.spec.name, task.slot);
-                planned.extend(name.map(|name| (name, plan)));
+                let volume = volume_name(source, &version.spec.name, task.slot);
+                let Some(volume) = volume.filter(|it| seen.insert(it.clone())) else { continue };
+                scheduled.push(ScheduledVolume { data_set: data_set(&volume), volume, plan });
             }
         }
-        planned
+        scheduled
     }
 
     /// What the notes in the data directory say of former backups.
-    fn noted(&self) -> BTreeMap<String, BackupState> {
+    fn noted(&self) -> BTreeMap<String, LastBackup> {
         let notes = files::list(&self.notes, NOTE).unwrap_or_default().into_iter();
         let noted = notes.filter_map(|note| {
             let volume = note.file_name()?.to_str()?.strip_prefix(NOTE)?.to_owned();
-            let last = std::fs::read_to_string(&note).ok()?.trim().parse().ok().map(Timestamp)?;
-            Some((volume, BackupState { last, error: String::new() }))
+            Some((volume, LastBackup::parse(&std::fs::read_to_string(&note).ok()?)?))
         });
         noted.collect()
     }
 
-    fn state(&self, volume: &str) -> BackupState {
-        self.board.backups.borrow().get(volume).cloned().unwrap_or_default()
-    }
-
-    /// Whether the last backup is older than the last time of the schedule. The first is due at once.
-    fn is_due(&self, volume: &str, plan: &BackupPlan) -> bool {
-        let last = self.state(volume).last;
-        let Ok(times) = plan.times() else { return true };
-        last == Timestamp::default() || times.last(self.env.clock.now()) > Some(last)
-    }
-
-    async fn back_up_as_planned(&self, volume: &str, plan: &BackupPlan) -> Result<(), Failure> {
+    async fn back_up_as_scheduled(&self, it: &ScheduledVolume) -> Result<LastBackup, Failure> {
+        let ScheduledVolume { volume, data_set, plan } = it;
         plan.check()?;
-        let begun = self.env.clock.now();
+        let made = LastBackup { began: self.env.clock.now(), data_set: *data_set };
         self.permitted(&plan.to, Access::Write).await.map_err(|error| error.to_string())?;
-        let secret = &plan.passphrase_file;
-        self.permitted(secret, Access::Read).await.map_err(|error| error.to_string())?;
         let wanted = VolumeBackup {
-            volume: volume.to_owned(),
+            volume: volume.clone(),
             directory: plan.to.clone(),
             // A label comes with a spec, which must not run commands on hosts.
             command: String::new(),
             dump: plan.dump.clone(),
             before: plan.before.clone(),
             after: plan.after.clone(),
-            passphrase: passphrase(secret)?,
+            passphrase: self.read_passphrase(&plan.passphrase_file).await?,
             keep: plan.keep.clone(),
             credentials: self.credentials(plan)?,
+            data_set: data_set.map(String::from).unwrap_or_default(),
+            service: plan.service.clone(),
+            timeout_seconds: plan.timeout_seconds()?,
         };
-        let stored = self.backup(&wanted).await?;
-        tracing::info!(volume, file = stored.file, bytes = stored.bytes, "a volume is backed up");
+        self.backup(&wanted, ServiceChoice::Scheduled).await?;
         let note = self.notes.join(format!("{NOTE}{volume}"));
-        files::replace(&note, begun.0.to_string().as_bytes()).map_err(|error| error.to_string())
+        files::replace(&note, made.note().as_bytes()).map_err(|error| error.to_string())?;
+        Ok(made)
     }
 
     /// The content of the secret that a plan names.
@@ -137,11 +242,47 @@ impl VolumeCopier {
     }
 }
 
-fn passphrase(file: &str) -> Result<Bytes, Failure> {
-    if file.is_empty() {
-        return Ok(Bytes::new());
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Noon; the schedules are due at three in the morning.
+    const NOW: Timestamp = Timestamp(1_797_854_400_000_000_000);
+
+    fn volume(name: &str, data_set: &str) -> ScheduledVolume {
+        let plan = BackupPlan { schedule: "0 3 * * *".to_owned(), ..BackupPlan::default() };
+        ScheduledVolume { volume: name.to_owned(), data_set: data_set.parse().ok(), plan }
     }
-    let read = std::fs::read(Path::new(file));
-    let bytes = read.map_err(|error| format!("the passphrase in {file}: {error}"))?;
-    Ok(Bytes::copy_from_slice(bytes.trim_ascii_end()))
+
+    fn at(seconds: u64) -> Instant {
+        Instant(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn a_hanging_backup_delays_the_others_for_a_minute_only() {
+        let (all, mut queue) = (vec![volume("a", ""), volume("b", "")], BackupQueue::default());
+        let started = [0, 59, 60, 999].map(|it| queue.start_next(all.clone(), NOW, at(it)));
+        assert_eq!(started, [Some(all[0].clone()), None, Some(all[1].clone()), None]);
+    }
+
+    #[test]
+    fn a_new_data_set_is_backed_up_at_once_and_a_failure_is_retried_later() {
+        let (old, new) = (volume("db", "new-00000001"), volume("db", "restored-00000002"));
+        let (mut queue, made) =
+            (BackupQueue::default(), LastBackup { began: NOW, data_set: old.data_set });
+        assert_eq!(queue.finish(&old, Ok(made), at(0)).last, NOW);
+        assert!(!queue.is_due(&old, NOW, at(1)));
+        assert!(queue.is_due(&new, NOW, at(1)));
+        let state = queue.finish(&new, Err("full".to_owned()), at(1));
+        assert_eq!(state, BackupState { last: Timestamp::default(), error: "full".to_owned() });
+        assert_eq!([300, 301].map(|it| queue.is_due(&new, NOW, at(it))), [false, true]);
+    }
+
+    #[test]
+    fn notes_are_read_with_and_without_a_data_set() {
+        let made = LastBackup { began: NOW, data_set: "new-00000001".parse().ok() };
+        assert_eq!(LastBackup::parse(&made.note()), Some(made));
+        let untracked = LastBackup { data_set: None, ..made };
+        assert_eq!(LastBackup::parse(&NOW.0.to_string()), Some(untracked));
+    }
 }

@@ -9,7 +9,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::error::Error;
 use crate::app::volumes::steps::{ToldSteps, WorkStep};
-use crate::dispatcher::PassKind;
+use crate::dispatcher::{OutputChunk, PassKind};
+use crate::domain::base64;
 
 /// Answers with the steps as they come.
 pub(super) fn answer(told: ToldSteps) -> Response {
@@ -37,6 +38,13 @@ fn shown(step: WorkStep) -> Value {
             json!({ "Step": "stored", "File": file, "Bytes": bytes })
         }
         WorkStep::Copied => json!({ "Step": "copied" }),
+        WorkStep::Selected(file) => json!({ "Step": "selected", "File": file }),
+        WorkStep::Output(OutputChunk::Stdout(data)) => {
+            json!({ "Step": "stdout", "Data": base64::encode(&data) })
+        }
+        WorkStep::Output(OutputChunk::Stderr(data)) => {
+            json!({ "Step": "stderr", "Data": base64::encode(&data) })
+        }
         WorkStep::Unpacking => json!({ "Step": "unpacking" }),
         WorkStep::Restored(former) => json!({ "Step": "restored", "Former": former }),
         WorkStep::Done => json!({ "Step": "done" }),

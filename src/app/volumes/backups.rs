@@ -5,14 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::steps::{self, ToldSteps, WorkStep};
+use super::stored_backups::{BackupSource, backup_labels, choose};
 use super::users::{holder, lead, owners, restart};
 use crate::app::admit::policy;
 use crate::app::{App, Caller, Error, lookup};
-use crate::dispatcher::{BackupWish, RestoreWish};
+use crate::dispatcher::BackupWish;
 use crate::domain::NodeId;
 use crate::domain::access::Right;
 use crate::domain::admission::Access;
+use crate::domain::backup_name::BackupKind;
 use crate::domain::backup_plan::is_bucket;
+use crate::domain::data_set::DataSet;
 use crate::domain::retention::Keep;
 use crate::state::View;
 
@@ -41,13 +44,27 @@ pub(crate) fn credentials(
     Ok(Bytes::copy_from_slice(secret.data.expose()))
 }
 
+/// The data that a volume of a node holds; `None` if the cluster does not track it, or it is no current copy.
+pub(super) fn data_set_of(view: &View, node: NodeId, volume: &str) -> Option<DataSet> {
+    let tasks = view.tasks_on(node).filter(|task| task.is_live());
+    let mut volumes = tasks.flat_map(|task| &task.volumes);
+    volumes.find(|it| it.name == volume).map(|it| it.data_set)
+}
+
+/// The service in whose container the commands for a volume run: the named one, else that of the volume's labels. Empty
+/// leaves the choice to the node.
+pub(super) fn command_service(view: &View, volume: &str, named: &str) -> String {
+    let labelled = backup_labels(view, volume).into_iter().map(|plan| plan.service);
+    std::iter::once(named.to_owned()).chain(labelled).find(|it| !it.is_empty()).unwrap_or_default()
+}
+
 /// Begins a backup.
 pub(crate) fn back_up(
     app: &App,
     caller: &Caller,
     view: &View,
     node: NodeId,
-    wish: BackupWish,
+    mut wish: BackupWish,
 ) -> Result<ToldSteps, Error> {
     caller.has(Right::Admin)?;
     wish.keep.parse::<Keep>().map_err(Error::invalid)?;
@@ -63,6 +80,14 @@ pub(crate) fn back_up(
         let text = "the policy of the swarm keeps commands off its hosts; to permit them: swarm policy allow docker-socket";
         return Err(Error::forbidden(text));
     }
+    if [&wish.dump, &wish.before, &wish.after].iter().any(|it| !it.is_empty()) {
+        wish.service = command_service(view, &wish.volume, &wish.service);
+    } else if !wish.service.is_empty() || wish.timeout_seconds > 0 {
+        return Err(Error::invalid(
+            "--service and --timeout are for commands: add --dump, --pre or --post",
+        ));
+    }
+    wish.data_set = data_set_of(view, node, &wish.volume);
     let lines = app.lines()?;
     Ok(steps::begin(app, |steps| async move {
         steps.tell(WorkStep::Reading);
@@ -96,27 +121,6 @@ pub(crate) fn snapshot(
     }))
 }
 
-/// A backup or snapshot that the policy lets a node read.
-#[derive(Debug)]
-pub(crate) struct BackupSource(String);
-
-impl BackupSource {
-    /// Reads a user's text.
-    pub(crate) fn new(view: &View, file: &str) -> Result<Self, Error> {
-        if !is_bucket(file) {
-            if file.is_empty() || (file.contains('/') && !file.starts_with('/')) {
-                return Err(Error::invalid(
-                    "file: expected the path of a backup on the node or of its directory, s3://BUCKET/PREFIX, or a snapshot's name",
-                ));
-            }
-            if file.starts_with('/') {
-                judge(view, file, Access::Read)?;
-            }
-        }
-        Ok(Self(file.to_owned()))
-    }
-}
-
 /// What a volume gets back, and on which node.
 #[derive(Debug)]
 pub(crate) struct VolumeReturn {
@@ -125,17 +129,15 @@ pub(crate) struct VolumeReturn {
     pub(crate) source: BackupSource,
     /// Empty if there is none.
     pub(crate) passphrase: Bytes,
-    /// What [`credentials`] gives.
-    pub(crate) credentials: Bytes,
 }
 
 /// Begins to restore a volume. Its services stop when the backup is unpacked, and start on that.
 pub(crate) fn restore(app: &App, caller: &Caller, wish: VolumeReturn) -> Result<ToldSteps, Error> {
     caller.has(Right::Admin)?;
-    let VolumeReturn { volume, node, source: BackupSource(file), passphrase, credentials } = wish;
-    let wish = RestoreWish { volume: volume.clone(), file, passphrase, credentials };
+    let (volume, node) = (wish.volume.clone(), wish.node);
     let (lines, own) = (app.lines()?, app.clone());
     Ok(steps::begin(app, |steps| async move {
+        let wish = choose(&own, wish, (BackupKind::Files, " --exec COMMAND"), &steps).await?;
         steps.tell(WorkStep::Unpacking);
         let mut unpacked = lines.unpack(node, wish).await?;
         unpacked.close().await?;
@@ -151,7 +153,7 @@ pub(crate) fn restore(app: &App, caller: &Caller, wish: VolumeReturn) -> Result<
 }
 
 /// Refuses paths of hosts that services may not mount either.
-fn judge(view: &View, path: &str, access: Access) -> Result<(), Error> {
+pub(super) fn judge(view: &View, path: &str, access: Access) -> Result<(), Error> {
     policy(view).bind(path, access).map_err(|violation| {
         let way =
             violation.grant.as_ref().map(|it| format!("; to permit it: swarm policy allow {it}"));

@@ -5,9 +5,11 @@
 
 pub(crate) mod backups;
 pub(crate) mod claims;
+pub(crate) mod dumps;
 pub(crate) mod space;
 pub(crate) mod standby;
 pub(crate) mod steps;
+pub(crate) mod stored_backups;
 pub(crate) mod switches;
 pub(crate) mod transfers;
 mod users;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use crate::app::{App, Error};
-use crate::dispatcher::{PassKind, PassProgress};
+use crate::dispatcher::{OutputChunk, PassKind, PassProgress};
 
 /// Steps that wait for a slow reader.
 const STEPS: usize = 64;
@@ -27,6 +27,10 @@ pub(crate) enum WorkStep {
     Stored { file: String, bytes: u64 },
     /// The snapshot is made.
     Copied,
+    /// This is the backup of a directory or a prefix that is restored.
+    Selected(String),
+    /// A part of a dump, or of what the command that loads it writes.
+    Output(OutputChunk),
     /// The backup is unpacked beside the volume.
     Unpacking,
     /// The backup has taken the volume's place; the former data is in the volume of this name.

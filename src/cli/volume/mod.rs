@@ -2,7 +2,9 @@
 
 mod adopt;
 mod backup;
+mod backups;
 mod detach;
+mod dump;
 mod inspect;
 mod ls;
 mod rm;
@@ -78,16 +80,24 @@ The volume itself is kept. When its node is back, the old task is stopped there,
   swarm volume backup db-data --to /mnt/backup --dump 'pg_dumpall -U postgres'
   swarm volume backup files --command 'restic backup --stdin --stdin-filename files.tar.zst'")]
     Backup(VolumeBackupFlags),
+    /// List the backups of a volume, with time, size and origin
+    #[command(after_help = "Examples:
+  swarm volume backups db-data                     # where its label swarm.backup.to says
+  swarm volume backups db-data --from /mnt/backup
+  swarm volume backups db-data --from s3://bucket/swarm --credentials s3-keys")]
+    Backups(backups::VolumeBackupsArgs),
     /// Copy a volume into a new one on the same node, while its service runs
     #[command(after_help = "Examples:
   swarm volume snapshot db-data                    # prints the name of the new volume
   swarm volume snapshot db-data before-upgrade
   swarm volume restore db-data --from before-upgrade")]
     Snapshot(snapshot::SnapshotArgs),
-    /// Put a backup in the place of a volume's data, which is kept under another name
+    /// Put a backup in the place of a volume's data, which is kept under another name; or load a dump
     #[command(after_help = "Examples:
   swarm volume restore db-data --from /mnt/backup                  # the newest one
-  swarm volume restore host-3/db-data --from /mnt/backup/db-data-2026-01-31T030000Z.tar.zst")]
+  swarm volume restore host-3/db-data --from /mnt/backup/db-data-2026-01-31T030000Z.tar.zst
+  swarm volume restore db-data --from /mnt/backup --exec 'psql -U postgres'   # the newest dump
+  swarm volume restore db-data --from /mnt/backup --stdout > dump.sql")]
     Restore(VolumeRestoreFlags),
 }
 
@@ -103,6 +113,7 @@ impl VolumeCommand {
             Self::Copy(flags) => flags.copy(shell).await,
             Self::Move(flags) => flags.relocate(shell).await,
             Self::Backup(flags) => flags.run(shell).await,
+            Self::Backups(args) => backups::run(shell, &args).await,
             Self::Snapshot(args) => snapshot::run(shell, &args).await,
             Self::Restore(flags) => flags.run(shell).await,
         }

@@ -86,6 +86,7 @@ fn told(step: &VolumeStep) -> String {
             }
         }
         "reading" => "reading the volume".to_owned(),
+        "selected" => format!("restoring {}", step.file),
         "unpacking" => "unpacking the backup beside the volume".to_owned(),
         "stored" => format!("{} written and compared", human_size(step.bytes)),
         "interrupted" => format!("{}; trying again", step.message),

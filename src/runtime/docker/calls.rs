@@ -10,7 +10,6 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bollard::models::{ContainerSummary, ExecConfig};
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -23,6 +22,7 @@ use crate::domain::instance::CheckResult;
 use crate::domain::node::Description;
 use crate::domain::task::ContainerStatus;
 use crate::domain::{Labels, Network, Task, TaskId};
+use crate::runtime::command::{CommandEvent, StreamedCommand};
 use crate::runtime::platform::Stored;
 use crate::runtime::{
     Container, ContainerHint, ContainerLogOptions, ContainerPlan, ContainerRoot, EngineImages,
@@ -260,8 +260,8 @@ impl Runtime for DockerRuntime {
     fn exec<'a>(
         &'a self,
         container: &'a str,
-        command: &'a str,
-    ) -> BoxFuture<'a, Result<mpsc::Receiver<Result<Bytes, Error>>, Error>> {
+        command: StreamedCommand,
+    ) -> BoxFuture<'a, Result<mpsc::Receiver<CommandEvent>, Error>> {
         Box::pin(self.run_command(container, command))
     }
 

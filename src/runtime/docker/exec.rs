@@ -2,24 +2,16 @@
 
 use std::time::Duration;
 
-use bollard::Docker;
-use bollard::container::LogOutput;
 use bollard::exec::StartExecResults;
 use bollard::models::ExecConfig;
-use bytes::Bytes;
 use futures::StreamExt as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use tokio::sync::mpsc;
 
-use super::{Act, DockerRuntime, QUICK, SLOW, classify, is_process_of};
+use super::{Act, DockerRuntime, QUICK, SLOW, is_process_of};
 use crate::domain::instance::CheckResult;
 use crate::runtime::Error;
 
-/// Pieces of output that wait to be read; then the command waits.
-const QUEUE: usize = 16;
-/// The most characters of a command's complaints that are told.
-const COMPLAINT: usize = 500;
 /// The most bytes that are told of what a check writes.
 const LINE: usize = 200;
 
@@ -35,7 +27,7 @@ pub(super) fn command(words: &[String]) -> ExecConfig {
 
 impl DockerRuntime {
     /// Starts a command in a container. Returns the engine's id of the command, and its output.
-    async fn begin(
+    pub(super) async fn begin(
         &self,
         container: &str,
         config: ExecConfig,
@@ -76,53 +68,6 @@ impl DockerRuntime {
             }
         }
     }
-
-    pub(super) async fn run_command(
-        &self,
-        container: &str,
-        command: &str,
-    ) -> Result<mpsc::Receiver<Result<Bytes, Error>>, Error> {
-        let words = ["sh", "-c", command].map(str::to_owned).to_vec();
-        let (id, begun) = self.begin(container, self::command(&words)).await?;
-        let (pieces, receiver) = mpsc::channel(QUEUE);
-        let (docker, command) = (self.client().await?, command.to_owned());
-        self.scope.spawn("command", async move {
-            if let Err(error) = pass_on(&docker, begun, &id, &pieces).await {
-                let text = format!("`{command}` failed: {error}");
-                pieces.send(Err(Error::Permanent(text))).await.ok();
-            }
-        });
-        Ok(receiver)
-    }
-}
-
-/// Passes the output on until the command has ended.
-async fn pass_on(
-    docker: &Docker,
-    begun: StartExecResults,
-    id: &str,
-    pieces: &mpsc::Sender<Result<Bytes, Error>>,
-) -> Result<(), String> {
-    let StartExecResults::Attached { mut output, .. } = begun else { return Ok(()) };
-    let mut complaint = String::new();
-    while let Some(piece) = output.next().await {
-        match piece.map_err(|error| classify(&error, Act::Ask).to_string())? {
-            LogOutput::StdErr { message } => complaint.push_str(&String::from_utf8_lossy(&message)),
-            LogOutput::StdOut { message } | LogOutput::Console { message } => {
-                if pieces.send(Ok(message)).await.is_err() {
-                    return Ok(());
-                }
-            }
-            LogOutput::StdIn { .. } => {}
-        }
-        let surplus = complaint.chars().count().saturating_sub(COMPLAINT);
-        complaint = complaint.chars().skip(surplus).collect();
-    }
-    let ended = docker.inspect_exec(id).await;
-    match ended.map_err(|error| classify(&error, Act::Ask).to_string())?.exit_code {
-        Some(0) => Ok(()),
-        code => Err(format!("status {}: {}", code.unwrap_or(-1), complaint.trim())),
-    }
 }
 
 /// The first line that a command writes, once it has ended.
@@ -140,7 +85,7 @@ async fn first_line(begun: StartExecResults) -> String {
 }
 
 /// Ends a command in a container, and all that it has started: the engine cannot do that.
-fn kill(pid: i64, container: &str) {
+pub(super) fn kill(pid: i64, container: &str) {
     let group = i32::try_from(pid).ok().filter(|pid| *pid > 1);
     // Process ids are reused, and those of an engine on another machine mean nothing here.
     if let Some(group) = group.filter(|_| is_process_of(pid, container)) {

@@ -351,7 +351,10 @@ pub struct LineCall {
 /// What a manager can ask of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LineRequest {
-    #[prost(oneof = "line_request::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(
+        oneof = "line_request::Kind",
+        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10"
+    )]
     pub kind: ::core::option::Option<line_request::Kind>,
 }
 /// Nested message and enum types in `LineRequest`.
@@ -366,6 +369,13 @@ pub mod line_request {
         VolumeTarget(super::VolumeTarget),
         #[prost(message, tag = "4")]
         VolumeBackup(super::VolumeBackup),
+        /// for one whose fields from 20 on a node must not ignore
+        #[prost(message, tag = "20")]
+        StrictVolumeBackup(super::VolumeBackup),
+        #[prost(message, tag = "21")]
+        BackupListing(super::BackupListing),
+        #[prost(message, tag = "22")]
+        DumpRestore(super::DumpRestore),
         #[prost(message, tag = "5")]
         VolumeRestore(super::VolumeRestore),
         #[prost(message, tag = "6")]
@@ -647,6 +657,58 @@ pub struct VolumeBackup {
     /// of the object store; empty: those in the node's environment
     #[prost(bytes = "bytes", tag = "9")]
     pub credentials: ::prost::bytes::Bytes,
+    /// what the volume holds, such as new-1a2b3c4d; empty: not tracked
+    #[prost(string, tag = "20")]
+    pub data_set: ::prost::alloc::string::String,
+    /// in whose container the commands run; empty: the one that writes the volume
+    #[prost(string, tag = "21")]
+    pub service: ::prost::alloc::string::String,
+    /// of each command in the container; 0: the default
+    #[prost(uint64, tag = "22")]
+    pub timeout_seconds: u64,
+}
+/// The node lists the verified backups of a volume in BackupPages, and ends the line.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupListing {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    /// a directory of the node, or s3://BUCKET/PREFIX
+    #[prost(string, tag = "2")]
+    pub location: ::prost::alloc::string::String,
+    /// as in VolumeBackup
+    #[prost(bytes = "bytes", tag = "3")]
+    pub credentials: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupPage {
+    /// by their names within the location
+    #[prost(message, repeated, tag = "1")]
+    pub backups: ::prost::alloc::vec::Vec<VolumeArchive>,
+    /// the location is a single file
+    #[prost(bool, tag = "2")]
+    pub is_file: bool,
+}
+/// The node gives the content of a backup to a command, or sends it. It sends DumpOutputs, and ends the line if all went well.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DumpRestore {
+    #[prost(message, optional, tag = "1")]
+    pub backup: ::core::option::Option<VolumeRestore>,
+    /// in the service's container; empty: the content itself is the output
+    #[prost(string, tag = "2")]
+    pub command: ::prost::alloc::string::String,
+    /// as in VolumeBackup
+    #[prost(string, tag = "3")]
+    pub service: ::prost::alloc::string::String,
+    /// as in VolumeBackup
+    #[prost(uint64, tag = "4")]
+    pub timeout_seconds: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DumpOutput {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub is_stderr: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeArchive {
@@ -669,6 +731,9 @@ pub struct VolumeRestore {
     /// as in VolumeBackup
     #[prost(bytes = "bytes", tag = "4")]
     pub credentials: ::prost::bytes::Bytes,
+    /// of the node, for a sealed backup if there is no passphrase
+    #[prost(string, tag = "20")]
+    pub passphrase_file: ::prost::alloc::string::String,
 }
 /// The node says how much is in its volumes, those without a name included.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

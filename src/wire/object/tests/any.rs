@@ -6,11 +6,11 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::domain::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::admission::Leads;
 use crate::domain::assignment::{AssignmentDiff, Item, ItemKey, OverlayPeer};
 use crate::domain::autoscale::{Autoscale, Scaled};
 use crate::domain::cluster::{AddressPool, Authority, ClusterSpec, RootRotation, Trust};
+use crate::domain::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::endpoint::{Balance, Endpoint, EndpointSet, EndpointsChange};
 use crate::domain::instance::{Instance, InstanceHealth, Registration};
 use crate::domain::job::{JobLog, JobTurn};

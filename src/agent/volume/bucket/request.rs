@@ -1,0 +1,170 @@
+//! Requests to an object store: signed, with checksums and retries. And the XML of its answers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, StatusCode, header};
+use md5::{Digest as _, Md5};
+use rusty_s3::Method;
+use rusty_s3::signing::sign;
+
+use super::ObjectStore;
+use crate::agent::volume::tree::Failure;
+use crate::domain::base64;
+use crate::transport::{WebAnswer, ask_web};
+
+const CONTENT_MD5: &str = "content-md5";
+/// For how long the signature of a request holds, in seconds.
+const SIGNED: u64 = 3600;
+/// How long a request may take until its answer begins: parts go over slow lines, too.
+const ANSWER_LIMIT: Duration = Duration::from_secs(15 * 60);
+/// How long a server may pause within an answer.
+pub(super) const SILENCE_LIMIT: Duration = Duration::from_secs(60);
+/// How often a request is made, and the first pause; each further one is twice as long.
+pub(super) const TRIES: u32 = 6;
+const PAUSE: Duration = Duration::from_millis(500);
+/// The most bytes of an answer that is no backup.
+const TEXT_MAX: usize = 8 << 20;
+
+/// What a request has beside its address.
+#[derive(Debug)]
+pub(super) enum Payload {
+    None,
+    /// The offset from which an object is wanted.
+    ResumeAt(usize),
+    /// A body with its checksum, without which a bucket with Object Lock takes no upload.
+    Body {
+        bytes: Bytes,
+        md5: String,
+    },
+}
+
+impl Payload {
+    pub(super) fn new(bytes: Bytes) -> Self {
+        Self::Body { md5: base64::encode(&Md5::digest(&bytes)), bytes }
+    }
+}
+
+impl ObjectStore {
+    /// Makes a request, again if the server is busy or the connection fails. An empty name means the
+    /// bucket; `query` is in order.
+    pub(super) async fn ask(
+        &self,
+        method: Method,
+        name: &str,
+        query: &[(&str, &str)],
+        payload: Payload,
+    ) -> Result<WebAnswer, Failure> {
+        let mut pause = PAUSE;
+        for tries in 1.. {
+            let request = self.request(method, name, query, &payload)?;
+            let answer = self.env.clock.timeout(ANSWER_LIMIT, ask_web(request)).await;
+            let error = match answer.unwrap_or_else(|late| Err(late.to_string())) {
+                Ok(answer)
+                    if answer.status == StatusCode::OK
+                        && matches!(payload, Payload::ResumeAt(1..)) =>
+                {
+                    return Err(format!(
+                        "{}: the server cannot resume a download",
+                        self.shown(name)
+                    ));
+                }
+                Ok(answer) if answer.status.is_success() => return Ok(answer),
+                Ok(answer) => {
+                    let status = answer.status;
+                    let text = self.text(answer).await.unwrap_or_default();
+                    let code = tags(&text, "Code").next().unwrap_or_else(|| status.to_string());
+                    let error = told(&code, &text);
+                    let passes =
+                        status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+                    if !passes {
+                        return Err(format!("{}: {error}", self.shown(name)));
+                    }
+                    error
+                }
+                Err(error) => error,
+            };
+            if tries >= TRIES {
+                return Err(format!("{}: {error}", self.shown(name)));
+            }
+            tracing::debug!(error, "an object store is asked again");
+            self.env.clock.sleep(pause).await;
+            pause *= 2;
+        }
+        Err("the store was not asked".to_owned())
+    }
+
+    /// A signed request.
+    pub(super) fn request(
+        &self,
+        method: Method,
+        name: &str,
+        query: &[(&str, &str)],
+        payload: &Payload,
+    ) -> Result<Request<Bytes>, Failure> {
+        let now = self.env.clock.now().brief().parse();
+        let now = now.map_err(|error| format!("the clock of this machine: {error}"))?;
+        let address = match name {
+            "" => self.bucket.base_url().clone(),
+            name => self.bucket.object_url(&format!("{}{name}", self.prefix)),
+        };
+        let (key, secret) = (self.credentials.key(), self.credentials.secret());
+        let (token, region) = (self.credentials.token(), self.bucket.region());
+        let query = query.iter().copied();
+        let mut request = Request::builder().method(method.to_str());
+        let (mut body, mut checksum) = (Bytes::new(), None);
+        match payload {
+            Payload::None | Payload::ResumeAt(0) => {}
+            Payload::ResumeAt(at) => {
+                request = request.header(header::RANGE, format!("bytes={at}-"))
+            }
+            Payload::Body { bytes, md5 } => {
+                request = request.header(CONTENT_MD5, md5);
+                (body, checksum) = (bytes.clone(), Some((CONTENT_MD5, md5.as_str())));
+            }
+        }
+        let headers = checksum.into_iter();
+        let uri = sign(&now, method, address, key, secret, token, region, SIGNED, query, headers);
+        request.uri(uri.as_str()).body(body).map_err(|error| error.to_string())
+    }
+
+    pub(super) async fn text(&self, mut answer: WebAnswer) -> Result<String, Failure> {
+        let mut text = Vec::new();
+        loop {
+            let next = self.env.clock.timeout(SILENCE_LIMIT, answer.next()).await;
+            match next.unwrap_or_else(|late| Err(late.to_string()))? {
+                Some(piece) if text.len() + piece.len() <= TEXT_MAX => text.extend(piece),
+                Some(_) => return Err(format!("{}: the answer is too long", self.shown(""))),
+                None => return Ok(String::from_utf8_lossy(&text).into_owned()),
+            }
+        }
+    }
+}
+
+/// A server's refusal, for people.
+pub(super) fn told(code: &str, text: &str) -> String {
+    match tags(text, "Message").next() {
+        Some(message) => format!("{code}: {message}"),
+        None => format!("the server's answer is {code}"),
+    }
+}
+
+/// The contents of all elements of a name. The answers of these servers are flat enough for that.
+pub(super) fn elements<'a>(text: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+    let mut rest = text;
+    std::iter::from_fn(move || {
+        let (_, after) = rest.split_once(&open)?;
+        let (content, after) = after.split_once(&close)?;
+        rest = after;
+        Some(content)
+    })
+}
+
+/// The texts of all elements of a name.
+pub(super) fn tags<'a>(text: &'a str, name: &str) -> impl Iterator<Item = String> + use<'a> {
+    let marks = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&#34;", "\""), ("&amp;", "&")];
+    elements(text, name).map(move |value| {
+        marks.iter().fold(value.to_owned(), |all, (mark, plain)| all.replace(mark, plain))
+    })
+}

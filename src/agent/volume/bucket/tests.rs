@@ -1,0 +1,217 @@
+//! Backups in an object store, against a server that refuses what Amazon S3 refuses for a bucket with Object Lock: an upload
+//! without `Content-Length` or without the right `Content-MD5`, and parts of less than 5 MiB.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+
+use http::request::Parts;
+use http::{Request, Response};
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use md5::{Digest as _, Md5};
+
+use super::*;
+use crate::agent::volume::storage::BackupStorage;
+use crate::domain::backup_name::{BackupKind, BackupName};
+use crate::domain::{Timestamp, base64};
+
+/// Objects in one page of a listing.
+const PAGE: usize = 2;
+
+#[derive(Debug, Default)]
+struct StrictBucket {
+    objects: BTreeMap<String, Bytes>,
+    parts: Vec<Bytes>,
+    is_write_only: bool,
+}
+
+type Answer = Result<Bytes, (u16, &'static str)>;
+
+impl StrictBucket {
+    fn answer(&mut self, request: &Parts, body: Bytes) -> Answer {
+        let key = request.uri.path().trim_start_matches("/bucket/").to_owned();
+        let pairs = request.uri.query().unwrap().split('&').filter_map(|it| it.split_once('='));
+        let query: BTreeMap<_, _> = pairs.map(|(key, it)| (key, it.replace("%2F", "/"))).collect();
+        let method = request.method.as_str();
+        if matches!(method, "PUT" | "POST") && !request.headers.contains_key("content-length") {
+            return Err((411, "MissingContentLength"));
+        }
+        match request.headers.get("content-md5") {
+            None if method == "PUT" => return Err((400, "InvalidRequest")),
+            Some(md5) if *md5 != base64::encode(&Md5::digest(&body)) => {
+                return Err((400, "BadDigest"));
+            }
+            _ => {}
+        }
+        match (method, query.contains_key("uploadId")) {
+            ("GET", _) if self.is_write_only => return Err((403, "AccessDenied")),
+            ("GET", _) if key.is_empty() => return Ok(self.page(&query).into()),
+            ("GET", _) => return self.objects.get(&key).cloned().ok_or((404, "NoSuchKey")),
+            ("POST", false) => return Ok("<UploadId>1</UploadId>".into()),
+            ("PUT", true) => self.parts.push(body),
+            ("POST", true) => {
+                let parts = std::mem::take(&mut self.parts);
+                if parts.iter().rev().skip(1).any(|part| part.len() < 5 << 20) {
+                    return Err((400, "EntityTooSmall"));
+                }
+                self.objects.insert(key, parts.concat().into());
+            }
+            ("PUT", false) => drop(self.objects.insert(key, body)),
+            ("DELETE", true) => self.parts.clear(),
+            ("DELETE", false) => drop(self.objects.remove(&key)),
+            _ => return Err((405, "MethodNotAllowed")),
+        }
+        Ok(Bytes::new())
+    }
+
+    fn page(&self, query: &BTreeMap<&str, String>) -> String {
+        let first = query.get("continuation-token").map_or(0, |it| it.parse().unwrap());
+        let listed = self.objects.iter().filter(|(key, _)| key.starts_with(&query["prefix"]));
+        let listed: Vec<_> = listed.skip(first).collect();
+        let object = |(key, content): &(&String, &Bytes)| {
+            format!("<Contents><Key>{key}</Key><Size>{}</Size></Contents>", content.len())
+        };
+        let mut page: String = listed.iter().take(PAGE).map(object).collect();
+        if listed.len() > PAGE {
+            page += &format!("<NextContinuationToken>{}</NextContinuationToken>", first + PAGE);
+        }
+        page
+    }
+}
+
+async fn serve(bucket: &Mutex<StrictBucket>, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    let (request, body) = request.into_parts();
+    let body = body.collect().await.unwrap().to_bytes();
+    let (status, body) = match bucket.lock().unwrap().answer(&request, body) {
+        Ok(body) => (200, body),
+        Err((status, code)) => (status, format!("<Error><Code>{code}</Code></Error>").into()),
+    };
+    Response::builder().status(status).header("etag", "\"1\"").body(Full::new(body)).unwrap()
+}
+
+/// Starts a server, which ends with the test's runtime.
+async fn storage() -> (BackupStorage, Arc<Mutex<StrictBucket>>) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (scope, bucket) = (Scope::root("test"), Arc::<Mutex<StrictBucket>>::default());
+    let served = Arc::clone(&bucket);
+    scope.spawn("server", async move {
+        let service = |request| async { Ok::<_, Infallible>(serve(&served, request).await) };
+        while let Ok((stream, _)) = listener.accept().await {
+            let server = hyper::server::conn::http1::Builder::new();
+            let service = hyper::service::service_fn(service);
+            server.serve_connection(TokioIo::new(stream), service).await.ok();
+        }
+    });
+    let keys =
+        format!("AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=b\nAWS_ENDPOINT_URL=http://{address}");
+    let storage = BackupStorage::new(&Env::system(), &scope, "s3://bucket/a", keys.as_bytes());
+    (storage.unwrap(), bucket)
+}
+
+fn name(second: u64, node: &str, data_set: &str) -> BackupName {
+    let time = Timestamp(second * 1_000_000_000);
+    BackupName::new("db", time, node, data_set.parse().ok(), BackupKind::Files)
+}
+
+/// Stores a backup of ones, which is verified if `expected` of them come back.
+async fn write(
+    storage: &BackupStorage,
+    name: &BackupName,
+    size: u64,
+    expected: u64,
+) -> Result<Packed, Failure> {
+    let pack = move |out: &mut dyn Write| {
+        let bytes = io::copy(&mut io::repeat(1).take(size), out).map_err(|it| it.to_string())?;
+        Ok(Packed { digest: [0; 32], bytes })
+    };
+    let verify = move |mut stored: BackupReader, _| {
+        let read = io::copy(&mut stored, &mut io::sink()).unwrap();
+        if read == expected { Ok(()) } else { Err("it differs".to_owned()) }
+    };
+    storage.check_writable(name).await?;
+    storage.write((name, size), pack, verify).await
+}
+
+#[tokio::test]
+async fn a_server_as_strict_as_amazon_takes_a_backup_in_parts() {
+    let (storage, bucket) = storage().await;
+    let (made, size) = (name(1, "a", ""), PART_MIN + 5);
+    write(&storage, &made, size, size).await.unwrap();
+    assert_eq!(write(&storage, &name(2, "a", ""), 5, 6).await.unwrap_err(), "it differs");
+    assert_eq!(storage.backups("db").await.unwrap(), [(made, size)]);
+    assert_eq!(bucket.lock().unwrap().objects.len(), 1, "no marker is left");
+}
+
+#[tokio::test]
+async fn keys_that_cannot_read_are_noticed_before_the_backup() {
+    let (storage, bucket) = storage().await;
+    bucket.lock().unwrap().is_write_only = true;
+    let refused = storage.check_writable(&name(1, "a", "")).await.unwrap_err();
+    assert!(refused.contains("AccessDenied"), "{refused}");
+    assert!(bucket.lock().unwrap().objects.is_empty());
+}
+
+#[tokio::test]
+async fn an_empty_volume_displaces_no_backup_of_the_lost_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (env, scope) = (Env::system(), Scope::root("test"));
+    let directory = BackupStorage::new(&env, &scope, dir.path().to_str().unwrap(), b"").unwrap();
+    for storage in [storage().await.0, directory] {
+        let (lost, empty) = ("new-00000001", "new-00000002");
+        let all = [(1, lost), (2, lost), (3, empty), (4, empty), (5, "copy-00000003")];
+        let all = all.map(|(second, data_set)| name(second, "a", data_set));
+        for made in &all {
+            write(&storage, made, 3, 3).await.unwrap();
+            storage.remove_expired(made, &"daily=7".parse().unwrap()).await.unwrap();
+        }
+        let expected = [1, 3, 4].map(|it| (all[it].clone(), 3));
+        assert_eq!(storage.backups("db").await.unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn what_a_crash_left_is_no_backup_and_is_removed_by_its_own_node() {
+    let (storage, bucket) = storage().await;
+    for name in [name(1, "a", ""), name(1, "b", "")] {
+        let keys = [format!("a/{name}"), format!("a/{name}{UNVERIFIED}")];
+        bucket.lock().unwrap().objects.extend(keys.map(|key| (key, Bytes::new())));
+    }
+    assert_eq!(storage.backups("db").await.unwrap(), []);
+    storage.remove_unfinished(&name(2, "a", "")).await.unwrap();
+    let left: Vec<_> = bucket.lock().unwrap().objects.keys().cloned().collect();
+    assert!(left.len() == 2 && left.iter().all(|key| key.contains("Z_b.")), "{left:?}");
+}
+
+#[test]
+fn keys_come_from_lines_and_an_address_has_bucket_and_prefix() {
+    let env = Env::system();
+    let lines = b"# MinIO\nexport AWS_ACCESS_KEY_ID=me\nAWS_SECRET_ACCESS_KEY=\"x=y\"\n\
+        aws_endpoint_url = http://127.0.0.1:9000 # ours\n";
+    let store = ObjectStore::new(&env, "s3://bucket/a/b/", lines).unwrap();
+    assert_eq!(store.shown("db"), "s3://bucket/a/b/db");
+    assert_eq!(store.credentials.secret(), "x=y");
+    let signed = store.request(Method::Get, "db", &[], &Payload::None).unwrap().uri().to_string();
+    assert!(signed.starts_with("http://127.0.0.1:9000/bucket/a/b/db?X-Amz-"), "{signed}");
+    let wrong = ObjectStore::new(&env, "s3://bucket", b"AWS_ACCESS_KEY_ID=me").unwrap_err();
+    assert!(wrong.contains("AWS_SECRET_ACCESS_KEY"), "{wrong}");
+    assert!(ObjectStore::new(&env, "s3:///x", lines).unwrap_err().contains("no bucket"));
+}
+
+#[test]
+fn a_backup_has_not_too_many_parts() {
+    for size in [0, 1 << 30, 50 << 30, 1 << 40, 5 << 40] {
+        let part = part_size(size) as u64;
+        assert!(part >= PART_MIN && size / part < u64::from(PARTS_MAX), "{size}");
+    }
+    assert_eq!(part_size(100 << 30) as u64, PART_USUAL_MAX);
+}
+
+#[test]
+fn elements_are_found_in_an_answer() {
+    let page = "<R><Key>a</Key><Size>1</Size><Key>b&amp;lt;</Key></R>";
+    assert_eq!(tags(page, "Key").collect::<Vec<_>>(), ["a", "b&lt;"]);
+    assert_eq!(told("Busy", "<Message>wait</Message>"), "Busy: wait");
+}

@@ -1,0 +1,206 @@
+//! What goes into a backup, and how a stored backup is checked.
+
+use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::archive::{unreadable, verify_archive};
+use super::pack::{Packed, Packer, Unpacker};
+use super::shell::RunningCommand;
+use super::storage::{BackupReader, failed_at};
+use super::tree::{Failure, MARK, VolumeTree};
+use crate::domain::backup_name::BackupKind;
+use crate::env::Entropy;
+use crate::env::seal::Hasher;
+use crate::runtime::command::CommandEvent;
+
+/// No compressor makes more bytes than this of an empty input.
+const EMPTY_STREAM_MAX: usize = 64;
+
+/// What goes into a backup.
+#[derive(Debug)]
+pub(super) enum BackupContent {
+    /// The files of a volume, or those of a scratch copy of it.
+    Files(VolumeTree, CurrentVolume),
+    /// The output of a command.
+    Dump(RunningCommand),
+}
+
+/// The directory of a volume that was the current copy when its backup began.
+#[derive(Clone, Debug)]
+pub(super) struct CurrentVolume {
+    volume: String,
+    root: PathBuf,
+    inode: u64,
+}
+
+impl CurrentVolume {
+    /// Refuses a standby, incomplete or superseded copy, whose backup would pass for the newest data.
+    pub(super) fn new(volume: &str, root: &Path) -> Result<Self, Failure> {
+        if root.join(MARK).exists() {
+            return Err(format!(
+                "volume {volume} on this node is a standby, incomplete or superseded copy: back up the current one, which `swarm volume ls` shows"
+            ));
+        }
+        let inode = root.metadata().map_err(failed_at(root))?.ino();
+        Ok(Self { volume: volume.to_owned(), root: root.to_owned(), inode })
+    }
+
+    /// Fails if a restore or a copy has replaced the data since.
+    fn check_unreplaced(&self) -> Result<(), Failure> {
+        if Self::new(&self.volume, &self.root)?.inode == self.inode {
+            return Ok(());
+        }
+        Err(format!("volume {} was restored during its backup: back it up again", self.volume))
+    }
+}
+
+impl BackupContent {
+    /// Compresses the content, and seals it if there is a passphrase.
+    pub(super) fn pack(
+        self,
+        out: &mut dyn Write,
+        passphrase: &[u8],
+        entropy: Arc<dyn Entropy>,
+    ) -> Result<Packed, Failure> {
+        let mut packer = Packer::new(out, passphrase, entropy).map_err(|it| unwritable(&it))?;
+        match self {
+            Self::Files(tree, volume) => {
+                tree.archive(&mut packer)?;
+                volume.check_unreplaced()?;
+            }
+            Self::Dump(command) => copy_dump(command, &mut packer)?,
+        }
+        Ok(packer.finish().map_err(|it| unwritable(&it))?.1)
+    }
+}
+
+fn unwritable(error: &io::Error) -> Failure {
+    format!("the backup cannot be written: {error}")
+}
+
+fn copy_dump(mut command: RunningCommand, out: &mut impl Write) -> Result<(), Failure> {
+    let mut head = Vec::new();
+    while let Some(event) = command.blocking_next()? {
+        let CommandEvent::Stdout(bytes) = event else { continue };
+        head.extend(bytes.iter().take(EMPTY_STREAM_MAX + 1 - head.len()));
+        out.write_all(&bytes).map_err(|it| unwritable(&it))?;
+    }
+    match head.len() <= EMPTY_STREAM_MAX && is_empty_stream(&head) {
+        true => Err(command.failure("the dump is empty")),
+        false => Ok(()),
+    }
+}
+
+/// Whether a short output is empty, or what a compressor makes of nothing: a script may hide a failure in a pipeline of its own.
+fn is_empty_stream(output: &[u8]) -> bool {
+    match output {
+        // gzip ends with the checksum and the size of its input.
+        [0x1f, 0x8b, .., 0, 0, 0, 0, 0, 0, 0, 0] => true,
+        // bzip2 has its end marker in place of the first block.
+        [b'B', b'Z', b'h', _, 0x17, 0x72, 0x45, 0x38, 0x50, 0x90, ..] => true,
+        // xz has a header, an index of no blocks, and a footer.
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => output.len() == 32,
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+            let content = Unpacker::new(io::Cursor::new(output.to_vec()), b"");
+            content.and_then(|mut it| it.read(&mut [0])).is_ok_and(|count| count == 0)
+        }
+        _ => output.trim_ascii().is_empty(),
+    }
+}
+
+/// Reads a stored backup as a restore does, and compares it with what was packed.
+pub(super) fn verify(
+    stored: BackupReader,
+    kind: BackupKind,
+    passphrase: &[u8],
+    packed: Packed,
+) -> Result<(), Failure> {
+    let source = Unpacker::new(stored, passphrase).map_err(|it| unreadable(&it))?;
+    let mut content = HashingReader { source, hasher: Hasher::new() };
+    match kind {
+        BackupKind::Files => verify_archive(&mut content)?,
+        BackupKind::Dump => {
+            io::copy(&mut content, &mut io::sink()).map_err(|it| unreadable(&it))?;
+        }
+    }
+    if content.hasher.finish() != packed.digest {
+        return Err("the stored backup differs from what was written: check its disk".to_owned());
+    }
+    Ok(())
+}
+
+struct HashingReader {
+    source: Unpacker,
+    hasher: Hasher,
+}
+
+impl Read for HashingReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(buffer)?;
+        self.hasher.update(&buffer[..count]);
+        Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::env::OsEntropy;
+    use crate::runtime::ContainerRoot;
+
+    fn pack(content: BackupContent) -> Result<(BackupReader, Packed), Failure> {
+        let mut file = Vec::new();
+        let packed = content.pack(&mut file, b"", Arc::new(OsEntropy))?;
+        Ok((Box::new(io::Cursor::new(file)), packed))
+    }
+
+    fn dump(output: &[u8]) -> BackupContent {
+        let (events, receiver) = mpsc::channel(2);
+        events.try_send(CommandEvent::Stdout(output.to_vec().into())).unwrap();
+        events.try_send(CommandEvent::Ended(Ok(()))).unwrap();
+        BackupContent::Dump(RunningCommand::new("dump", receiver))
+    }
+
+    #[test]
+    fn a_dump_that_is_empty_is_refused_even_if_compressed() {
+        for program in ["cat", "gzip", "bzip2", "xz", "zstd"] {
+            let output = |input: &str| {
+                let line = format!("printf '{input}' | {program}");
+                std::process::Command::new("sh").args(["-c", &line]).output().unwrap()
+            };
+            // Only `cat` and `gzip` are on every machine.
+            if output("").status.success() {
+                let refused = pack(dump(&output("").stdout)).map(drop).unwrap_err();
+                assert_eq!(refused, "`dump` failed: the dump is empty", "{program}");
+                assert!(pack(dump(&output("x").stdout)).is_ok(), "{program}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_backup_with_the_right_checksum_that_no_restore_can_read_is_not_verified() {
+        let verified = |kind| {
+            let (stored, packed) = pack(dump(&[b'x'; 2048])).unwrap();
+            verify(stored, kind, b"", packed)
+        };
+        assert_eq!(verified(BackupKind::Dump), Ok(()));
+        assert!(verified(BackupKind::Files).unwrap_err().contains("no tar archive"));
+        let ((stored, _), (_, other)) = (pack(dump(b"a")).unwrap(), pack(dump(b"b")).unwrap());
+        assert!(verify(stored, BackupKind::Dump, b"", other).unwrap_err().contains("differs"));
+    }
+
+    #[test]
+    fn a_volume_that_is_or_becomes_a_copy_is_not_backed_up() {
+        let dir = tempfile::tempdir().unwrap();
+        let current = CurrentVolume::new("db", dir.path()).unwrap();
+        let tree = VolumeTree { root: dir.path().to_owned(), owner: ContainerRoot::default() };
+        assert!(pack(BackupContent::Files(tree.clone(), current.clone())).is_ok());
+        std::fs::write(dir.path().join(MARK), "").unwrap();
+        assert!(CurrentVolume::new("db", dir.path()).unwrap_err().contains("superseded copy"));
+        assert!(pack(BackupContent::Files(tree, current)).is_err());
+    }
+}

@@ -1,0 +1,153 @@
+//! Lists the stored backups of a volume, and finds the one that a restore means.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::VolumeCopier;
+use super::archive::unreadable;
+use super::pack::Unpacker;
+use super::storage::{BackupStorage, blocking, failed_at};
+use super::tree::Failure;
+use crate::domain::admission::Access;
+use crate::domain::backup_choice::backup_to_restore;
+use crate::domain::backup_name::{BackupKind, UNVERIFIED};
+use crate::domain::backup_plan::is_bucket;
+use crate::transport::{Line, LineError};
+use crate::wire::node::{BackupListing, BackupPage, VolumeArchive, VolumeRestore};
+
+/// The most backups in one message.
+const PAGE: usize = 1_000;
+
+/// A stored backup, with its passphrase.
+#[derive(Debug)]
+pub(super) struct FoundBackup {
+    storage: BackupStorage,
+    name: String,
+    passphrase: Bytes,
+}
+
+impl FoundBackup {
+    /// The backup's path or address.
+    pub(super) fn shown(&self) -> String {
+        self.storage.shown(&self.name)
+    }
+
+    /// Refuses a backup whose name says that it is of another kind.
+    pub(super) fn check_kind(&self, wanted: BackupKind) -> Result<(), Failure> {
+        let advice = match BackupKind::of_file(&self.name).filter(|kind| *kind != wanted) {
+            None => return Ok(()),
+            Some(BackupKind::Dump) => {
+                "is a dump: give it to a command in the service's container with --exec, or get it with --stdout"
+            }
+            Some(BackupKind::Files) => {
+                "has the volume's files, not a dump: restore it without --exec"
+            }
+        };
+        Err(format!("{} {advice}", self.shown()))
+    }
+
+    /// Gives the backup's content to work that blocks.
+    pub(super) async fn read<T, W>(&self, work: W) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        W: FnOnce(Unpacker) -> Result<T, Failure> + Send + 'static,
+    {
+        let passphrase = self.passphrase.clone();
+        let open = move |stored| Unpacker::new(stored, &passphrase).map_err(|it| unreadable(&it));
+        self.storage.read(&self.name, move |stored| work(open(stored)?)).await
+    }
+}
+
+impl VolumeCopier {
+    /// Says which backups of a volume a directory or a prefix has.
+    pub(in crate::agent) async fn list_backups(
+        &self,
+        wanted: BackupListing,
+        line: Line,
+    ) -> Result<(), LineError> {
+        self.permitted(&wanted.location, Access::Read).await?;
+        line.to.send(Bytes::new()).await?;
+        for page in self.backup_pages(&wanted).await.map_err(LineError::Refused)? {
+            line.to.send(page.encode_to_vec().into()).await?;
+        }
+        line.to.end().await
+    }
+
+    async fn backup_pages(&self, wanted: &BackupListing) -> Result<Vec<BackupPage>, Failure> {
+        let storage = self.storage(&wanted.location, &wanted.credentials)?;
+        if self.is_file(&wanted.location).await? {
+            return Ok(vec![BackupPage { backups: Vec::new(), is_file: true }]);
+        }
+        let backups = storage.backups(&wanted.volume).await?.into_iter();
+        let backups: Vec<_> =
+            backups.map(|(name, bytes)| VolumeArchive { file: name.to_string(), bytes }).collect();
+        let page =
+            |backups: &[VolumeArchive]| BackupPage { backups: backups.to_vec(), is_file: false };
+        Ok(backups.chunks(PAGE).map(page).collect())
+    }
+
+    /// Whether a location is one backup, not a directory or a prefix.
+    async fn is_file(&self, location: &str) -> Result<bool, Failure> {
+        if is_bucket(location) {
+            return Ok(location.trim_end_matches(UNVERIFIED).ends_with(".zst"));
+        }
+        let path = Path::new(location).to_owned();
+        blocking(&self.scope, move || Ok(!path.metadata().map_err(failed_at(&path))?.is_dir()))
+            .await
+    }
+
+    /// Finds the backup that a restore names. Managers of earlier releases leave the choice within a directory to the node.
+    pub(super) async fn find_backup(
+        &self,
+        wanted: &VolumeRestore,
+        kind: BackupKind,
+    ) -> Result<FoundBackup, Failure> {
+        let VolumeRestore { volume, file, credentials, .. } = wanted;
+        let passphrase = self.restore_passphrase(wanted).await;
+        if self.is_file(file).await? {
+            if file.ends_with(UNVERIFIED) {
+                return Err(format!("{file} is an unfinished backup: choose another one"));
+            }
+            let (parent, name) = file.split_at(file.rfind('/').map_or(0, |slash| slash + 1));
+            let storage = self.storage(parent, credentials)?;
+            return Ok(FoundBackup { storage, name: name.to_owned(), passphrase });
+        }
+        let storage = self.storage(file, credentials)?;
+        let backups: Vec<_> = storage.backups(volume).await?.into_iter().map(|it| it.0).collect();
+        let chosen = backup_to_restore(&backups, kind, &[]);
+        let chosen = chosen.map_err(|refusal| refusal.message(volume, file, |_| String::new()))?;
+        Ok(FoundBackup { storage, name: chosen.to_string(), passphrase })
+    }
+
+    /// The user's passphrase, else that of the volume's schedule. A backup that is not sealed needs neither.
+    async fn restore_passphrase(&self, wanted: &VolumeRestore) -> Bytes {
+        if !wanted.passphrase.is_empty() {
+            return wanted.passphrase.clone();
+        }
+        self.read_passphrase(&wanted.passphrase_file).await.unwrap_or_else(|error| {
+            tracing::warn!(error, "the passphrase of a volume's scheduled backups was not read");
+            Bytes::new()
+        })
+    }
+
+    /// The passphrase in a file of this node; none for an empty path.
+    pub(super) async fn read_passphrase(&self, file: &str) -> Result<Bytes, Failure> {
+        if file.is_empty() {
+            return Ok(Bytes::new());
+        }
+        self.permitted(file, Access::Read).await.map_err(|error| error.to_string())?;
+        let file = file.to_owned();
+        let read = move || {
+            let bytes = std::fs::read(&file);
+            match bytes.map_err(|it| format!("the passphrase in {file}: {it}"))?.trim_ascii_end() {
+                [] => {
+                    Err(format!("the passphrase file {file} is empty: write a passphrase into it"))
+                }
+                passphrase => Ok(Bytes::copy_from_slice(passphrase)),
+            }
+        };
+        blocking(&self.scope, read).await
+    }
+}

@@ -1,0 +1,193 @@
+//! Copies of a volume on its own node, and the directories beside a volume's files in which backups and restores work.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use super::blocks::Comparison;
+use super::source::CopySource;
+use super::storage::{blocking, failed_at};
+use super::target::CopyTarget;
+use super::tree::{Failure, VolumeTree};
+use super::{QUEUE, TakingVolume, VolumeCopier};
+use crate::env::seal::TagKey;
+use crate::wire::node::volume_frame::Kind as Frame;
+use crate::wire::node::{VolumeEnd, VolumePass};
+
+/// The most passes while containers write, and how short a pass must be for the next to be the last.
+const LIVE_PASSES: u32 = 5;
+const SHORT: Duration = Duration::from_secs(5);
+
+/// What a directory beside a volume's files is for. It never has the only copy of any data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ScratchUse {
+    /// The copy from which a backup is packed.
+    Backup,
+    /// A backup that is being unpacked.
+    Restore,
+}
+
+impl ScratchUse {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Backup => "swarm-copy",
+            Self::Restore => "swarm-unpacking",
+        }
+    }
+
+    /// The directory for a volume whose files are at `root`.
+    pub(super) fn directory(self, root: &Path) -> PathBuf {
+        root.with_file_name(self.name())
+    }
+}
+
+impl VolumeCopier {
+    /// Reserves a scratch directory of a volume until the result is dropped.
+    pub(super) async fn lock_scratch(
+        &self,
+        volume: &str,
+        purpose: ScratchUse,
+    ) -> Result<TakingVolume, Failure> {
+        let locked = self.alone(&format!("{volume}/{}", purpose.name())).await;
+        let work = if purpose == ScratchUse::Backup { "backup" } else { "restore" };
+        locked.map_err(|_| format!("another {work} of {volume} is in progress: wait for its end"))
+    }
+
+    /// Removes a scratch directory, if it is there.
+    pub(super) async fn remove_scratch(&self, directory: PathBuf) {
+        let work = move || remove_all(&directory).map_err(failed_at(&directory));
+        if let Err(error) = blocking(&self.scope, work).await {
+            tracing::warn!(error, "the scratch copy of a volume was not removed");
+        }
+    }
+
+    /// Removes the scratch directories that a crash has left. Returns whether the engine has listed its volumes.
+    pub(super) async fn remove_stale_scratch(&self) -> bool {
+        let Ok(volumes) = self.runtime.volumes().await else { return false };
+        for volume in
+            volumes.iter().filter(|it| it.driver == "local" && it.mountpoint.is_absolute())
+        {
+            for purpose in [ScratchUse::Backup, ScratchUse::Restore] {
+                let directory = purpose.directory(&volume.mountpoint);
+                if directory.exists()
+                    && let Ok(_lock) = self.lock_scratch(&volume.name, purpose).await
+                {
+                    self.remove_scratch(directory).await;
+                }
+            }
+        }
+        true
+    }
+
+    /// Copies a volume beside itself. Its containers pause for the last pass only, so the copy is as
+    /// a disk after a power cut.
+    pub(super) async fn beside(
+        &self,
+        volume: &str,
+        tree: VolumeTree,
+        scratch: &Path,
+    ) -> Result<VolumeTree, Failure> {
+        let place = scratch.to_owned();
+        let made = self.scope.blocking(move || {
+            remove_all(&place)?;
+            std::fs::create_dir(&place)
+        });
+        let failed = |error: io::Error| format!("{}: {error}", scratch.display());
+        made.await.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into())).map_err(failed)?;
+        let copy = VolumeTree { root: scratch.to_owned(), ..tree };
+        let (to_source, source_in) = mpsc::channel(QUEUE);
+        let (to_target, target_in) = mpsc::channel(QUEUE);
+        let (source_out, said) = mpsc::channel(QUEUE);
+        let (target_out, mut answered) = mpsc::channel(QUEUE);
+        let comparison = Comparison::Keyed(TagKey::new(&self.env.entropy.key()).into());
+        let source = CopySource::new(tree, comparison.clone(), Arc::clone(&self.env.clock));
+        let target = CopyTarget::new(copy.clone(), comparison);
+        let giving = self.scope.blocking(move || source.run(source_in, &source_out));
+        let taking = self.scope.blocking(move || target.run(target_in, &target_out));
+        let orders = to_source.clone();
+        let back = async move {
+            while let Some(frame) = answered.recv().await {
+                let passed = match frame {
+                    Frame::Ready(_) => to_source.send(pass()).await,
+                    other => to_source.send(other).await,
+                };
+                if passed.is_err() {
+                    return;
+                }
+            }
+        };
+        let there = self.lead(volume, said, to_target, orders);
+        let (given, taken, (), led) = tokio::join!(giving, taking, back, there);
+        led?;
+        let stopped = || Err("the backup was stopped".to_owned());
+        let ends = [taken.unwrap_or_else(stopped), given.unwrap_or_else(stopped)];
+        let errors: Vec<_> = ends.into_iter().filter_map(Result::err).collect();
+        if errors.is_empty() { Ok(copy) } else { Err(errors.join("; ")) }
+    }
+
+    /// Passes the source's messages on to the target, and says when a pass begins. Containers pause
+    /// for the last one, which has little left to do.
+    async fn lead(
+        &self,
+        volume: &str,
+        mut said: mpsc::Receiver<Frame>,
+        to_target: mpsc::Sender<Frame>,
+        orders: mpsc::Sender<Frame>,
+    ) -> Result<(), Failure> {
+        let clock = &self.env.clock;
+        let (mut began, mut passes) = (clock.instant(), 1);
+        let (mut paused, mut is_last) = (None, false);
+        while let Some(frame) = said.recv().await {
+            if matches!(frame, Frame::Over(_))
+                && let Some(paused) = paused.take()
+            {
+                self.release(paused).await;
+            }
+            let next = match frame {
+                Frame::Progress(_) => continue,
+                Frame::Passed(progress) if is_last && progress.differing > 0 => {
+                    let path = String::from_utf8_lossy(&progress.example);
+                    return Err(format!(
+                        "{path}: the disk does not give back what was written to it"
+                    ));
+                }
+                Frame::Passed(_) if is_last => {
+                    to_target.send(Frame::End(VolumeEnd { usable: false })).await.ok();
+                    return Ok(());
+                }
+                Frame::Passed(_) => {
+                    is_last = passes >= LIVE_PASSES || clock.instant().since(began) < SHORT;
+                    if is_last {
+                        let frozen = self.freeze(volume).await;
+                        paused = Some(frozen.map_err(|error| error.to_string())?);
+                    }
+                    (began, passes) = (clock.instant(), passes + 1);
+                    orders.send(pass()).await
+                }
+                other => to_target.send(other).await,
+            };
+            if next.is_err() {
+                break;
+            }
+        }
+        if let Some(paused) = paused.take() {
+            self.release(paused).await;
+        }
+        Ok(())
+    }
+}
+
+fn pass() -> Frame {
+    Frame::Pass(VolumePass::default())
+}
+
+/// Removes a directory with all that is in it; its absence is a success.
+pub(super) fn remove_all(path: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}

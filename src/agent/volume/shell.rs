@@ -1,0 +1,223 @@
+//! The shell commands of backups: dumps, hooks, and those that read a backup. A pipeline fails if any part of it fails.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use super::VolumeCopier;
+use super::tree::Failure;
+use crate::domain::backup_container::{ServiceChoice, TaskContainerName, command_containers};
+use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
+
+/// The most bytes of a command's standard error that an error quotes.
+const STDERR_MAX: usize = 500;
+/// The bytes of its input that a command may leave unread: `tar` may stop before the padding of its last record.
+const UNREAD_MAX: u64 = 10_240;
+
+/// Runs `$1`.
+const PLAIN: &str = r#"sh -c "$1""#;
+/// Runs `$1` with `pipefail`. Busybox has it; the `dash` of Debian 12 has not, but such images have `bash`.
+const PIPELINE: &str = r#"if (set -o pipefail) 2>/dev/null; then sh -o pipefail -c "$1"
+elif command -v bash >/dev/null; then bash -o pipefail -c "$1"
+else echo 'no shell here has pipefail, so a failure within the pipeline would go unnoticed: use a command without a pipe' >&2; exit 126
+fi"#;
+/// Fails if the command before has, or has left more than `$2` bytes of its input.
+const INPUT_CHECK: &str = r#" || exit
+unread=$(wc -c 2>/dev/null) || exit 0
+[ $unread -le "$2" ] || { echo "it did not read the last $unread bytes of the dump" >&2; exit 1; }"#;
+
+/// The arguments of `sh` that run a command.
+pub(super) fn shell_arguments(command: &str) -> Vec<String> {
+    let script = if command.replace("||", "").contains('|') { PIPELINE } else { PLAIN };
+    ["-c", script, "sh", command].map(str::to_owned).to_vec()
+}
+
+/// The arguments of `sh` that run a command which must read an input of this size.
+fn reader_arguments(command: &str, size: u64) -> Vec<String> {
+    let mut arguments = shell_arguments(command);
+    arguments[1].push_str(INPUT_CHECK);
+    arguments.push(UNREAD_MAX.min(size / 2).to_string());
+    arguments
+}
+
+/// The timeout that a user has set, in seconds; `default` for 0.
+pub(super) const fn timeout_or(seconds: u64, default: CommandTimeout) -> CommandTimeout {
+    if seconds == 0 { default } else { CommandTimeout::Total(Duration::from_secs(seconds)) }
+}
+
+/// Where commands run, and for how long.
+#[derive(Clone, Debug)]
+pub(super) struct CommandTarget {
+    /// The engine's id of the container.
+    pub(super) container: String,
+    pub(super) timeout: CommandTimeout,
+}
+
+/// The standard input of a command, with its size.
+pub(super) type SizedInput = (mpsc::Receiver<CommandInput>, u64);
+
+/// A command that runs in a container. Dropping it kills the command.
+#[derive(Debug)]
+pub(super) struct RunningCommand {
+    command: String,
+    events: mpsc::Receiver<CommandEvent>,
+    stderr: Vec<u8>,
+}
+
+impl RunningCommand {
+    pub(super) fn new(command: &str, events: mpsc::Receiver<CommandEvent>) -> Self {
+        Self { command: command.to_owned(), events, stderr: Vec::new() }
+    }
+
+    /// The next output; `None` once the command has succeeded.
+    pub(super) async fn next(&mut self) -> Result<Option<CommandEvent>, Failure> {
+        let event = self.events.recv().await;
+        self.output(event)
+    }
+
+    /// As [`Self::next`], for threads.
+    pub(super) fn blocking_next(&mut self) -> Result<Option<CommandEvent>, Failure> {
+        let event = self.events.blocking_recv();
+        self.output(event)
+    }
+
+    fn output(&mut self, event: Option<CommandEvent>) -> Result<Option<CommandEvent>, Failure> {
+        let reason = match event {
+            Some(CommandEvent::Ended(Ok(()))) => return Ok(None),
+            Some(CommandEvent::Ended(Err(reason))) => reason,
+            None => "the daemon is stopping".to_owned(),
+            Some(CommandEvent::Stdout(_)) => return Ok(event),
+            Some(CommandEvent::Stderr(ref bytes)) => {
+                self.stderr.extend_from_slice(bytes);
+                self.stderr.drain(..self.stderr.len().saturating_sub(STDERR_MAX));
+                return Ok(event);
+            }
+        };
+        Err(self.failure(&reason))
+    }
+
+    /// The error of this command, with the end of its standard error.
+    pub(super) fn failure(&self, reason: &str) -> Failure {
+        match String::from_utf8_lossy(&self.stderr).trim() {
+            "" => format!("`{}` failed: {reason}", self.command),
+            stderr => format!("`{}` failed: {reason}: {stderr}", self.command),
+        }
+    }
+}
+
+impl VolumeCopier {
+    /// The engine's id of the running container in which the commands for a volume run.
+    pub(super) async fn command_container(
+        &self,
+        volume: &str,
+        choice: ServiceChoice<'_>,
+    ) -> Result<String, Failure> {
+        let set = self.board.assignments.borrow().clone();
+        let tasks = set.tasks().filter_map(|task| {
+            let version = set.spec(task.service, task.spec)?;
+            Some((&**task, &*version.spec))
+        });
+        let names = command_containers(volume, tasks, choice)?;
+        let users = self.runtime.volume_users(volume).await.map_err(|error| error.to_string())?;
+        // A container that was made by hand, or one whose volume is named after its node or task.
+        if let ([], [only]) = (names.as_slice(), users.as_slice()) {
+            return Ok(only.clone());
+        }
+        for TaskContainerName { task, sidecar } in &names {
+            let Ok(own) = self.runtime.inspect(*task).await else { continue };
+            let id = match sidecar {
+                None => Some(own.id),
+                Some(name) => own.others.into_iter().find(|it| it.name == *name).map(|it| it.id),
+            };
+            if let Some(id) = id.filter(|id| users.contains(id)) {
+                return Ok(id);
+            }
+        }
+        Err(match names.is_empty() && !users.is_empty() {
+            true => format!(
+                "several containers use volume {volume}, and no service names it: stop all but the one for the command"
+            ),
+            false => format!(
+                "no container of the service of volume {volume} is running, so the command cannot run: start the service first"
+            ),
+        })
+    }
+
+    /// Starts a shell command in a container.
+    pub(super) async fn start_command(
+        &self,
+        target: &CommandTarget,
+        command: &str,
+        input: Option<SizedInput>,
+    ) -> Result<RunningCommand, Failure> {
+        let (input, arguments) = match input {
+            Some((input, size)) => (Some(input), reader_arguments(command, size)),
+            None => (None, shell_arguments(command)),
+        };
+        let words = std::iter::once("sh".to_owned()).chain(arguments).collect();
+        let wanted = StreamedCommand { words, input, timeout: target.timeout };
+        let events = self.runtime.exec(&target.container, wanted).await;
+        let events = events.map_err(|error| format!("`{command}` cannot start: {error}"))?;
+        Ok(RunningCommand::new(command, events))
+    }
+
+    /// Runs a hook to its end. An empty command is none.
+    pub(super) async fn run_hook(
+        &self,
+        target: Option<&CommandTarget>,
+        command: &str,
+    ) -> Result<(), Failure> {
+        let Some(target) = target.filter(|_| !command.is_empty()) else { return Ok(()) };
+        let mut running = self.start_command(target, command, None).await?;
+        while running.next().await?.is_some() {}
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Output, Stdio};
+
+    use super::*;
+
+    fn run(arguments: &[String], input: &[u8]) -> Output {
+        let mut file = tempfile::tempfile().unwrap();
+        std::io::Write::write_all(&mut file, input).unwrap();
+        std::io::Seek::rewind(&mut file).unwrap();
+        Command::new("sh").args(arguments).stdin(Stdio::from(file)).output().unwrap()
+    }
+
+    #[test]
+    fn a_pipeline_fails_with_any_of_its_parts() {
+        let status = |command| run(&shell_arguments(command), b"").status.code();
+        assert_eq!(status("(echo half; exit 3) | cat"), Some(3));
+        assert_eq!(status("false || exit 4"), Some(4));
+        assert_eq!(run(&shell_arguments(r#"echo "it's $0" | cat"#), b"").stdout[..5], *b"it's ");
+    }
+
+    #[test]
+    fn a_pipeline_is_refused_where_no_shell_has_pipefail() {
+        let mut arguments = shell_arguments("false | true");
+        arguments[1] = format!("PATH=/nonexistent; {}", arguments[1].replacen("pipefail", "x", 1));
+        let output = run(&arguments, b"");
+        assert_eq!(output.status.code(), Some(126));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("without a pipe"));
+    }
+
+    #[test]
+    fn a_command_that_does_not_read_the_dump_fails() {
+        let status = |command| run(&reader_arguments(command, 4), b"dump").status.code();
+        assert_eq!(["cat", "cat | cat", "true", "exit 7"].map(status), [0, 0, 1, 7].map(Some));
+    }
+
+    #[test]
+    fn output_without_an_exit_status_is_a_failure() {
+        let (events, receiver) = mpsc::channel(1);
+        events.try_send(CommandEvent::Stderr("why\n".into())).unwrap();
+        drop(events);
+        let mut running = RunningCommand::new("dump", receiver);
+        assert!(running.blocking_next().unwrap().is_some());
+        let error = running.blocking_next().unwrap_err();
+        assert_eq!(error, "`dump` failed: the daemon is stopping: why");
+    }
+}

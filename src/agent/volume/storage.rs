@@ -1,0 +1,252 @@
+//! Where backups are stored: a directory of the node, or a prefix in an [object store](super::bucket). What is done with
+//! them is the same in both.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use super::bucket::ObjectStore;
+use super::pack::Packed;
+use super::tree::Failure;
+use crate::domain::backup_name::{BackupName, UNVERIFIED};
+use crate::domain::backup_plan::is_bucket;
+use crate::domain::retention::{Keep, surplus};
+use crate::env::{Env, Scope, files};
+
+/// The bytes of a backup as it is stored.
+pub(super) type BackupReader = Box<dyn Read + Send>;
+
+/// A directory or a prefix with backups.
+#[derive(Clone, Debug)]
+pub(super) struct BackupStorage {
+    scope: Scope,
+    backend: StorageBackend,
+}
+
+#[derive(Clone, Debug)]
+enum StorageBackend {
+    Directory(PathBuf),
+    Bucket(Box<ObjectStore>),
+}
+
+/// A file or object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct StoredFile {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+}
+
+/// Runs work on a thread for blocking work.
+pub(super) async fn blocking<T: Send + 'static>(
+    scope: &Scope,
+    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    scope.blocking(work).await.unwrap_or_else(|| Err("the daemon is stopping".to_owned()))
+}
+
+impl BackupStorage {
+    /// The storage at a directory or at `s3://BUCKET/PREFIX`.
+    pub(super) fn new(
+        env: &Env,
+        scope: &Scope,
+        location: &str,
+        credentials: &[u8],
+    ) -> Result<Self, Failure> {
+        let backend = match is_bucket(location) {
+            true => StorageBackend::Bucket(Box::new(ObjectStore::new(env, location, credentials)?)),
+            false if location.starts_with('/') => StorageBackend::Directory(location.into()),
+            false => {
+                return Err(format!(
+                    "{location}: expected an absolute path of the node, or s3://BUCKET/PREFIX"
+                ));
+            }
+        };
+        Ok(Self { scope: scope.clone(), backend })
+    }
+
+    /// The path or address of a backup.
+    pub(super) fn shown(&self, name: &str) -> String {
+        match &self.backend {
+            StorageBackend::Directory(directory) => directory.join(name).display().to_string(),
+            StorageBackend::Bucket(store) => store.shown(name),
+        }
+    }
+
+    /// Checks that a backup can be written, read and removed, before a service pauses for it.
+    pub(super) async fn check_writable(&self, name: &BackupName) -> Result<(), Failure> {
+        let draft = format!("{name}{UNVERIFIED}");
+        match self.backend.clone() {
+            StorageBackend::Bucket(store) => store.check_writable(&draft).await,
+            StorageBackend::Directory(directory) => {
+                blocking(&self.scope, move || check_directory(&directory, &draft)).await
+            }
+        }
+    }
+
+    /// Writes a backup of about `size` bytes at most. It counts once `verify` has accepted what the storage gives back.
+    pub(super) async fn write<P, V>(
+        &self,
+        (name, size): (&BackupName, u64),
+        pack: P,
+        verify: V,
+    ) -> Result<Packed, Failure>
+    where
+        P: FnOnce(&mut dyn Write) -> Result<Packed, Failure> + Send + 'static,
+        V: FnOnce(BackupReader, Packed) -> Result<(), Failure> + Send + 'static,
+    {
+        let name = name.to_string();
+        match self.backend.clone() {
+            StorageBackend::Bucket(store) => {
+                store.store(&self.scope, (&name, size), pack, verify).await
+            }
+            StorageBackend::Directory(directory) => {
+                blocking(&self.scope, move || write_file(&directory, &name, pack, verify)).await
+            }
+        }
+    }
+
+    /// Gives a backup to work that blocks.
+    pub(super) async fn read<T, W>(&self, name: &str, work: W) -> Result<T, Failure>
+    where
+        T: Send + 'static,
+        W: FnOnce(BackupReader) -> Result<T, Failure> + Send + 'static,
+    {
+        let shown = self.shown(name);
+        let named = move |source: Result<BackupReader, Failure>| {
+            source.and_then(work).map_err(|error| format!("{shown}: {error}"))
+        };
+        match &self.backend {
+            StorageBackend::Bucket(store) => {
+                store.read(&self.scope, name, move |source| named(Ok(source))).await
+            }
+            StorageBackend::Directory(directory) => {
+                let path = directory.join(name);
+                let open =
+                    move || Ok(Box::new(File::open(path).map_err(|it| it.to_string())?) as _);
+                blocking(&self.scope, move || named(open())).await
+            }
+        }
+    }
+
+    /// The verified backups of a volume, with their sizes.
+    pub(super) async fn backups(&self, volume: &str) -> Result<Vec<(BackupName, u64)>, Failure> {
+        let files = self.files(volume).await?;
+        // An object has its name before it is verified, and a marker beside it until then.
+        let marked: Vec<_> =
+            files.iter().filter_map(|it| it.name.strip_suffix(UNVERIFIED)).collect();
+        let verified = files.iter().filter(|it| !marked.contains(&it.name.as_str()));
+        Ok(verified
+            .filter_map(|it| Some((BackupName::parse(volume, &it.name)?, it.bytes)))
+            .collect())
+    }
+
+    /// Removes the backups that expire now that `made` is stored.
+    pub(super) async fn remove_expired(
+        &self,
+        made: &BackupName,
+        keep: &Keep,
+    ) -> Result<(), Failure> {
+        if *keep == Keep::default() {
+            return Ok(());
+        }
+        let stored = self.backups(&made.volume).await?;
+        let stored: Vec<_> = stored.into_iter().map(|(name, _)| name).collect();
+        for expired in surplus(made, &stored, keep).iter().map(ToString::to_string) {
+            self.remove(&expired).await?;
+            tracing::info!(file = self.shown(&expired), "removed an expired backup");
+        }
+        Ok(())
+    }
+
+    /// Removes what crashes of this node have left of backups like `next`. Those of other nodes may be in progress.
+    pub(super) async fn remove_unfinished(&self, next: &BackupName) -> Result<(), Failure> {
+        for StoredFile { name: draft, .. } in self.files(&next.volume).await? {
+            let Some(name) = draft.strip_suffix(UNVERIFIED) else { continue };
+            let parsed = BackupName::parse(&next.volume, name);
+            if !parsed.is_some_and(|it| it.node == next.node && it.has_same_data(next)) {
+                continue;
+            }
+            if matches!(self.backend, StorageBackend::Bucket(_)) {
+                self.remove(name).await?;
+            }
+            self.remove(&draft).await?;
+            tracing::info!(file = self.shown(&draft), "removed an unfinished backup");
+        }
+        Ok(())
+    }
+
+    async fn files(&self, prefix: &str) -> Result<Vec<StoredFile>, Failure> {
+        match self.backend.clone() {
+            StorageBackend::Bucket(store) => store.list(prefix).await,
+            StorageBackend::Directory(directory) => {
+                let prefix = prefix.to_owned();
+                blocking(&self.scope, move || list_directory(&directory, &prefix)).await
+            }
+        }
+    }
+
+    async fn remove(&self, name: &str) -> Result<(), Failure> {
+        match &self.backend {
+            StorageBackend::Bucket(store) => store.remove(name).await,
+            StorageBackend::Directory(directory) => {
+                let path = directory.join(name);
+                blocking(&self.scope, move || files::remove(&path).map_err(failed_at(&path))).await
+            }
+        }
+    }
+}
+
+/// Turns an error of a file into a failure with its path.
+pub(super) fn failed_at(path: &Path) -> impl Fn(io::Error) -> Failure + use<> {
+    let path = path.display().to_string();
+    move |error| format!("{path}: {error}")
+}
+
+fn list_directory(directory: &Path, prefix: &str) -> Result<Vec<StoredFile>, Failure> {
+    let paths = files::list(directory, prefix).map_err(failed_at(directory))?;
+    // A file may have expired meanwhile.
+    let file = |path: &PathBuf| {
+        let name = path.file_name()?.to_str()?.to_owned();
+        Some(StoredFile { name, bytes: path.metadata().ok()?.len() })
+    };
+    Ok(paths.iter().filter_map(file).collect())
+}
+
+fn create_private(path: &Path) -> io::Result<File> {
+    files::remove(path)?;
+    File::options().write(true).create_new(true).mode(0o600).open(path)
+}
+
+fn check_directory(directory: &Path, draft: &str) -> Result<(), Failure> {
+    if !directory.is_dir() {
+        let shown = directory.display();
+        return Err(format!(
+            "the directory of backups, {shown}, is not there: make it (mkdir -m 700 {shown}), or mount it"
+        ));
+    }
+    let draft = directory.join(draft);
+    let written = create_private(&draft).and_then(|mut file| file.write_all(b"\n"));
+    written.and(files::remove(&draft)).map_err(failed_at(&draft))
+}
+
+fn write_file(
+    directory: &Path,
+    name: &str,
+    pack: impl FnOnce(&mut dyn Write) -> Result<Packed, Failure>,
+    verify: impl FnOnce(BackupReader, Packed) -> Result<(), Failure>,
+) -> Result<Packed, Failure> {
+    let draft = directory.join(format!("{name}{UNVERIFIED}"));
+    let failed = failed_at(&draft);
+    let write = || {
+        let mut file = create_private(&draft).map_err(&failed)?;
+        let packed = pack(&mut file)?;
+        files::settle(&file).map_err(&failed)?;
+        verify(Box::new(File::open(&draft).map_err(&failed)?), packed)?;
+        std::fs::rename(&draft, directory.join(name)).map_err(&failed)?;
+        files::sync_dir(directory).map_err(&failed)?;
+        Ok(packed)
+    };
+    // The first error says more than one of the removal.
+    write().inspect_err(|_| drop(files::remove(&draft)))
+}

@@ -1,0 +1,241 @@
+//! The stored backups of a volume: where they are, which ones there are, and which one a restore takes.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::backups::{VolumeReturn, credentials, data_set_of, judge, place};
+use super::steps::{Steps, WorkStep};
+use crate::app::{App, Caller, Error};
+use crate::dispatcher::{BackupsFound, RestoreWish};
+use crate::domain::NodeId;
+use crate::domain::admission::Access;
+use crate::domain::backup_choice::backup_to_restore;
+use crate::domain::backup_list::{ListedBackup, VolumeBackupList};
+use crate::domain::backup_name::{BackupKind, BackupName};
+use crate::domain::backup_plan::{BackupPlan, is_bucket};
+use crate::domain::data_set::DataSet;
+use crate::domain::node::Reachability;
+use crate::domain::volume::volume_name;
+use crate::health::name_of;
+use crate::state::View;
+
+/// How long a node may take to list backups: less than the command line waits.
+const LIST_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// A backup, a snapshot or a location with backups that the policy lets a node read. What the user does not say comes from
+/// the volume's labels.
+#[derive(Debug)]
+pub(crate) struct BackupSource {
+    location: String,
+    credentials: Bytes,
+    /// The secret that the user has named, for the commands in a refusal.
+    named_secret: Option<String>,
+    /// The node's file with the passphrase of scheduled backups; empty if there is none.
+    passphrase_file: String,
+}
+
+impl BackupSource {
+    /// Reads the location and the name of the secret that a user has given.
+    pub(crate) fn new(
+        caller: &Caller,
+        view: &View,
+        volume: &str,
+        location: Option<&str>,
+        secret: Option<&str>,
+    ) -> Result<Self, Error> {
+        let plans = backup_labels(view, volume);
+        let location = location.map_or_else(|| labelled_location(&plans, volume), Ok)?;
+        if location.starts_with('/') {
+            judge(view, location, Access::Read)?;
+        } else if location.is_empty() || (location.contains('/') && !is_bucket(location)) {
+            return Err(Error::invalid(format!(
+                "{location:?}: expected the absolute path of a backup on the node or of its directory, s3://BUCKET/PREFIX, or a snapshot's name"
+            )));
+        }
+        let same_bucket =
+            plans.iter().find(|it| bucket(&it.to).is_some_and(|it| Some(it) == bucket(location)));
+        let labelled = same_bucket.map(|it| it.credentials.as_str()).filter(|it| !it.is_empty());
+        let mut files = plans.iter().map(|it| &it.passphrase_file);
+        let passphrase_file =
+            files.find(|it| !it.is_empty() && judge(view, it, Access::Read).is_ok());
+        Ok(Self {
+            location: location.to_owned(),
+            credentials: credentials(caller, view, secret.or(labelled))?,
+            named_secret: secret.map(str::to_owned),
+            passphrase_file: passphrase_file.cloned().unwrap_or_default(),
+        })
+    }
+
+    /// Whether the location is the name of a volume.
+    pub(super) fn is_snapshot(&self) -> bool {
+        !self.location.contains('/')
+    }
+
+    fn path_of(&self, backup: &BackupName) -> String {
+        format!("{}/{backup}", self.location.trim_end_matches('/'))
+    }
+
+    async fn find(&self, app: &App, node: NodeId, volume: &str) -> Result<BackupsFound, Error> {
+        let (lines, location) = (app.lines()?, &self.location);
+        let listing = lines.list_backups(node, volume, location, self.credentials.clone());
+        let listed = app.env.clock.timeout(LIST_TIMEOUT, listing).await;
+        let late =
+            |_| Error::unavailable(format!("{location} does not answer: check it on the node"));
+        Ok(listed.map_err(late)??)
+    }
+}
+
+fn bucket(location: &str) -> Option<&str> {
+    location.split('/').nth(2).filter(|_| is_bucket(location))
+}
+
+/// What the services that mount a volume say about its backups.
+pub(super) fn backup_labels(view: &View, volume: &str) -> Vec<BackupPlan> {
+    let mut plans = Vec::new();
+    for service in view.services.values().filter(|it| !it.removing) {
+        let Some(spec) = view.current_spec(service) else { continue };
+        let is_meant = |source: &str| {
+            let mut slots = view.tasks_of(service.id).map(|task| task.slot);
+            source == volume
+                || slots
+                    .any(|slot| volume_name(source, &spec.name, slot).as_deref() == Some(volume))
+        };
+        for mount in spec.task_template.containers().flat_map(|it| &it.mounts) {
+            plans.extend(BackupPlan::in_labels(mount).filter(|_| is_meant(&mount.source)));
+        }
+    }
+    plans
+}
+
+fn labelled_location<'a>(plans: &'a [BackupPlan], volume: &str) -> Result<&'a str, Error> {
+    let mut locations: Vec<_> = plans.iter().map(|it| it.to.as_str()).collect();
+    locations.retain(|it| it.contains('/'));
+    locations.sort_unstable();
+    locations.dedup();
+    match locations.as_slice() {
+        [one] => Ok(one),
+        [] => Err(Error::invalid(format!(
+            "no service mounts volume {volume} with the label swarm.backup.to: say where its backups are with --from"
+        ))),
+        several => Err(Error::invalid(format!(
+            "the backups of volume {volume} go to {}: choose one with --from",
+            several.join(" and ")
+        ))),
+    }
+}
+
+/// The node that reads backups without changing the volume: the named one, else the volume's, else this manager, since
+/// backups are wanted most when the volume's node is lost.
+pub(crate) fn reading_node(
+    app: &App,
+    view: &View,
+    volume: &str,
+    named: Option<&str>,
+) -> Result<NodeId, Error> {
+    let is_up =
+        |id| view.node(id).is_some_and(|it| it.status.reachability != Reachability::Unreachable);
+    match place(view, volume, named) {
+        Ok(node) if is_up(node) => Ok(node),
+        found if named.is_some() => found,
+        _ => app.control.state().node.ok_or_else(Error::no_dispatcher),
+    }
+}
+
+/// Lists the backups of a volume.
+pub(crate) async fn list(
+    app: &App,
+    view: &View,
+    (node, volume): (NodeId, &str),
+    source: &BackupSource,
+) -> Result<VolumeBackupList, Error> {
+    let location = source.location.clone();
+    let found = if source.is_snapshot() {
+        BackupsFound::File
+    } else {
+        source.find(app, node, volume).await?
+    };
+    let BackupsFound::Backups(mut backups) = found else {
+        return Err(Error::invalid(format!(
+            "{location}: expected a directory of the node, such as /mnt/backup, or s3://BUCKET/PREFIX"
+        )));
+    };
+    backups.sort_unstable_by_key(|(name, _)| Reverse(name.clone()));
+    let current =
+        data_set_of(view, node, volume).map_or_else(|| data_sets(view, volume), |it| vec![it]);
+    let listed = |(name, size): (BackupName, u64)| ListedBackup {
+        name: name.to_string(),
+        path: source.path_of(&name),
+        time: name.time.to_string(),
+        size,
+        kind: name.kind,
+        current: name.data_set.is_some_and(|it| current.contains(&it)),
+        data_set: name.data_set,
+        node: name.node,
+    };
+    let backups = backups.into_iter().map(listed).collect();
+    Ok(VolumeBackupList { location, listed_by: node_name(view, node), backups })
+}
+
+/// The data sets that volumes of a name have now, on all nodes.
+fn data_sets(view: &View, volume: &str) -> Vec<DataSet> {
+    view.nodes.values().filter_map(|node| data_set_of(view, node.id, volume)).collect()
+}
+
+fn node_name(view: &View, node: NodeId) -> String {
+    view.node(node).map_or_else(|| node.to_string(), |it| name_of(it))
+}
+
+/// Chooses the one backup that a restore reads. A node of an earlier release would not see all names, so it gets no
+/// choice. `dump_flags` say in a refusal what is done with a dump.
+pub(super) async fn choose(
+    app: &App,
+    wish: VolumeReturn,
+    (kind, dump_flags): (BackupKind, &str),
+    steps: &Steps,
+) -> Result<RestoreWish, Error> {
+    let VolumeReturn { volume, node, source, passphrase } = wish;
+    let is_named = source.is_snapshot() || source.location.ends_with(".zst");
+    let found = if is_named { BackupsFound::File } else { source.find(app, node, &volume).await? };
+    let mut file = source.location.clone();
+    if let BackupsFound::Backups(backups) = found {
+        let view = app.store()?.view();
+        let backups: Vec<_> = backups.into_iter().map(|(name, _)| name).collect();
+        // A node without such a volume takes the place of one that has it.
+        let own = data_set_of(&view, node, &volume);
+        let mut other_slots = data_sets(&view, &volume);
+        other_slots.retain(|it| own.is_some_and(|own| own != *it));
+        let secret = source.named_secret.as_ref().map(|it| format!(" --credentials {it}"));
+        let flags = |kind| {
+            let action = if kind == BackupKind::Dump { dump_flags } else { "" };
+            format!("{}{action}", secret.as_deref().unwrap_or_default())
+        };
+        let target = format!("{}/{volume}", node_name(&view, node));
+        let chosen = backup_to_restore(&backups, kind, &other_slots);
+        let chosen = chosen.map_err(|it| Error::invalid(it.message(&target, &file, flags)))?;
+        file = source.path_of(&chosen);
+        steps.tell(WorkStep::Selected(file.clone()));
+    }
+    let BackupSource { credentials, passphrase_file, .. } = source;
+    Ok(RestoreWish { volume, file, passphrase, credentials, passphrase_file })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_give_a_location_only_if_they_agree() {
+        let plans = |all: &[&str]| -> Vec<_> {
+            all.iter()
+                .map(|to| BackupPlan { to: (*to).to_owned(), ..BackupPlan::default() })
+                .collect()
+        };
+        assert_eq!(labelled_location(&plans(&["", "/a", "/a"]), "db").unwrap(), "/a");
+        for wrong in [&[""][..], &["/a", "s3://b"]] {
+            assert!(labelled_location(&plans(wrong), "db").unwrap_err().message.contains("--from"));
+        }
+        assert_eq!(["s3://b", "s3://b/c/d", "/a/b/c"].map(bucket), [Some("b"), Some("b"), None]);
+    }
+}

@@ -1,0 +1,70 @@
+//! `swarm volume backups`.
+
+use clap::Args;
+
+use super::backup::volume_route;
+use crate::cli::shell::Shell;
+use crate::cli::text::rows::{Listing, Row};
+use crate::cli::text::units;
+use crate::domain::backup_list::{ListedBackup, VolumeBackupList};
+
+const BACKUPS: Listing = Listing {
+    template: "{{.Time}}\t{{.Size}}\t{{.Kind}}\t{{.Node}}\t{{.DataSet}}\t{{.Current}}\t{{.Path}}",
+    headings: &[
+        ("Time", "TIME"),
+        ("Size", "SIZE"),
+        ("Kind", "KIND"),
+        ("Node", "NODE"),
+        ("DataSet", "DATA SET"),
+        ("Current", "CURRENT"),
+        ("Name", "NAME"),
+        ("Path", "PATH"),
+    ],
+};
+
+/// What `backups` takes.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct VolumeBackupsArgs {
+    /// The volume; with a node before it if that node is to read the directory
+    #[arg(value_name = "[NODE/]VOLUME")]
+    volume: String,
+    /// Directory on the node, or s3://BUCKET/PREFIX; the volume's label swarm.backup.to if absent
+    #[arg(long, value_name = "PLACE")]
+    from: Option<String>,
+    /// Secret of the cluster with the keys of the object store; if absent, the volume's label or the node's environment
+    #[arg(long, value_name = "SECRET")]
+    credentials: Option<String>,
+    /// 'table', 'table TEMPLATE', 'json', or a Go template such as '{{.Time}} {{.Path}}'
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<String>,
+    /// Only display the paths, newest first
+    #[arg(short, long, conflicts_with = "format")]
+    quiet: bool,
+}
+
+pub(super) async fn run(shell: &mut Shell, args: &VolumeBackupsArgs) -> anyhow::Result<()> {
+    let given = [("location", &args.from), ("credentials", &args.credentials)];
+    let list: VolumeBackupList =
+        shell.client.get(&volume_route(&args.volume, "backups", &given)?).await?;
+    if list.backups.is_empty() {
+        let VolumeBackupList { location, listed_by, .. } = &list;
+        shell
+            .out
+            .note(format!("node {listed_by} finds no backup of {} in {location}", args.volume))?;
+    }
+    let format = if args.quiet { Some("{{.Path}}") } else { args.format.as_deref() };
+    BACKUPS.print(&mut shell.out, format, list.backups.into_iter().map(row).collect())
+}
+
+fn row(backup: ListedBackup) -> Row {
+    let current = backup.data_set.map(|_| if backup.current { "yes" } else { "no" });
+    Row::default()
+        .with("Time", backup.time)
+        .with("Size", units::human_size(backup.size))
+        .with("Kind", backup.kind.as_str())
+        .with("Node", backup.node.unwrap_or_default())
+        .with("DataSet", backup.data_set.map(String::from).unwrap_or_default())
+        .with("Current", current.unwrap_or_default())
+        .with("Name", backup.name)
+        .with("Path", backup.path)
+}

@@ -1,0 +1,120 @@
+//! Asks a node which backups of a volume it sees, and for the content of a dump.
+//!
+//! Both are requests of their own, which a node of an earlier release refuses.
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::lines::NodeLines;
+use super::volumes::RestoreWish;
+use crate::domain::NodeId;
+use crate::domain::backup_name::BackupName;
+use crate::transport::{Line, LineError};
+use crate::wire::node::line_request::Kind as Request;
+use crate::wire::node::{BackupListing, BackupPage, DumpOutput, DumpRestore, LineRequest};
+
+/// What a node finds at a location.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupsFound {
+    /// The location is a single file.
+    File,
+    /// The verified backups of the volume there, with their sizes.
+    Backups(Vec<(BackupName, u64)>),
+}
+
+/// The command that loads a dump.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LoadCommand {
+    /// A shell command that reads the dump.
+    pub command: String,
+    /// The service in whose container it runs; empty for the one that writes the volume.
+    pub service: String,
+    /// After how many seconds it is killed; 0 for the default.
+    pub timeout_seconds: u64,
+}
+
+/// A part of a dump, or of the output of the command that loads it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OutputChunk {
+    /// Of the dump, or of the command's standard output.
+    Stdout(Bytes),
+    /// Of the command's standard error.
+    Stderr(Bytes),
+}
+
+/// The output of a dump's restore.
+#[derive(Debug)]
+pub struct DumpStream {
+    node: String,
+    line: Line,
+}
+
+impl NodeLines {
+    /// Lists the backups of a volume in a directory of a node, or in an object store as that node reaches it.
+    ///
+    /// # Errors
+    /// When the node is away or cannot read the location, with its name.
+    pub async fn list_backups(
+        &self,
+        node: NodeId,
+        volume: &str,
+        location: &str,
+        credentials: Bytes,
+    ) -> Result<BackupsFound, LineError> {
+        let wanted =
+            BackupListing { volume: volume.into(), location: location.into(), credentials };
+        let kind = Some(Request::BackupListing(wanted));
+        let (mut line, name) = (self.open(node, LineRequest { kind }).await?, self.name(node));
+        let mut backups = Vec::new();
+        while let Some(page) = next_message::<BackupPage>(&mut line, &name).await? {
+            if page.is_file {
+                return Ok(BackupsFound::File);
+            }
+            let listed = page.backups.into_iter();
+            backups.extend(
+                listed.filter_map(|it| Some((BackupName::parse(volume, &it.file)?, it.bytes))),
+            );
+        }
+        Ok(BackupsFound::Backups(backups))
+    }
+
+    /// Gives a dump to a command in the service's container; without a command, the dump itself is the output.
+    ///
+    /// # Errors
+    /// As [`Self::list_backups`].
+    pub async fn restore_dump(
+        &self,
+        node: NodeId,
+        backup: RestoreWish,
+        command: Option<LoadCommand>,
+    ) -> Result<DumpStream, LineError> {
+        let LoadCommand { command, service, timeout_seconds } = command.unwrap_or_default();
+        let wanted = DumpRestore { backup: Some(backup.into()), command, service, timeout_seconds };
+        let line =
+            self.open(node, LineRequest { kind: Some(Request::DumpRestore(wanted)) }).await?;
+        Ok(DumpStream { node: self.name(node), line })
+    }
+}
+
+impl DumpStream {
+    /// The next output; `None` when the restore has succeeded.
+    ///
+    /// # Errors
+    /// When the restore fails, or the node is lost.
+    pub async fn next(&mut self) -> Result<Option<OutputChunk>, LineError> {
+        let chunk = |DumpOutput { data, is_stderr }| match is_stderr {
+            true => OutputChunk::Stderr(data),
+            false => OutputChunk::Stdout(data),
+        };
+        Ok(next_message(&mut self.line, &self.node).await?.map(chunk))
+    }
+}
+
+async fn next_message<M: Message + Default>(
+    line: &mut Line,
+    node: &str,
+) -> Result<Option<M>, LineError> {
+    let data = line.from.next().await.map_err(|error| error.of_node(node))?;
+    let message = data.map(M::decode).transpose();
+    message.map_err(|error| LineError::Refused(error.to_string()).of_node(node))
+}

@@ -1,0 +1,197 @@
+//! The container in which a dump, a hook or the command that loads a dump runs.
+//!
+//! Several containers of a node may mount one volume, and a stack file gives the volume's labels to all their mounts. The
+//! command belongs to the service that writes the volume: not to a reader, a sidecar, a job or a canary.
+
+use std::collections::BTreeSet;
+
+use super::access::STACK;
+use super::backup_plan::BackupPlan;
+use super::companion::CompanionRole;
+use super::container::{Mount, MountKind};
+use super::route::canary::CANARY;
+use super::volume::volume_name;
+use super::{ServiceSpec, Task, TaskId};
+
+/// Which of the services that mount a volume is meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceChoice<'a> {
+    /// The one with this name, with or without the name of its stack.
+    Named(&'a str),
+    /// The writer whose mount has the backup schedule.
+    Scheduled,
+    /// The writer; among several, the one whose mount has a backup schedule.
+    Writer,
+}
+
+impl<'a> ServiceChoice<'a> {
+    /// This choice, unless the user has named a service; an empty name is none.
+    #[must_use]
+    pub const fn unless(self, named: &'a str) -> Self {
+        if named.is_empty() { self } else { Self::Named(named) }
+    }
+}
+
+/// A container of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskContainerName {
+    /// The task.
+    pub task: TaskId,
+    /// The sidecar; `None` for the task's own container.
+    pub sidecar: Option<String>,
+}
+
+/// A mount of the volume.
+struct VolumeMount<'a> {
+    task: &'a Task,
+    spec: &'a ServiceSpec,
+    sidecar: Option<&'a str>,
+    mount: &'a Mount,
+}
+
+/// The containers of the one service that is meant, one for each of its tasks; empty if none of the tasks mounts the volume.
+///
+/// # Errors
+/// When no service or several are meant, with what to do.
+pub fn command_containers<'a>(
+    volume: &str,
+    tasks: impl IntoIterator<Item = (&'a Task, &'a ServiceSpec)>,
+    choice: ServiceChoice<'_>,
+) -> Result<Vec<TaskContainerName>, String> {
+    let mut mounts: Vec<_> =
+        tasks.into_iter().flat_map(|(task, spec)| mounts_of(volume, task, spec)).collect();
+    if mounts.is_empty() && !matches!(choice, ServiceChoice::Named(_)) {
+        return Ok(Vec::new());
+    }
+    let users = services(&mounts);
+    let has_schedule = |it: &VolumeMount<'_>| BackupPlan::of(it.mount).is_some();
+    match choice {
+        ServiceChoice::Named(name) => mounts.retain(|it| is_named(it.spec, name)),
+        ServiceChoice::Scheduled => mounts.retain(|it| is_writer(it) && has_schedule(it)),
+        ServiceChoice::Writer => mounts.retain(is_writer),
+    }
+    prefer(&mut mounts, |it| !it.mount.read_only);
+    prefer(&mut mounts, |it| it.sidecar.is_none());
+    prefer(&mut mounts, has_schedule);
+    let users = users.join(", ");
+    let advice =
+        "name the service for the command with --service, or the label swarm.backup.service";
+    match (services(&mounts).as_slice(), choice) {
+        ([_], _) => {}
+        ([], ServiceChoice::Named(name)) => {
+            return Err(format!("no task of service {name} mounts volume {volume} on this node"));
+        }
+        ([], _) => {
+            return Err(format!(
+                "the service that writes volume {volume} is not among its users here ({users}): start it, or {advice}"
+            ));
+        }
+        (several, _) => {
+            let several = several.join(", ");
+            return Err(format!("several services write volume {volume} ({several}): {advice}"));
+        }
+    }
+    let name = |it: &VolumeMount<'_>| TaskContainerName {
+        task: it.task.id,
+        sidecar: it.sidecar.map(str::to_owned),
+    };
+    Ok(mounts.iter().map(name).collect())
+}
+
+fn mounts_of<'a>(volume: &str, task: &'a Task, spec: &'a ServiceSpec) -> Vec<VolumeMount<'a>> {
+    let template = &spec.task_template;
+    let sidecars = template.companions.iter().filter(|it| it.role == CompanionRole::Beside);
+    let sidecars = sidecars.map(|it| (Some(it.name.as_str()), &it.container_spec));
+    let mut found = Vec::new();
+    for (sidecar, container) in std::iter::once((None, &template.container_spec)).chain(sidecars) {
+        let mounts = container.mounts.iter().filter(|it| {
+            it.kind == MountKind::Volume
+                && volume_name(&it.source, &spec.name, task.slot).as_deref() == Some(volume)
+        });
+        found.extend(mounts.map(|mount| VolumeMount { task, spec, sidecar, mount }));
+    }
+    found
+}
+
+fn is_writer(it: &VolumeMount<'_>) -> bool {
+    !it.mount.read_only && !it.spec.mode.is_job() && !it.spec.labels.contains_key(CANARY)
+}
+
+fn is_named(spec: &ServiceSpec, name: &str) -> bool {
+    let in_stack = spec.labels.get(STACK).map(|stack| format!("{stack}_{name}"));
+    spec.name == name || in_stack.as_ref() == Some(&spec.name)
+}
+
+/// Keeps the better mounts, if there are any.
+fn prefer(mounts: &mut Vec<VolumeMount<'_>>, is_better: impl Fn(&VolumeMount<'_>) -> bool) {
+    if mounts.iter().any(&is_better) {
+        mounts.retain(is_better);
+    }
+}
+
+fn services<'a>(mounts: &[VolumeMount<'a>]) -> Vec<&'a str> {
+    let names: BTreeSet<_> = mounts.iter().map(|it| it.spec.name.as_str()).collect();
+    names.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::state::fixtures;
+
+    fn container(mount: &Value) -> Value {
+        let mut all = json!({"Type": "volume", "Source": "data", "Target": "/data"});
+        all.as_object_mut().unwrap().extend(mount.as_object().unwrap().clone());
+        json!({"Image": "a", "Mounts": [all]})
+    }
+
+    fn service(name: &str, mount: &Value) -> Value {
+        let template = json!({"ContainerSpec": container(mount)});
+        json!({"Name": name, "Labels": {STACK: "shop"}, "TaskTemplate": template})
+    }
+
+    /// The service and the sidecar in which a command runs.
+    fn chosen(specs: &[&Value], choice: ServiceChoice<'_>) -> Result<String, String> {
+        let task = |(number, spec): (u8, &&Value)| {
+            let task = fixtures::task(number, number);
+            (task, serde_json::from_value::<ServiceSpec>((*spec).clone()).unwrap())
+        };
+        let tasks: Vec<_> = (1..).zip(specs).map(task).collect();
+        let found = command_containers("data", tasks.iter().map(|it| (&it.0, &it.1)), choice)?;
+        let (_, spec) = tasks.iter().find(|(task, _)| task.id == found[0].task).unwrap();
+        Ok(format!("{}/{}", spec.name, found[0].sidecar.as_deref().unwrap_or_default()))
+    }
+
+    #[test]
+    fn a_command_runs_in_the_own_container_of_the_writer() {
+        let mut db = service("shop_db", &json!({}));
+        db["TaskTemplate"]["Companions"] =
+            json!([{"Name": "metrics", "ContainerSpec": container(&json!({}))}]);
+        let reader = service("reader", &json!({"ReadOnly": true}));
+        let (mut job, mut canary) = (service("job", &json!({})), service("canary", &json!({})));
+        job["Mode"] = json!({"ReplicatedJob": {}});
+        canary["Labels"][CANARY] = json!("shop_db 10%");
+        let writer = ServiceChoice::Writer;
+        assert_eq!(chosen(&[&reader, &job, &canary, &db], writer).unwrap(), "shop_db/");
+        let refused = chosen(&[&reader, &job, &canary], writer).unwrap_err();
+        assert!(refused.contains("(canary, job, reader): start it"), "{refused}");
+        db["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([]);
+        assert_eq!(chosen(&[&db], writer).unwrap(), "shop_db/metrics");
+    }
+
+    #[test]
+    fn among_several_writers_the_schedule_or_the_user_decides() {
+        let schedule = json!({"VolumeOptions": {"Labels": {"swarm.backup.schedule": "@daily"}}});
+        let (db, app) = (service("shop_db", &schedule), service("shop_app", &json!({})));
+        assert_eq!(chosen(&[&app, &db], ServiceChoice::Writer).unwrap(), "shop_db/");
+        let app = service("shop_app", &schedule);
+        let refused = chosen(&[&app, &db], ServiceChoice::Scheduled).unwrap_err();
+        assert!(refused.contains("(shop_app, shop_db)") && refused.contains("--service"));
+        for name in ["db", "shop_db"] {
+            assert_eq!(chosen(&[&app, &db], ServiceChoice::Named(name)).unwrap(), "shop_db/");
+        }
+        assert!(chosen(&[&app], ServiceChoice::Named("db")).is_err());
+    }
+}

@@ -1,0 +1,152 @@
+//! Runs a [`StreamedCommand`], and kills it when its time is up, its input breaks off or nobody reads its output.
+
+use std::future::pending;
+use std::time::Duration;
+
+use bollard::Docker;
+use bollard::container::LogOutput;
+use bollard::exec::StartExecResults;
+use bollard::models::ExecConfig;
+use futures::{Stream, StreamExt as _};
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::mpsc;
+
+use super::exec::{command, kill};
+use super::{Act, DockerRuntime, QUICK, classify};
+use crate::env::Env;
+use crate::runtime::Error;
+use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
+
+/// Events that wait to be read; then the command waits.
+const QUEUE: usize = 16;
+/// How often the engine is asked for the exit status, which may come after the end of the output, and the interval.
+const STATUS_POLLS: u32 = 40;
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A command that the engine has started.
+struct StartedCommand {
+    env: Env,
+    docker: Docker,
+    container: String,
+    id: String,
+    timeout: CommandTimeout,
+    events: mpsc::Sender<CommandEvent>,
+}
+
+impl DockerRuntime {
+    pub(super) async fn run_command(
+        &self,
+        container: &str,
+        wanted: StreamedCommand,
+    ) -> Result<mpsc::Receiver<CommandEvent>, Error> {
+        let StreamedCommand { words, input, timeout } = wanted;
+        let config = ExecConfig { attach_stdin: Some(input.is_some()), ..command(&words) };
+        let docker = self.client().await?;
+        let (id, streams) = self.begin(container, config).await?;
+        let (events, receiver) = mpsc::channel(QUEUE);
+        let (env, container) = (self.env.clone(), container.to_owned());
+        let started = StartedCommand { env, docker, container, id, timeout, events };
+        self.scope.spawn("command", async move {
+            let ended = started.supervise(streams, input).await;
+            // Nobody may read any more.
+            started.events.send(CommandEvent::Ended(ended)).await.ok();
+        });
+        Ok(receiver)
+    }
+}
+
+impl StartedCommand {
+    async fn supervise(
+        &self,
+        streams: StartExecResults,
+        data: Option<mpsc::Receiver<CommandInput>>,
+    ) -> Result<(), String> {
+        let StartExecResults::Attached { output, mut input } = streams else {
+            return Err("the engine does not attach to it".to_owned());
+        };
+        let deadline = async {
+            let CommandTimeout::Total(limit) = self.timeout else { return pending().await };
+            self.env.clock.sleep(limit).await;
+            format!("it was killed after the timeout of {}s", limit.as_secs())
+        };
+        let streamed = tokio::select! {
+            biased;
+            reason = deadline => Err(reason),
+            () = self.events.closed() => Err("nobody reads its output".to_owned()),
+            reason = feed(data, &mut input) => Err(reason),
+            forwarded = self.forward(output) => forwarded,
+        };
+        if streamed.is_err() {
+            // Its standard input is still open, so it does not take what it has got for all.
+            let found = self.inspect().await;
+            kill(found.ok().and_then(|it| it.pid).unwrap_or_default(), &self.container);
+        }
+        streamed?;
+        self.exit_status().await
+    }
+
+    async fn forward(
+        &self,
+        mut output: impl Stream<Item = Result<LogOutput, bollard::errors::Error>> + Unpin,
+    ) -> Result<(), String> {
+        loop {
+            let next = match self.timeout {
+                CommandTimeout::Total(_) => output.next().await,
+                CommandTimeout::Idle(limit) => {
+                    let next = self.env.clock.timeout(limit, output.next()).await;
+                    let seconds = limit.as_secs();
+                    next.map_err(|_| format!("it was killed after {seconds}s without output"))?
+                }
+            };
+            let event = match next.transpose().map_err(|it| classify(&it, Act::Ask).to_string())? {
+                None => return Ok(()),
+                Some(LogOutput::StdErr { message }) => CommandEvent::Stderr(message),
+                Some(LogOutput::StdOut { message }) => CommandEvent::Stdout(message),
+                // Without a terminal, these are the engine's own errors.
+                Some(other) => return Err(format!("the engine broke off its output: {other}")),
+            };
+            self.events.send(event).await.map_err(|_| "nobody reads its output")?;
+        }
+    }
+
+    async fn exit_status(&self) -> Result<(), String> {
+        for _ in 0..STATUS_POLLS {
+            let found = self.inspect().await?;
+            match found.exit_code.filter(|_| found.running != Some(true)) {
+                Some(0) => return Ok(()),
+                Some(code) => return Err(format!("exit status {code}")),
+                None => self.env.clock.sleep(STATUS_POLL_INTERVAL).await,
+            }
+        }
+        Err("its output ended while it was still running".to_owned())
+    }
+
+    async fn inspect(&self) -> Result<bollard::models::ExecInspectResponse, String> {
+        let found = self.env.clock.timeout(QUICK, self.docker.inspect_exec(&self.id)).await;
+        let found =
+            found.map_err(|late| format!("the engine does not say how it ended: {late}"))?;
+        found.map_err(|error| classify(&error, Act::Ask).to_string())
+    }
+}
+
+/// Writes a command's standard input. Returns only if the data breaks off.
+async fn feed(
+    data: Option<mpsc::Receiver<CommandInput>>,
+    input: &mut (impl AsyncWrite + Unpin),
+) -> String {
+    let Some(mut data) = data else { return pending().await };
+    // A write fails when the command has ended, and then its exit status says more.
+    loop {
+        match data.recv().await {
+            Some(CommandInput::Data(bytes)) if input.write_all(&bytes).await.is_ok() => {}
+            Some(CommandInput::Data(_)) => break,
+            Some(CommandInput::End) => {
+                input.shutdown().await.ok();
+                break;
+            }
+            None => return "it was killed, as its input broke off".to_owned(),
+        }
+    }
+    drop(data);
+    pending().await
+}
