@@ -55,6 +55,7 @@ mod today;
 mod traefik;
 mod updates;
 mod usage;
+mod volume_backups;
 mod volumes;
 mod watch;
 mod wildcards;
