@@ -132,7 +132,7 @@ impl VolumeCopier {
         })
     }
 
-    /// The passphrase in a file of this node; none for an empty path.
+    /// The passphrase in a file of this node, as the command line reads it; none for an empty path.
     pub(super) async fn read_passphrase(&self, file: &str) -> Result<Bytes, Failure> {
         if file.is_empty() {
             return Ok(Bytes::new());
@@ -140,13 +140,15 @@ impl VolumeCopier {
         self.permitted(file, Access::Read).await.map_err(|error| error.to_string())?;
         let file = file.to_owned();
         let read = move || {
-            let bytes = std::fs::read(&file);
-            match bytes.map_err(|it| format!("the passphrase in {file}: {it}"))?.trim_ascii_end() {
-                [] => {
-                    Err(format!("the passphrase file {file} is empty: write a passphrase into it"))
-                }
-                passphrase => Ok(Bytes::copy_from_slice(passphrase)),
+            let bytes =
+                std::fs::read(&file).map_err(|it| format!("the passphrase in {file}: {it}"))?;
+            if bytes.trim_ascii_end().is_empty() {
+                return Err(format!(
+                    "the passphrase file {file} is empty: write a passphrase into it"
+                ));
             }
+            let line = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
+            Ok(Bytes::copy_from_slice(line.strip_suffix(b"\r").unwrap_or(line)))
         };
         blocking(&self.scope, read).await
     }

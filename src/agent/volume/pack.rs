@@ -228,7 +228,10 @@ impl Read for Unpacker {
                     self.source = Some(source);
                     return Ok(0);
                 }
-                self.frame = Some(StreamingDecoder::new(source).map_err(io::Error::other)?);
+                let invalid = |error| {
+                    io::Error::other(format!("it is no Zstandard data, or damaged ({error})"))
+                };
+                self.frame = Some(StreamingDecoder::new(source).map_err(invalid)?);
             }
             let Some(frame) = &mut self.frame else { return Ok(0) };
             let count = frame.read(buffer)?;

@@ -87,7 +87,7 @@ mod tests {
     fn a_length_counts_its_own_digits_and_a_wrong_one_is_refused() {
         assert_eq!(encode_record(b"a", b"1234"), b"9 a=1234\n");
         assert_eq!(encode_record(b"a", b"12345"), b"11 a=12345\n");
-        for wrong in ["8 a=1234\n", "10 a=1234\n", "0 a=b\n", "x a=b\n", "4 a\n"] {
+        for wrong in ["8 a=1234\n", "11 a=1234\n", "0 a=b\n", "x a=b\n", "4 a\n"] {
             assert!(decode_records(wrong.as_bytes()).is_err(), "{wrong}");
         }
     }

@@ -204,6 +204,7 @@ impl VolumeCopier {
         plan.check()?;
         let made = LastBackup { began: self.env.clock.now(), data_set: *data_set };
         self.permitted(&plan.to, Access::Write).await.map_err(|error| error.to_string())?;
+        let passphrase = self.read_passphrase(&plan.passphrase_file).await?;
         let wanted = VolumeBackup {
             volume: volume.clone(),
             directory: plan.to.clone(),
@@ -212,7 +213,8 @@ impl VolumeCopier {
             dump: plan.dump.clone(),
             before: plan.before.clone(),
             after: plan.after.clone(),
-            passphrase: self.read_passphrase(&plan.passphrase_file).await?,
+            // All backups of a schedule have one key, whichever release made them.
+            passphrase: passphrase.slice_ref(passphrase.trim_ascii_end()),
             keep: plan.keep.clone(),
             credentials: self.credentials(plan)?,
             data_set: data_set.map(String::from).unwrap_or_default(),

@@ -227,7 +227,8 @@ fn check_directory(directory: &Path, draft: &str) -> Result<(), Failure> {
     }
     let draft = directory.join(draft);
     let written = create_private(&draft).and_then(|mut file| file.write_all(b"\n"));
-    written.and(files::remove(&draft)).map_err(failed_at(&draft))
+    let removed = files::remove(&draft);
+    written.and(removed).map_err(failed_at(&draft))
 }
 
 fn write_file(

@@ -23,12 +23,12 @@ pub(super) struct TarReader<R> {
     /// The bytes of the source up to the next header.
     unread: u64,
     /// What is left of the content.
-    extents: VecDeque<Extent>,
+    extents: VecDeque<FileExtent>,
 }
 
 /// A part of a file's content.
 #[derive(Clone, Copy, Debug)]
-enum Extent {
+enum FileExtent {
     Hole(u64),
     Data(u64),
 }
@@ -120,7 +120,7 @@ impl<R: Read> TarReader<R> {
         let stored = records.number("size")?.map_or_else(|| header.entry_size(), Ok)?;
         self.unread = stored.checked_next_multiple_of(TAR_BLOCK).ok_or_else(truncated)?;
         let Some(gnu) = header.as_gnu().filter(|_| header.entry_type().is_gnu_sparse()) else {
-            self.extents.push_back(Extent::Data(stored));
+            self.extents.push_back(FileExtent::Data(stored));
             return Ok(stored);
         };
         let (mut parts, mut is_extended) = (sparse_parts(&gnu.sparse)?, gnu.is_extended());
@@ -136,7 +136,7 @@ impl<R: Read> TarReader<R> {
             let hole = offset.checked_sub(end).ok_or_else(damaged)?;
             end = offset.checked_add(length).ok_or_else(damaged)?;
             left = left.checked_sub(length).ok_or_else(damaged)?;
-            self.extents.extend([Extent::Hole(hole), Extent::Data(length)]);
+            self.extents.extend([FileExtent::Hole(hole), FileExtent::Data(length)]);
         }
         if left > 0 || end != gnu.real_size()? { Err(damaged()) } else { Ok(end) }
     }
@@ -144,13 +144,13 @@ impl<R: Read> TarReader<R> {
 
 impl<R: Read> Read for TarReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while matches!(self.extents.front(), Some(Extent::Hole(0) | Extent::Data(0))) {
+        while matches!(self.extents.front(), Some(FileExtent::Hole(0) | FileExtent::Data(0))) {
             self.extents.pop_front();
         }
         let (count, left) = match self.extents.front_mut().filter(|_| !buffer.is_empty()) {
             None => return Ok(0),
-            Some(Extent::Hole(left)) => (io::repeat(0).take(*left).read(buffer)?, left),
-            Some(Extent::Data(left)) => {
+            Some(FileExtent::Hole(left)) => (io::repeat(0).take(*left).read(buffer)?, left),
+            Some(FileExtent::Data(left)) => {
                 let count = self.source.by_ref().take(*left).read(buffer)?;
                 self.unread -= count as u64;
                 (count, left)

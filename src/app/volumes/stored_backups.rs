@@ -167,7 +167,7 @@ pub(crate) async fn list(
     let listed = |(name, size): (BackupName, u64)| ListedBackup {
         name: name.to_string(),
         path: source.path_of(&name),
-        time: name.time.to_string(),
+        time: name.time.brief(),
         size,
         kind: name.kind,
         current: name.data_set.is_some_and(|it| current.contains(&it)),

@@ -53,7 +53,8 @@ pub(crate) struct VolumeRestoreFlags {
     /// The volume; with a node before it if its data is to be there from now on
     #[arg(value_name = "[NODE/]VOLUME")]
     volume: String,
-    /// A backup on that node or at s3://BUCKET/…, a directory or prefix whose newest one is meant, or a snapshot; the volume's label swarm.backup.to if absent
+    /// A backup on that node or at s3://BUCKET/…, a directory or prefix whose newest one is meant, or a snapshot;
+    /// the volume's label swarm.backup.to if absent
     #[arg(long, value_name = "PLACE")]
     from: Option<String>,
     /// Command in the service's container that reads a dump from its standard input
@@ -111,7 +112,7 @@ impl VolumeRestoreFlags {
         }
         if self.exec.is_some() {
             let loaded = self.restore_dump(shell, "load").await;
-            loaded.with_context(|| format!("the dump of {name} is not loaded"))?;
+            loaded.with_context(|| format!("loading the dump of {name} failed"))?;
             return Ok(shell.out.note(format!("the dump of {name} is loaded"))?);
         }
         let done = async {
