@@ -80,6 +80,7 @@ pub(crate) enum Answer {
 type Reply = Result<Answer, PeerError>;
 
 /// A message on its way to a host.
+#[expect(clippy::large_enum_variant, reason = "few messages are on their way at a time")]
 pub(crate) enum Message {
     Request {
         id: u64,
