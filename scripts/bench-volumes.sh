@@ -23,6 +23,7 @@ volumes() { # MIB RUNS
                     seek=\$(((RANDOM * 32768 + RANDOM) % ($size * 256 / $files))) 2>/dev/null
                 usleep 10000
             done" >/dev/null
+        swarm 1 service update --quiet --constraint-rm "node.hostname==host-$from" data >/dev/null
     }
     serve 0
     for run in $(seq 0 $((files - 1))); do

@@ -120,6 +120,8 @@ pub(super) struct Board {
     pub(super) started: watch::Sender<u64>,
     /// Number of volumes that were copied, restored or removed so far.
     pub(super) copies: watch::Sender<u64>,
+    /// Number of times that a task has created a volume, or has found one unusable.
+    pub(super) volume_checks: watch::Sender<u64>,
     /// The volumes into which a copy is written now.
     pub(super) taking: watch::Sender<BTreeSet<String>>,
     /// Number of changes to tasks so far: reports, starts, ends.
@@ -192,6 +194,7 @@ impl Board {
             engine: watch::Sender::default(),
             started: watch::Sender::default(),
             copies: watch::Sender::default(),
+            volume_checks: watch::Sender::default(),
             taking: watch::Sender::default(),
             moves: watch::Sender::default(),
             usage: watch::Sender::default(),

@@ -96,6 +96,7 @@ impl Answerer {
             Some(Kind::VolumeCount(wanted)) => self.volumes.count(wanted, line).await,
             Some(Kind::VolumeRemoval(wanted)) => self.volumes.discard(wanted, line).await,
             Some(Kind::VolumeAdoption(wanted)) => self.volumes.adopt(wanted, line).await,
+            Some(Kind::VolumeSupersession(wanted)) => self.volumes.supersede(wanted, line).await,
             None => Err(LineError::Refused(
                 "this node runs an older release of swarm, which cannot do this: upgrade it first"
                     .to_owned(),

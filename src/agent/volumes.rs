@@ -55,6 +55,7 @@ impl VolumeWatch {
             (self.board.engine.subscribe(), self.board.started.subscribe());
         let (mut backups, mut copies) =
             (self.board.backups.subscribe(), self.board.copies.subscribe());
+        let mut checks = self.board.volume_checks.subscribe();
         // The first list follows a start of this process, perhaps of the whole machine.
         let mut engine_run = EngineRun::Another;
         loop {
@@ -94,6 +95,13 @@ impl VolumeWatch {
                     if changed.is_err() {
                         return;
                     }
+                }
+                changed = checks.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    self.env.clock.sleep(AFTER_START).await;
+                    checks.mark_unchanged();
                 }
                 () = self.env.clock.sleep(REPEAT) => {}
             }
@@ -177,6 +185,7 @@ fn held(volume: &EngineVolume) -> HeldVolume {
         empty,
         share,
         missing: false,
+        marker: is_local.then(|| super::volume::marker::read(&volume.mountpoint)).flatten(),
         backup: BackupState::default(),
     }
 }

@@ -18,8 +18,7 @@ use super::{ApiControl, ApiDeps, map};
 use crate::app::audit::Recent;
 use crate::app::local_images::UnknownImages;
 use crate::app::logins::issuers::Issuers;
-use crate::app::volumes::standby;
-use crate::app::volumes::switches::{self, SwitchesInHand};
+use crate::app::volumes::{self, maintenance::VolumeLocks};
 use crate::app::{App, Freshness, full_disks, rebalance};
 use crate::env::Scope;
 use crate::raft::Store;
@@ -60,14 +59,13 @@ impl Ctx {
             providers: Arc::new(ProviderWeb(Arc::clone(&deps.control))),
             issuers: Issuers::default(),
             recent: Recent::default(),
-            switches: SwitchesInHand::default(),
+            volume_locks: VolumeLocks::default(),
             scope: scope.clone(),
         };
         let (commands, paces) = (RemoteCommands::default(), Paces::default());
         let ctx = Self { app, deps, engine, engines, events, alarms, maps, commands, paces, scope };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
-        ctx.scope.spawn("second-copies", standby::run(ctx.app.clone()));
-        ctx.scope.spawn("switches", switches::run(ctx.app.clone()));
+        volumes::start_routines(&ctx.app);
         ctx.scope.spawn("rebalance", rebalance::run(ctx.app.clone()));
         ctx.scope.spawn(
             "full-disks",

@@ -122,4 +122,4 @@ pub struct ApiDeps {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

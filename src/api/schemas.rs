@@ -10,7 +10,7 @@ pub(super) const SCALE: Schema = &[("Replicas", Leaf)];
 /// A rule of the network policy.
 pub(super) const NETWORK_RULE: Schema = &[("Rule", Leaf)];
 /// A volume of a node.
-pub(super) const VOLUME: Schema = &[("Volume", Leaf)];
+pub(super) const VOLUME: Schema = &[("Volume", Leaf), ("With", Leaf)];
 /// An image that goes.
 pub(super) const IMAGE_REMOVAL: Schema = &[("Node", Leaf), ("Image", Leaf)];
 /// A volume that goes.

@@ -2,7 +2,7 @@
 //! the policy must permit it.
 
 use super::error::{Code, Error};
-use super::{App, lookup};
+use super::{App, lookup, volumes};
 use crate::domain::admission::{Leads, SpecPolicy};
 use crate::domain::container::{PullOptions, RegistryAuth};
 use crate::domain::job::LABEL_SCHEDULE;
@@ -197,6 +197,7 @@ pub(super) fn admit(
     spec: &ServiceSpec,
     current: Option<&SpecVersion>,
 ) -> Result<Leads, Error> {
+    volumes::admission::check(state, spec, current.map(|it| &*it.spec))?;
     if let Some(current) = current.filter(|current| asks_the_same(&current.spec, spec)) {
         return Ok(current.leads);
     }

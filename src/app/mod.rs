@@ -50,7 +50,7 @@ use self::images::ImageStores;
 use self::local_images::UnknownImages;
 use self::logins::issuers::{Issuers, ProviderLine};
 use self::node_control::{ControlError, NodeControl, Participation};
-use self::volumes::switches::SwitchesInHand;
+use self::volumes::maintenance::VolumeLocks;
 use crate::dispatcher::{Dispatcher, NodeLines};
 use crate::domain::node::Role;
 use crate::domain::{RequestId, Revision};
@@ -99,7 +99,7 @@ pub(crate) struct App {
     pub(crate) issuers: Issuers,
     /// What the audit log does not repeat.
     pub(crate) recent: Recent,
-    pub(crate) switches: SwitchesInHand,
+    pub(crate) volume_locks: VolumeLocks,
     pub(crate) scope: Scope,
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::{Code, Error};
-use super::{App, Read, Requester, admit, instances, lookup, names};
+use super::{App, Read, Requester, admit, instances, lookup, names, volumes};
 use crate::domain::admission::Leads;
 use crate::domain::container::RegistryAuth;
 use crate::domain::service::{Service, ServiceSpec, VersionNumber};
@@ -70,6 +70,7 @@ pub(crate) async fn create(
     let spec = Arc::clone(&made.1.spec);
     app.propose(store, by, creation(made, leads)).await?;
     warnings.extend(crate::health::lost_web_ports(&store.view(), &spec));
+    warnings.extend(volumes::admission::warnings(&store.view(), &spec));
     Ok(CreatedService { id, warnings })
 }
 
@@ -232,6 +233,7 @@ async fn settle(
     let changes = with_precondition(changes, service.meta.spec_revision);
     app.propose(&read.store, by, changes).await?;
     notes.extend(crate::health::lost_web_ports(&read.store.view(), &spec));
+    notes.extend(volumes::admission::warnings(&read.store.view(), &spec));
     Ok(notes)
 }
 

@@ -37,6 +37,9 @@ pub(crate) struct DrainFlags {
     /// Longest wait for a drained node to be empty, such as 10m; no limit if absent
     #[arg(long, value_name = "DURATION", value_parser = number::duration)]
     timeout: Option<Nanos>,
+    /// Move the volumes of services to other nodes first, or to this one, so that the services go on
+    #[arg(long, value_name = "NODE", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
+    move_volumes: Option<String>,
 }
 
 /// The tasks that are left on a node.
@@ -49,6 +52,23 @@ struct TasksLeft {
 }
 
 impl DrainFlags {
+    /// Moves the volumes of a node that is about to be drained, or says which services will stop.
+    ///
+    /// # Errors
+    /// When a volume cannot move, or a person does not want the services to stop.
+    pub(crate) async fn prepare(&self, shell: &mut Shell, node: &str) -> anyhow::Result<()> {
+        let id = super::node::resolve(&shell.client, node).await?;
+        match &self.move_volumes {
+            Some(to) => volume::drain::move_away(shell, &id, to).await,
+            None => volume::drain::confirm_stop(shell, &id).await,
+        }
+    }
+
+    /// Whether a flag was given that changes more than how a drain is followed.
+    pub(crate) const fn moves_volumes(&self) -> bool {
+        self.move_volumes.is_some()
+    }
+
     /// Waits until no task runs on a node any more.
     ///
     /// # Errors
@@ -71,8 +91,7 @@ impl DrainFlags {
             let left = look(shell, &mut names, &found.id).await?;
             if left.tasks.is_empty() {
                 let nodes: Vec<reply::ApiNode> = shell.client.get(&ApiPath::new(["nodes"])).await?;
-                shell.out.note(empty(&found, &nodes))?;
-                return volume::tell_waiting(shell, &found.id, name).await;
+                return Ok(shell.out.note(empty(&found, &nodes))?);
             }
             let line = format!("{name}: {} left: {}", count(&left.tasks), brief(&left.tasks));
             if line != said {

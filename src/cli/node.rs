@@ -192,6 +192,7 @@ impl NodeCommand {
             Self::Update(args) => update(shell, &args).await,
             Self::Drain { node, wait } => {
                 let id = resolve(&shell.client, &node).await?;
+                wait.prepare(shell, &id).await?;
                 change(shell, &id, |spec| {
                     let changes = spec.availability != Availability::Drain;
                     spec.availability = Availability::Drain;
@@ -399,6 +400,11 @@ async fn update(shell: &mut Shell, args: &UpdateArgs) -> anyhow::Result<()> {
     }
     if let Some(missing) = missing_taint(shell, args).await? {
         bail!("{} has no taint {missing}", args.node);
+    }
+    if args.availability == Some(Availability::Drain) {
+        args.wait.prepare(shell, &args.node).await?;
+    } else if args.wait.moves_volumes() {
+        bail!(crate::values::WrongUsage("--move-volumes needs --availability drain".to_owned()));
     }
     change(shell, &args.node, |spec| {
         spec.availability = args.availability.unwrap_or(spec.availability);

@@ -20,6 +20,11 @@ pub(crate) fn said_yes() -> bool {
     read.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")
 }
 
+/// Whether standard input is a terminal, so that a person can answer a question.
+pub(crate) fn is_interactive() -> bool {
+    io::IsTerminal::is_terminal(&io::stdin())
+}
+
 /// Tells the user of a fault that does not end the command, from a background task.
 pub(crate) fn complain(text: &str) {
     // Nobody may read standard error any more.

@@ -73,6 +73,8 @@ pub(crate) fn picture(
     let began = job.and_then(|job| job.last_execution.as_deref()).and_then(units::parse_time);
     let places = Places::of(&spec.mode, spec.replicas(), &states, || {
         let known = nodes.iter().filter(|node| qualifies(node, spec, began));
+        let known =
+            known.filter(|node| service.data_nodes.as_ref().is_none_or(|it| it.contains(&node.id)));
         known.map(|node| (0, node.id.as_str())).collect()
     });
     let progress = Progress::new(&spec.mode, &places, &states);

@@ -189,6 +189,8 @@ pub(crate) struct ApiService {
     pub(crate) stopped: Vec<String>,
     /// Whether a node has a newer image than the one that tasks run, although the spec is the same.
     pub(crate) newer_image: bool,
+    /// The ids of the only nodes on which a global service runs, as it reads a volume whose current copies are there.
+    pub(crate) data_nodes: Option<Vec<String>>,
 }
 
 impl ApiService {

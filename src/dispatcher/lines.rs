@@ -418,4 +418,6 @@ impl lines_server::Lines for NodeLines {
 }
 
 #[cfg(test)]
+pub(super) mod simulated;
+#[cfg(test)]
 mod tests;

@@ -36,8 +36,8 @@ pub use lines::NodeLines;
 pub use logs::{AgentLogItem, LogBroker, LogSelection};
 pub use usage::UsageBroker;
 pub use volumes::{
-    BackupWish, CopyFate, PassKind, PassProgress, RestoreWish, VolumeFerry, VolumeRoute,
-    VolumeSpace,
+    BackupWish, CopyFate, PassKind, PassProgress, RestoreWish, UnpackedVolume, VolumeFerry,
+    VolumeRoute, VolumeSpace,
 };
 
 pub use crate::transport::LineError;
@@ -276,3 +276,6 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(Box::pin(ReceiverStream::new(messages))))
     }
 }
+
+#[cfg(test)]
+pub(crate) use lines::simulated::SimulatedSession;

@@ -84,6 +84,9 @@ fn known_to(format: Format, description: &Description) -> Description {
         known.volumes.clear();
         known.engine.id.clear();
     }
+    if !format.has(Format::DATA_SETS) {
+        known.volumes.iter_mut().for_each(|volume| volume.marker = None);
+    }
     if !format.has(Format::VISITORS) {
         known.addresses.clear();
         known.shut.clear();

@@ -8,6 +8,7 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 
 use super::lines::NodeLines;
+use crate::domain::claim::SupersededCopy;
 use crate::domain::container::RegistryAuth;
 use crate::domain::data_set::DataSet;
 use crate::domain::{Labels, NodeId};
@@ -18,7 +19,7 @@ use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{
     CountedVolume, LineRequest, NeededImage, VolumeAdoption, VolumeArchive, VolumeBackup,
     VolumeCount, VolumeEnd, VolumeFrame, VolumePass, VolumeProgress, VolumeRemoval, VolumeRestore,
-    VolumeSnapshot, VolumeSource, VolumeTarget,
+    VolumeSnapshot, VolumeSource, VolumeSupersession, VolumeTarget,
 };
 
 /// Reports of the two nodes that wait to be read.
@@ -33,8 +34,10 @@ pub struct VolumeRoute {
     pub from: NodeId,
     /// The node that gets a copy.
     pub to: NodeId,
-    /// Labels of the volume, if it is made now.
-    pub labels: Labels,
+    /// The data that the volume holds, if that is known.
+    pub data_set: Option<DataSet>,
+    /// Whether data that the target has under the volume's name without a marker is a superseded copy.
+    pub is_target_superseded: bool,
     /// Images that the node needs for the services that come with the volume, each with the credentials
     /// to get it.
     pub images: Vec<(String, Option<RegistryAuth>)>,
@@ -47,7 +50,7 @@ pub enum PassKind {
     Live,
     /// Containers pause meanwhile.
     Frozen,
-    /// The pass begins when no container uses the volume any more.
+    /// The tasks have stopped, and no other container may use the volume.
     Last,
 }
 
@@ -158,6 +161,7 @@ pub struct VolumeFerry {
     target: LineSender,
     news: mpsc::Receiver<Result<Frame, LineError>>,
     scope: Scope,
+    kept: Option<String>,
 }
 
 impl Drop for VolumeFerry {
@@ -172,7 +176,7 @@ impl NodeLines {
     /// # Errors
     /// When a node is away or refuses, with its name.
     pub async fn ferry(&self, route: &VolumeRoute) -> Result<VolumeFerry, LineError> {
-        let VolumeRoute { volume, from, to, labels, images } = route;
+        let VolumeRoute { volume, from, to, data_set, is_target_superseded, images } = route;
         let id = |node: &NodeId| Bytes::copy_from_slice(&node.to_bytes());
         let wanted = VolumeSource { volume: volume.clone(), peer: id(to) };
         let kind = Some(Request::VolumeSource(wanted));
@@ -180,9 +184,11 @@ impl NodeLines {
         let wanted = VolumeTarget {
             volume: volume.clone(),
             from: self.name(*from),
-            labels: labels.clone(),
+            labels: Labels::new(),
             peer: id(from),
             images: images.iter().map(needed).collect(),
+            data_set: data_set.map(String::from).unwrap_or_default(),
+            superseded: *is_target_superseded,
         };
         let kind = Some(Request::VolumeTarget(wanted));
         let target = self.open(*to, LineRequest { kind }).await?;
@@ -192,9 +198,15 @@ impl NodeLines {
         let back = pass_on(self.name(*to), target.from, source.to.clone(), told);
         scope.spawn("there", there);
         scope.spawn("back", back);
-        let mut ferry = VolumeFerry { source: source.to, target: target.to, news, scope };
-        while !matches!(ferry.next().await?, Frame::Ready(_)) {}
-        Ok(ferry)
+        let mut ferry =
+            VolumeFerry { source: source.to, target: target.to, news, scope, kept: None };
+        loop {
+            match ferry.next().await? {
+                Frame::Kept(volume) => ferry.kept = Some(volume),
+                Frame::Ready(_) => return Ok(ferry),
+                _ => {}
+            }
+        }
     }
 }
 
@@ -291,6 +303,18 @@ impl NodeLines {
         self.open(node, LineRequest { kind }).await.map(drop)
     }
 
+    /// Has a node mark its volume as a superseded copy.
+    ///
+    /// # Errors
+    /// As [`Self::back_up`], also if the node has an earlier release.
+    pub async fn supersede(&self, volume: &str, copy: SupersededCopy) -> Result<(), LineError> {
+        let data_set = copy.data_set.map(String::from).unwrap_or_default();
+        let wanted =
+            VolumeSupersession { volume: volume.to_owned(), data_set, until: copy.until.0 };
+        let kind = Some(Request::VolumeSupersession(wanted));
+        self.open(copy.node, LineRequest { kind }).await.map(drop)
+    }
+
     /// Removes a volume from its node; succeeds if it is not there.
     ///
     /// # Errors
@@ -354,6 +378,12 @@ async fn archive_of(line: &mut Line) -> Result<VolumeArchive, LineError> {
 }
 
 impl VolumeFerry {
+    /// The volume in which the target has kept other data that it had under the volume's name.
+    #[must_use]
+    pub fn kept(&self) -> Option<&str> {
+        self.kept.as_deref()
+    }
+
     async fn next(&mut self) -> Result<Frame, LineError> {
         let ended = || Err(LineError::Broken("a node has ended the copy".to_owned()));
         self.news.recv().await.unwrap_or_else(ended)
@@ -371,7 +401,9 @@ impl VolumeFerry {
         mut told: impl FnMut(PassProgress) + Send,
     ) -> Result<PassProgress, LineError> {
         let (last, freeze) = (kind == PassKind::Last, kind == PassKind::Frozen);
-        self.source.send(encoded(Frame::Pass(VolumePass { last, rate, freeze }))).await?;
+        self.source
+            .send(encoded(Frame::Pass(VolumePass { last, rate, freeze, stopped: last })))
+            .await?;
         loop {
             match self.next().await? {
                 Frame::Progress(progress) => told(progress.into()),
@@ -432,9 +464,9 @@ async fn pass_on(
         };
         let kind = VolumeFrame::decode(data.clone()).ok().and_then(|frame| frame.kind);
         let passed = match kind {
-            Some(news @ (Frame::Ready(_) | Frame::Progress(_) | Frame::Passed(_))) => {
-                told.send(Ok(news)).await.is_ok()
-            }
+            Some(
+                news @ (Frame::Ready(_) | Frame::Kept(_) | Frame::Progress(_) | Frame::Passed(_)),
+            ) => told.send(Ok(news)).await.is_ok(),
             // The other node's own error says more than that it does not listen.
             _ => to.send(data).await.is_ok(),
         };

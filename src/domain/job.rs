@@ -7,7 +7,7 @@ use super::cron::Recurrence;
 use super::policy::{RestartCondition, RestartPolicy};
 use super::route::millis;
 use super::service::JobRun;
-use super::volume::Tie;
+use super::volume_mount::Tie;
 use super::{Format, Labels, Nanos, Service, ServiceSpec, Task, Timestamp};
 
 /// The label with the times at which a job runs: a cron expression.

@@ -19,6 +19,7 @@ pub mod backup_name;
 pub mod backup_plan;
 pub mod base64;
 pub mod certificate;
+pub mod claim;
 pub mod cluster;
 pub mod companion;
 pub mod container;
@@ -62,10 +63,13 @@ pub mod usage;
 pub mod validate;
 pub mod versions;
 pub mod volume;
+pub mod volume_copy;
+pub mod volume_mount;
 mod without_effect;
 
 pub use admission::SpecPolicy;
 pub use assignment::AssignmentSet;
+pub use claim::Claim;
 pub use cluster::Cluster;
 pub use format::Format;
 pub use id::{
@@ -80,4 +84,3 @@ pub use service::{Service, ServiceSpec, SpecVersion};
 pub use table::Table;
 pub use task::{Task, TaskState, TaskStatus};
 pub use unlock::{Autolock, UnlockKey};
-pub use volume::Claim;

@@ -4,18 +4,23 @@
 //! Such a node stops their tasks by itself (`agent/contact`), and the planner starts the successors
 //! only when that has surely happened (`planner/fence`).
 
-use super::ServiceSpec;
 use super::mode::Mode;
+use super::{Labels, ServiceSpec};
 
 /// The label of a service whose tasks run at most once: `true` or `false`.
 pub const LABEL_ONCE: &str = "swarm.once";
+
+/// Whether the labels of a service say that it runs at most once.
+pub(super) fn is_declared(labels: &Labels) -> bool {
+    labels.get(LABEL_ONCE).is_some_and(|value| value == "true")
+}
 
 impl ServiceSpec {
     /// Whether no two containers of one place of the service may run at a time, not even while a
     /// node is cut off.
     #[must_use]
     pub fn is_once(&self) -> bool {
-        self.labels.get(LABEL_ONCE).is_some_and(|value| value == "true")
+        is_declared(&self.labels)
     }
 
     /// Whether the label makes sense for the service.

@@ -88,6 +88,11 @@ names! {
     IdentityTwice = "identity-twice", Critical, 0;
     /// A service waits for a node that has its data and is down or removed.
     DataAway = "data-away", Critical, 0;
+    /// A node lacks a volume in which a service has its data.
+    DataMissing = "data-missing", Critical, 0;
+    /// A service cannot run where its data is, or only on a copy that is not the current one. A node takes a moment to report
+    /// that a move has ended.
+    DataBlocked = "data-blocked", Critical, 3;
     /// A certificate should have been renewed long ago.
     CertificateExpiring = "certificate-expiring", Critical, 0;
     /// This manager is not fit to lead.

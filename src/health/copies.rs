@@ -1,9 +1,11 @@
-//! Alarms for data whose scheduled backup or second copy is missing or old.
+//! Alarms for data whose scheduled backup or standby copy is missing or old.
+
+use std::time::Duration;
 
 use super::alarm::{Alarm, Name};
 use super::facts::name_of;
 use crate::domain::backup_plan::BackupPlan;
-use crate::domain::volume::{BackupState, volume_name};
+use crate::domain::volume::{BackupState, brief, volume_name};
 use crate::domain::{Task, TaskState, Timestamp};
 use crate::state::State;
 
@@ -12,11 +14,20 @@ pub(super) fn alarms(state: &State, now: Timestamp) -> Vec<Alarm> {
     let running = state.tasks.values().filter(|it| it.status.state == TaskState::Running);
     let mut found: Vec<_> = running.flat_map(|task| of_task(state, task, now)).collect();
     for claim in state.claims.values().filter(|it| !it.detached) {
-        let Some(copy) = claim.standby.as_ref().filter(|it| it.is_old(now)) else { continue };
-        let host = state.node(copy.node).map_or_else(|| copy.node.to_string(), |it| name_of(it));
+        let Some(copy) = &claim.standby else { continue };
         let (volume, age) = (&claim.volume, told(copy.copied));
-        let why = if copy.error.is_empty() { "it takes too long" } else { &copy.error };
-        let text = format!("the second copy on {host} is {age}: {why}; it is tried again");
+        let text = match state.node(copy.node) {
+            None => format!(
+                "the node with its standby copy is not in the swarm any more: `swarm volume copy --every {} {}/{volume} NODE` chooses another",
+                brief(Duration::from_secs(copy.every)),
+                claim.host
+            ),
+            Some(node) if copy.is_old(now) => {
+                let why = if copy.error.is_empty() { "it takes too long" } else { &copy.error };
+                format!("the standby copy on {} is {age}: {why}; it is tried again", name_of(node))
+            }
+            Some(_) => continue,
+        };
         let subject = format!("{}/{volume}", claim.host);
         found.push(Alarm { name: Name::CopyOld, subject, text });
     }

@@ -1,103 +1,328 @@
-//! Alarms for services that wait for the node on which their data lies.
+//! Alarms for services that cannot run because of their data. Each names the ways out, the safest first: giving data up comes
+//! last.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::alarm::{Alarm, Name};
-use crate::domain::volume::Away;
-use crate::domain::{Claim, Task};
+use crate::domain::backup_plan::BackupPlan;
+use crate::domain::claim::Presence;
+use crate::domain::progress::has_place_on;
+use crate::domain::task::Slot;
+use crate::domain::volume::{Away, volume_name};
+use crate::domain::volume_copy::CopyKind;
+use crate::domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp};
 use crate::state::State;
+use crate::state::data::copies::{CurrentCopy, DataView};
+use crate::state::data::group::{GroupMember, VolumeGroup, refusal_to_run};
+use crate::state::data::placement::{DataObstacle, DataPlacement, DataPlacer, SlotRequest};
 
-/// One alarm for each service that waits for its data.
+/// One alarm for each service that waits for its data, or whose volume is missing.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
-    let is_away = |claim: &&Arc<Claim>| Away::of(state.node(claim.node).map(Arc::as_ref)).is_some();
-    let mut found: Vec<Alarm> = Vec::new();
-    for claim in state.claims.values().filter(is_away) {
-        let Some(service) = state.service_named(&claim.service) else { continue };
-        let mut tasks = state.tasks_of(service.id).filter(|it| it.slot == claim.slot);
-        let waits = |task: &Arc<Task>| {
-            let (missed, away) = state.data_away(task)?;
-            (missed.id == claim.id).then_some(away)
+    if state.claims.is_empty() && state.nodes.values().all(|node| node.volumes().is_empty()) {
+        return Vec::new();
+    }
+    let (data, placer, mut found) = (state.data(), DataPlacer::default(), Vec::new());
+    for service in state.services_of_users() {
+        let Some(spec) = state.current_spec(service) else { continue };
+        let is_held = |task: &&Arc<Task>| {
+            task.is_live() && (task.status.state < TaskState::Ready || state.is_out_of_sight(task))
         };
-        if let Some(away) = tasks.find_map(waits).filter(|_| !service.removing) {
-            found.push(alarm(claim, away));
-        }
+        let of_task = |task: &Arc<Task>| {
+            let placement = state.data_placement(&placer, task)?;
+            // A task that has a node goes on starting there while the node is paused.
+            let is_paused = matches!(placement.away(data), Some((_, Away::Paused)));
+            if task.node.is_some() && is_paused {
+                return None;
+            }
+            problem(data, (spec, task.slot), &placement, task.node.is_some())
+        };
+        let problem = state
+            .tasks_of(service.id)
+            .filter(is_held)
+            .find_map(of_task)
+            .or_else(|| without_task(data, spec));
+        found.extend(problem.map(|(name, text)| Alarm {
+            name,
+            subject: service.name.clone(),
+            text,
+        }));
     }
     found
 }
 
-fn alarm(claim: &Claim, away: Away) -> Alarm {
-    let Claim { service, volume, host, .. } = claim;
-    let empty = format!("or, to begin empty, `swarm volume detach {host}/{volume}`");
-    let (name, state, way) = match away {
-        Away::Down(_) => (Name::DataAway, "is down", format!("start {host}")),
-        Away::Removed => {
-            (Name::DataAway, "was removed from the swarm", format!("let {host} join again"))
+/// Why slots of services cannot run by their current specs, whether or not they have a task yet.
+#[must_use]
+pub fn waiting_reasons(state: &State, slots: Vec<(String, Slot)>) -> Vec<String> {
+    let (data, placer, mut told) = (state.data(), DataPlacer::default(), BTreeSet::new());
+    let of_slot = |(service, slot): (String, Slot)| {
+        let spec = state.current_spec(state.service_named(&service).filter(|it| !it.removing)?)?;
+        let volumes = spec.tied_volumes(slot);
+        let placement = placer.place(data, SlotRequest { spec, slot, volumes: &volumes });
+        let (_, text) = problem(data, (spec, slot), &placement, true)
+            .or_else(|| excluded(data, (spec, slot), &placement))?;
+        told.insert(service.clone()).then(|| format!("{service} cannot start: {text}"))
+    };
+    slots.into_iter().filter_map(of_slot).collect()
+}
+
+type Problem = (Name, String);
+
+/// What keeps a slot from running. A task that has a node is past constraints and resources.
+fn problem(
+    data: DataView<'_>,
+    of: (&ServiceSpec, Slot),
+    placement: &DataPlacement,
+    has_node: bool,
+) -> Option<Problem> {
+    if let Some((copy, away)) = placement.away(data) {
+        return Some(node_away(data, of.0, copy, away));
+    }
+    let mut marked =
+        placement.copies.iter().filter_map(|it| Some((it, data.contradicting_marker(it)?)));
+    match (&placement.obstacle, marked.next()) {
+        (Some(DataObstacle::Maintenance(_) | DataObstacle::Stopping(_)), _) => None,
+        (Some(DataObstacle::Missing(copy)), _) => Some(missing(data, of.0, copy)),
+        (_, Some((copy, kind))) => Some(contradicted(data, of.0, copy, kind)),
+        (Some(DataObstacle::Split(one, other)), _) => Some(split(data, one, other)),
+        (Some(DataObstacle::OtherCopy(volume, copy)), _) => {
+            let name = format!("{}/{volume}", host(data, copy.node));
+            let way = match copy.kind {
+                CopyKind::Incomplete => String::new(),
+                CopyKind::Standby | CopyKind::Superseded => {
+                    format!("to go on with it, `swarm volume use {name}`; ")
+                }
+            };
+            let text = format!(
+                "it needs a new volume {volume}, and where it may run there is {name} ({}): {way}to delete that and begin empty, `swarm volume rm {name}`",
+                described(copy.kind, copy.as_of)
+            );
+            Some((Name::DataBlocked, text))
         }
+        (None, None) if has_node => None,
+        (None, None) => excluded(data, of, placement),
+    }
+}
+
+/// A volume of a service that is missing while no task waits for it, and a global service that no node can run.
+fn without_task(data: DataView<'_>, spec: &ServiceSpec) -> Option<Problem> {
+    let is_mounted = |slot, volume: &str| {
+        spec.tied_volumes(slot).iter().any(|it| it.name == volume && it.tie.needs_current_copy())
+    };
+    let claims = data.claims.of_service(&spec.name).filter(|it| {
+        it.presence == Presence::Reported && data.reported(it.node, &it.volume).is_none()
+    });
+    let mut copies = claims
+        .filter(|it| is_mounted(it.slot, &it.volume))
+        .filter_map(|it| data.current_copy(it.node, &it.volume));
+    if let Some(copy) = copies.find(|it| data.is_missing(it) && !it.is_in_maintenance()) {
+        return Some(missing(data, spec, &copy));
+    }
+    let nodes = data.state.data_nodes(spec)?;
+    let runs_on =
+        |node: &NodeId| data.state.node(*node).is_some_and(|it| has_place_on(it, spec, None));
+    if nodes.iter().any(runs_on) {
+        return None;
+    }
+    // As a task with a number, it would be told where its data is.
+    let (slot, mut volumes) = (Slot::Number(1), spec.tied_volumes(Slot::Number(1)));
+    volumes.retain(|it| !it.tie.is_writer());
+    let placement =
+        DataPlacer::default().place(data, SlotRequest { spec, slot, volumes: &volumes });
+    problem(data, (spec, slot), &placement, false)
+}
+
+fn host(data: DataView<'_>, node: NodeId) -> String {
+    data.state.node(node).map(|it| it.title()).unwrap_or_default()
+}
+
+fn described(kind: CopyKind, as_of: Option<Timestamp>) -> String {
+    let time = as_of.map(|at| format!(" of {}", at.brief())).unwrap_or_default();
+    format!("{} copy{time}", kind.as_str())
+}
+
+fn node_away(data: DataView<'_>, spec: &ServiceSpec, copy: &CurrentCopy, away: Away) -> Problem {
+    let (host, volume) = (data.host(copy), copy.volume());
+    let (name, state, ways) = match away {
+        Away::Down(_) => {
+            (Name::DataAway, "is down", format!("start {host}{}", ways_without(data, spec, copy)))
+        }
+        Away::Removed => (
+            Name::DataAway,
+            "was removed from the swarm",
+            format!("let {host} join again{}", ways_without(data, spec, copy)),
+        ),
         Away::Drained | Away::Paused => {
-            let way = format!("`swarm node update --availability active {host}`");
-            (Name::DataDrained, "takes no tasks", way)
+            let ways = format!(
+                "`swarm node update --availability active {host}`; or `swarm volume move {host}/{volume} NODE`"
+            );
+            (Name::DataDrained, "takes no tasks", ways)
         }
     };
-    let text = format!("its volume {volume} is on {host}, which {state}: {way}; {empty}");
-    Alarm { name, subject: service.clone(), text }
+    (name, format!("its volume {volume} is on {host}, which {state}: {ways}"))
+}
+
+fn missing(data: DataView<'_>, spec: &ServiceSpec, copy: &CurrentCopy) -> Problem {
+    let (host, volume, ways) = (data.host(copy), copy.volume(), ways_without(data, spec, copy));
+    let text = format!(
+        "its volume {volume} is missing on {host}, as it was removed or its disk is not mounted: bring it back{ways}"
+    );
+    (Name::DataMissing, text)
+}
+
+/// The node's marker contradicts the claims: the cluster was restored from an older backup, or a command was interrupted.
+fn contradicted(
+    data: DataView<'_>,
+    spec: &ServiceSpec,
+    copy: &CurrentCopy,
+    kind: CopyKind,
+) -> Problem {
+    let (name, host) = (data.title(copy), data.host(copy));
+    let as_of = data.other_copy(copy.node(), copy.volume()).and_then(|it| it.as_of);
+    let own = (kind != CopyKind::Incomplete)
+        .then(|| format!("; or go on with this one: `swarm volume use {name}`"));
+    let ways = [with_copy(data, copy), own, with_backup(data, spec, copy), Some(empty(data, copy))];
+    let ways: String = ways.into_iter().flatten().collect();
+    let text = format!(
+        "{host} says that its volume {} is not the current one ({}): see `swarm volume ls`{ways}",
+        copy.volume(),
+        described(kind, as_of)
+    );
+    (Name::DataBlocked, text)
+}
+
+fn split(data: DataView<'_>, one: &CurrentCopy, other: &CurrentCopy) -> Problem {
+    let way = |from: &CurrentCopy, to: &CurrentCopy| {
+        let members = VolumeGroup::of(data, vec![from.clone()]).members;
+        let refusal =
+            data.state.node(to.node()).and_then(|node| refusal_to_run(data.state, node, &members));
+        let refusal = refusal.map(|it| format!("({it}) ")).unwrap_or_default();
+        format!("{refusal}`swarm volume move {} {}`", data.title(from), data.host(to))
+    };
+    let (first, second) = (data.title(one), data.title(other));
+    let text = format!(
+        "its volumes {first} and {second} must be on one node: {}; or {}",
+        way(other, one),
+        way(one, other)
+    );
+    (Name::DataBlocked, text)
+}
+
+/// The node with the data is up, and cannot run the task.
+fn excluded(
+    data: DataView<'_>,
+    (spec, slot): (&ServiceSpec, Slot),
+    placement: &DataPlacement,
+) -> Option<Problem> {
+    let state = data.state;
+    let copies = placement
+        .copies
+        .iter()
+        .filter(|it| placement.obstacle.is_none() && placement.has_data_on(it.node()));
+    let mut first = None;
+    for copy in copies {
+        let node = state.node(copy.node())?;
+        let group = VolumeGroup::of(data, vec![copy.clone()]);
+        let is_own = |it: &&GroupMember| {
+            it.spec.name == spec.name && (it.slot == slot || spec.mode.is_per_node())
+        };
+        let own: Vec<_> = group.members.iter().filter(is_own).cloned().collect();
+        let refusal = match slot {
+            Slot::Node(own) if own != node.id => format!("its task runs on {}", host(data, own)),
+            _ => refusal_to_run(state, node, &own)?,
+        };
+        let is_free = |it: &&Arc<Node>| {
+            group.copies.iter().all(|copy| data.claimed_copy(it.id, copy.volume()).is_none())
+        };
+        let target = state
+            .nodes
+            .values()
+            .filter(is_free)
+            .find(|it| refusal_to_run(state, it, &group.members).is_none());
+        let way = target.map(|it| {
+            format!(
+                "; or take the data along: `swarm volume move {} {}`",
+                data.title(copy),
+                it.title()
+            )
+        });
+        first.get_or_insert_with(|| {
+            format!(
+                "its volume {} is on {}, and {refusal}{}",
+                copy.volume(),
+                node.title(),
+                way.unwrap_or_default()
+            )
+        });
+    }
+    Some((Name::DataBlocked, first?))
+}
+
+/// The ways to go on without a copy, each after a semicolon.
+fn ways_without(data: DataView<'_>, spec: &ServiceSpec, copy: &CurrentCopy) -> String {
+    [with_copy(data, copy), with_backup(data, spec, copy), Some(empty(data, copy))]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// The newest complete copy on a node that is heard from, with those of the other volumes that must be there, too.
+fn with_copy(data: DataView<'_>, copy: &CurrentCopy) -> Option<String> {
+    let group = VolumeGroup::of(data, vec![copy.clone()]);
+    let usable = |node: &Node, volume: &str| {
+        let has_data = data.reported(node.id, volume).is_some_and(|it| !it.empty);
+        let other = data.other_copy(node.id, volume);
+        let is_complete = other.is_none_or(|it| it.kind != CopyKind::Incomplete);
+        (has_data && is_complete && data.claimed_copy(node.id, volume).is_none()).then_some(other)
+    };
+    let nodes =
+        data.state.nodes.values().filter(|it| {
+            it.id != copy.node() && !matches!(Away::of(Some(it)), Some(Away::Down(_)))
+        });
+    let candidates = nodes.filter_map(|node| Some((node, usable(node, copy.volume())?)));
+    // Data without a marker is what a move has left that the restored state of the cluster does not know.
+    let (node, other) = candidates
+        .max_by_key(|(_, other)| other.map_or(Some(Timestamp(u64::MAX)), |it| it.as_of))?;
+    let volumes =
+        group.copies.iter().map(CurrentCopy::volume).filter(|it| usable(node, it).is_some());
+    let names: Vec<_> = volumes.map(|volume| format!("{}/{volume}", node.title())).collect();
+    let what = other.map_or_else(|| "copy".to_owned(), |it| described(it.kind, it.as_of));
+    let loss = if other.is_some() { ", without later writes" } else { "" };
+    let refusal = refusal_to_run(data.state, node, &group.members)
+        .map(|it| format!(" ({it})"))
+        .unwrap_or_default();
+    Some(format!(
+        "; or go on with the {what} on {}{loss}{refusal}: `swarm volume use {}`",
+        node.title(),
+        names.join(" ")
+    ))
+}
+
+fn with_backup(data: DataView<'_>, spec: &ServiceSpec, copy: &CurrentCopy) -> Option<String> {
+    let (volume, slot) = (copy.volume(), copy.claims().first()?.slot);
+    let is_meant =
+        |source: &str| volume_name(source, &spec.name, slot).is_some_and(|it| it == volume);
+    let (_, plan) = BackupPlan::all(spec).find(|(source, _)| is_meant(source))?;
+    let held = data
+        .state
+        .node(copy.node())
+        .and_then(|it| it.volumes().iter().find(|it| it.name == volume));
+    let last = held.map(|it| it.backup.last).filter(|at| at.0 > 0);
+    let which =
+        last.map_or_else(|| "a backup".to_owned(), |at| format!("the backup of {}", at.brief()));
+    let node = if data.away(copy).is_some() { "NODE".to_owned() } else { data.host(copy) };
+    Some(match plan.dump.is_empty() {
+        true => format!(
+            "; or restore {which}: `swarm volume restore {node}/{volume} --from {}`",
+            plan.to
+        ),
+        false => format!("; or begin empty and restore {which}, a dump in {}", plan.to),
+    })
+}
+
+fn empty(data: DataView<'_>, copy: &CurrentCopy) -> String {
+    format!("; or, to give the data up and begin empty, `swarm volume detach {}`", data.title(copy))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::domain::node::Reachability;
-    use crate::domain::task::Slot;
-    use crate::domain::{ClaimId, Meta, ServiceSpec, TaskState, Timestamp};
-    use crate::state::fixtures::{
-        commit, create, node, node_id, placed, service_id, small, version,
-    };
-
-    #[test]
-    fn a_database_on_a_lost_host_is_an_alarm_that_names_the_ways_out() {
-        let mut state = small();
-        let spec: ServiceSpec = serde_json::from_value(serde_json::json!({
-            "Name": "web1",
-            "TaskTemplate": {"ContainerSpec": {"Mounts": [
-                {"Type": "volume", "Source": "db", "Target": "/data"}
-            ]}},
-        }))
-        .unwrap();
-        let mut service = state.service(service_id(1)).unwrap().as_ref().clone();
-        service.current = 2;
-        let claim = Claim {
-            id: ClaimId::from_bytes([1; 16]),
-            meta: Meta::default(),
-            service: "web1".into(),
-            slot: Slot::Number(1),
-            source: "db".into(),
-            node: node_id(1),
-            host: "n1".into(),
-            engine: String::new(),
-            volume: "db".into(),
-            generation: 1,
-            since: Timestamp::default(),
-            detached: false,
-            standby: None,
-            switch: None,
-        };
-        let task = crate::domain::Task { spec: 2, ..placed(1, 1, 1, TaskState::Running) };
-        let put = |object| crate::state::Change::Put { object, expect: crate::state::Expect::Any };
-        let changes = vec![
-            create(version(1, 2, spec)),
-            put(service.into()),
-            create(task),
-            put(crate::state::Object::Claim(Arc::new(claim))),
-        ];
-        commit(&mut state, changes).0.unwrap();
-        assert_eq!(alarms(&state), []);
-        let mut lost = node(1);
-        lost.status.reachability = Reachability::Unreachable;
-        commit(&mut state, vec![put(lost.into())]).0.unwrap();
-        let [alarm] = &alarms(&state)[..] else { panic!("one alarm") };
-        assert_eq!((alarm.name, alarm.subject.as_str()), (Name::DataAway, "web1"));
-        assert_eq!(
-            alarm.text,
-            "its volume db is on n1, which is down: start n1; or, to begin empty, `swarm volume detach n1/db`"
-        );
-    }
-}
+mod tests;

@@ -7,7 +7,7 @@ pub mod alarm;
 pub mod alerts;
 mod balance;
 mod copies;
-mod data;
+pub mod data;
 pub mod facts;
 pub mod images;
 mod jobs;

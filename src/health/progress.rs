@@ -33,7 +33,9 @@ pub(super) fn with_places<'a>(
     let states = place_states(&spec.restart_policy(), service.stopped(), tasks);
     let began = service.job.map(|run| run.started_at).filter(|at| at.0 > 0);
     let places = Places::of(&spec.mode, service.replicas(spec), &states, || {
+        let with_data = state.data_nodes(spec);
         let nodes = state.nodes.values().filter(|node| has_place_on(node, spec, began));
+        let nodes = nodes.filter(|node| with_data.as_ref().is_none_or(|it| it.contains(&node.id)));
         nodes.map(|node| Slot::Node(node.id)).collect()
     });
     let mut progress = Progress::new(&spec.mode, &places, &states);

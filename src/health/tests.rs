@@ -359,7 +359,7 @@ fn who_holds_a_newer_format_back_is_named_where_it_is_known() {
         commit(state, vec![put]).0.unwrap();
     };
     used(&mut state, 3);
-    let only_leader = FormatUpgrade { used: Format(3), known: Format(4), holds: None };
+    let only_leader = FormatUpgrade { used: Format(3), known: Format(5), holds: None };
     assert_eq!(upgrade(&state, None), Some(only_leader));
     let hold = |node: u8, knows: Option<u32>| FormatHold {
         node: format!("n{node}"),
@@ -368,13 +368,13 @@ fn who_holds_a_newer_format_back_is_named_where_it_is_known() {
     };
     let holds = |heard: &[(u8, u32)], state: &State| upgrade(state, Some(heard)).unwrap().holds;
     let waits = vec![hold(2, Some(3)), hold(3, None)];
-    assert_eq!(holds(&[(1, 4), (2, 3), (9, 3)], &state), Some(waits));
-    assert_eq!(holds(&[(1, 4), (2, 4), (3, 4)], &state), Some(vec![]), "soon");
-    used(&mut state, 4);
-    assert_eq!(upgrade(&state, Some(&[(1, 4), (2, 4), (3, 4)])), None);
-    assert_eq!(upgrade(&state, Some(&[(1, 4)])), None, "nothing newer is known");
-    let newer = upgrade(&state, Some(&[(1, 4), (2, 5), (3, 5)])).unwrap();
-    assert_eq!((newer.known, newer.holds), (Format(5), Some(vec![hold(1, Some(4))])));
+    assert_eq!(holds(&[(1, 5), (2, 3), (9, 3)], &state), Some(waits));
+    assert_eq!(holds(&[(1, 5), (2, 5), (3, 5)], &state), Some(vec![]), "soon");
+    used(&mut state, 5);
+    assert_eq!(upgrade(&state, Some(&[(1, 5), (2, 5), (3, 5)])), None);
+    assert_eq!(upgrade(&state, Some(&[(1, 5)])), None, "nothing newer is known");
+    let newer = upgrade(&state, Some(&[(1, 5), (2, 6), (3, 6)])).unwrap();
+    assert_eq!((newer.known, newer.holds), (Format(6), Some(vec![hold(1, Some(5))])));
 }
 
 #[test]

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::facts::name_of;
+use crate::domain::claim::{ClaimRole, Presence};
+use crate::domain::task::Slot;
 use crate::domain::volume::{Away, HeldVolume};
+use crate::domain::volume_copy::CopyKind;
 use crate::domain::{Claim, NodeId, TaskState, Timestamp};
 use crate::state::State;
 
@@ -23,6 +26,30 @@ pub struct VolumeRow {
     pub last_use: Option<Timestamp>,
     /// What can be said of it.
     pub state: VolumeState,
+    /// Whether it is the copy on which tasks run; `None` if it holds no data that the cluster tracks.
+    pub standing: Option<CopyStanding>,
+    /// The services that run only where the volume is, but for those that run on every node.
+    pub tied: Vec<String>,
+}
+
+/// What a copy of a volume is to its services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyStanding {
+    /// Tasks run on it.
+    Current,
+    /// No task starts on it. It has the data of a time, if that is known.
+    Other(CopyKind, Option<Timestamp>),
+}
+
+impl CopyStanding {
+    /// The standing in the words of the command line.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Current => "current",
+            Self::Other(kind, _) => kind.as_str(),
+        }
+    }
 }
 
 /// The state of a volume; the first that applies.
@@ -85,16 +112,18 @@ pub fn volumes(state: &State) -> Vec<VolumeRow> {
             found.entry((&volume.name, node.id)).or_default().held = Some(volume);
         }
     }
-    for claim in state.claims.values() {
+    // A claim that was given up before its volume existed, or after it was gone, is about no volume.
+    for claim in state.claims.values().filter(|it| !it.detached || it.presence > Presence::Reserved)
+    {
         found.entry((&claim.volume, claim.node)).or_default().claims.push(claim);
     }
-    let claimed = |name: &str| state.claims.values().any(|it| it.volume == name && !it.detached);
+    let claimed = |name: &str| state.claim_table.on_volume(name).any(|it| !it.detached);
     let row = |((name, node), found): ((&str, NodeId), FoundVolume<'_>)| {
         let FoundVolume { held, claims } = found;
         let last_use = held.map(|it| it.last_use).filter(|at| at.0 > 0);
         let host = state.node(node).map(|node| name_of(node));
         let removed = || claims.first().map(|claim| claim.host.clone());
-        let mut verdict = judge(state, node, held, &claims);
+        let mut verdict = judge(state, (node, name), held, &claims);
         if verdict == VolumeState::Unused && claims.is_empty() && claimed(name) {
             verdict = VolumeState::UnusedCopy;
         }
@@ -105,14 +134,49 @@ pub fn volumes(state: &State) -> Vec<VolumeRow> {
             owners: claims.iter().map(|it| format!("{}.{}", it.service, it.slot)).collect(),
             last_use,
             state: verdict,
+            standing: standing(state, node, name),
+            tied: tied(state, &claims),
         }
     };
     found.into_iter().map(row).collect()
 }
 
+fn standing(state: &State, node: NodeId, name: &str) -> Option<CopyStanding> {
+    let data = state.data();
+    let current = data.current_copy(node, name);
+    match data.other_copy(node, name) {
+        // The marker of a copy that is about to be released says nothing new.
+        Some(other) if !current.as_ref().is_some_and(|it| it.is_in_maintenance()) => {
+            Some(CopyStanding::Other(other.kind, other.as_of))
+        }
+        _ if current.is_some() => Some(CopyStanding::Current),
+        // The node may have been removed, and its reports with it.
+        _ => {
+            let given_up = data
+                .claims
+                .on_copy(node, name)
+                .find(|it| it.detached && it.presence > Presence::Reserved);
+            given_up.map(|it| CopyStanding::Other(CopyKind::Superseded, Some(it.since)))
+        }
+    }
+}
+
+fn tied(state: &State, claims: &[&Arc<Claim>]) -> Vec<String> {
+    let is_tied = |claim: &&&Arc<Claim>| {
+        let service = state.service_named(&claim.service).filter(|it| !it.removing);
+        let volumes =
+            service.and_then(|it| state.current_spec(it)).map(|it| it.tied_volumes(claim.slot));
+        !claim.detached
+            && matches!(claim.slot, Slot::Number(_))
+            && state.data().role(claim) > ClaimRole::Replaceable
+            && volumes.iter().flatten().any(|it| it.name == claim.volume)
+    };
+    claims.iter().filter(is_tied).map(|it| format!("{}.{}", it.service, it.slot)).collect()
+}
+
 fn judge(
     state: &State,
-    node: NodeId,
+    (node, name): (NodeId, &str),
     held: Option<&HeldVolume>,
     claims: &[&Arc<Claim>],
 ) -> VolumeState {
@@ -132,7 +196,8 @@ fn judge(
         Some(Away::Drained | Away::Paused) | None => {}
     }
     let drained = matches!(Away::of(state.node(node).map(Arc::as_ref)), Some(Away::Drained));
-    if held.is_some_and(|it| it.missing) {
+    let copy = state.data().claimed_copy(node, name);
+    if held.is_some_and(|it| it.missing) || copy.is_some_and(|it| state.data().is_missing(&it)) {
         VolumeState::Missing
     } else if claims.iter().any(runs) {
         VolumeState::InUse
@@ -182,6 +247,8 @@ mod tests {
             owners: Vec::new(),
             last_use: None,
             state: VolumeState::Unused,
+            standing: None,
+            tied: Vec::new(),
         };
         let rows = [row(1, "a", "db"), row(2, "b", "db"), row(2, "b", "web")];
         assert_eq!(find(&rows, "web").unwrap(), &rows[2]);

@@ -14,6 +14,7 @@ mod rules;
 mod source;
 pub(crate) mod traefik_file;
 mod tree;
+mod volume_groups;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,11 +165,12 @@ impl Project {
 
     /// Converts the files to a stack of this name. The log collects faults.
     pub(crate) fn stack(&self, name: &str, outside: &Outside<'_>, log: &Diagnostics) -> Stack {
-        let stack = match self {
+        let mut stack = match self {
             Self::Compose(root) => compose::stack(root, name, outside, log),
             Self::Kubernetes(documents) => kubernetes::stack(documents, name, log),
         };
         check_dependencies(&stack.services, log);
+        volume_groups::label(&mut stack.services);
         stack
     }
 }

@@ -1,298 +1,347 @@
-//! Claims: a task that runs with a volume ties its place in the service to the volume's node.
+//! Writes the claims: a task that gets a node ties its slot to the volumes of that node.
 //!
-//! Claims are made from what runs, so services of earlier releases get theirs without a restart.
-//! They outlive their service, which finds its data when it is created again. A task whose data is
-//! on a silent node is neither replaced nor stopped: nothing else could serve in its place, and a
-//! moment without a network must not restart a database.
+//! A claim is made with the assignment, so that the next task that shares the volume finds it, and ends again if no task ever
+//! ran. Tasks of earlier releases get theirs where they run, without a restart. Claims outlive their service, which finds its
+//! data when it is created again. What follows from claims is in `state/data` and [`data`](super::data).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::facts::VersionFacts;
+use super::data::{must_leave, tied_volumes};
 use super::pass::Pass;
 use super::service_plan::{PlannedTask, ServicePlan};
-use crate::domain::node::{Availability, Reachability};
-use crate::domain::policy::UpdateOrder;
+use crate::domain::claim::{ClaimRole, Presence, is_same_host};
+use crate::domain::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::task::Slot;
-use crate::domain::volume::{HeldVolume, Tie, volume_name};
-use crate::domain::{Claim, Format, Meta, Node, NodeId, ServiceSpec, Task, TaskState};
-use crate::state::Expect;
+use crate::domain::volume_mount::{Tie, TiedVolume};
+use crate::domain::{Claim, ClaimId, Format, Node, NodeId, Task, TaskState};
+use crate::state::data::ClaimTable;
+use crate::state::data::copies::CurrentCopy;
+use crate::state::{Expect, View};
 
-/// The claims of a service, as a pass leaves them.
-#[derive(Debug, Default)]
-pub(super) struct ServiceClaims {
-    /// Whether two tasks of one place must never run at a time, as both would write to its volume,
-    /// or as the user said so.
-    pub(super) writes_alone: bool,
-    rows: Vec<PlannedClaim>,
-    /// Claims to delete.
-    void: Vec<Arc<Claim>>,
-}
-
+/// All claims, as a pass leaves them.
 #[derive(Debug)]
-struct PlannedClaim {
-    claim: Arc<Claim>,
-    /// The precondition of the claim's change, if it changed.
-    expect: Option<Expect>,
+pub(super) struct PlannedClaims {
+    pub(super) table: ClaimTable,
+    /// The claims that the pass has touched; `None` for those that it deletes.
+    touched: BTreeMap<ClaimId, Option<Arc<Claim>>>,
+    format: Format,
 }
 
-/// A volume that a task of one place in the service mounts, and on whose node it depends.
-#[derive(Clone, Debug)]
-pub(super) struct TiedVolume {
-    pub(super) tie: Tie,
-    /// The volume's name as the spec has it.
-    pub(super) source: String,
-    /// The volume's name on its node.
-    pub(super) name: String,
-}
-
-impl ServiceClaims {
-    pub(super) fn load(pass: &Pass<'_>, service: &str) -> Self {
-        if !pass.format().has(Format::CLAIMS) {
-            return Self::default();
-        }
-        let row = |claim: &Arc<Claim>| PlannedClaim { claim: Arc::clone(claim), expect: None };
-        Self { rows: pass.view.claims_of(service).map(row).collect(), ..Self::default() }
-    }
-
-    fn place(&self, slot: Slot, source: &str) -> Result<usize, usize> {
-        self.rows.binary_search_by(|PlannedClaim { claim, .. }| {
-            (claim.slot, claim.source.as_str()).cmp(&(slot, source))
-        })
-    }
-
-    /// The claim of a place in the service on a volume.
-    pub(super) fn get(&self, slot: Slot, source: &str) -> Option<&Arc<Claim>> {
-        self.place(slot, source).ok().map(|place| &self.rows[place].claim)
+impl PlannedClaims {
+    pub(super) fn new(view: &View) -> Self {
+        Self { table: view.claim_table.clone(), touched: BTreeMap::new(), format: view.format() }
     }
 
     fn put(&mut self, claim: Claim) {
-        match self.place(claim.slot, &claim.source) {
-            Ok(place) => {
-                let row = &mut self.rows[place];
-                if row.expect.is_none() {
-                    row.expect = Some(Expect::At(claim.meta.revision));
-                }
-                row.claim = Arc::new(claim);
-            }
-            Err(place) => {
-                let expect = Some(Expect::Absent);
-                self.rows.insert(place, PlannedClaim { claim: Arc::new(claim), expect });
-            }
-        }
+        let claim = Arc::new(claim.in_format(self.format));
+        self.table.insert(Arc::clone(&claim));
+        self.touched.insert(claim.id, Some(claim));
     }
 
-    /// Deletes a claim, as its volume holds no data of its node.
-    fn avoid(&mut self, slot: Slot, source: &str) {
-        if let Ok(place) = self.place(slot, source) {
-            self.void.push(self.rows.remove(place).claim);
-        }
+    fn delete(&mut self, claim: &Claim) {
+        self.table.remove(claim);
+        self.touched.insert(claim.id, None);
     }
 
-    /// The claims to delete.
-    pub(super) fn void(&self) -> impl Iterator<Item = &Arc<Claim>> {
-        self.void.iter()
+    /// The stored claims to delete.
+    pub(super) fn deleted<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a Arc<Claim>> {
+        let ids = self.touched.iter().filter(|(_, claim)| claim.is_none());
+        ids.filter_map(|(id, _)| view.claims.get(id))
     }
 
-    /// Whether the data of a place in the service lies on a node.
-    fn lies_on(&self, slot: Slot, node: NodeId) -> bool {
-        let first = self.rows.partition_point(|row| row.claim.slot < slot);
-        let claims = self.rows[first..].iter().map(|row| &row.claim);
-        claims.take_while(|claim| claim.slot == slot).any(|it| it.node == node && !it.detached)
-    }
-
-    /// The claims that the pass made or changed.
-    pub(super) fn changes(&self) -> impl Iterator<Item = (&Arc<Claim>, Expect)> {
-        self.rows.iter().filter_map(|row| Some((&row.claim, row.expect?)))
+    /// The claims to write, with their preconditions.
+    pub(super) fn written<'a>(
+        &'a self,
+        view: &'a View,
+    ) -> impl Iterator<Item = (&'a Arc<Claim>, Expect)> {
+        self.touched.values().flatten().filter_map(|claim| match view.claims.get(&claim.id) {
+            Some(stored) => (stored != claim).then_some((claim, Expect::At(stored.meta.revision))),
+            None => Some((claim, Expect::Absent)),
+        })
     }
 }
 
-/// The volumes on whose node a task of a place in the service depends, if the state has claims.
-pub(super) fn tied_volumes(
-    pass: &Pass<'_>,
-    plan: &ServicePlan,
-    facts: &VersionFacts,
-    slot: Slot,
-) -> Vec<TiedVolume> {
-    if facts.ties.is_empty() || !pass.format().has(Format::CLAIMS) {
-        return Vec::new();
-    }
-    let tied = |(tie, source): &(Tie, String)| {
-        let name = volume_name(source, &plan.service.name, slot)?;
-        Some(TiedVolume { tie: *tie, source: source.clone(), name })
-    };
-    facts.ties.iter().filter_map(tied).collect()
+fn own_claims(pass: &Pass<'_>, plan: &ServicePlan) -> Vec<Arc<Claim>> {
+    pass.claims.table.of_service(&plan.service.name).cloned().collect()
 }
 
-/// The ties of a spec's mounts, without those that are none.
-pub(super) fn ties(spec: &ServiceSpec) -> Vec<(Tie, String)> {
-    let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
-    let ties = mounts.map(|mount| (Tie::of(mount, &spec.labels), mount.source.clone()));
-    ties.filter(|(tie, _)| *tie != Tie::Free).collect()
-}
-
-/// Whether two tasks of one place must never run at a time: as the service runs at most once, or as
-/// they could write to the same files: by the
-/// current version, or by an earlier one whose containers still run.
-pub(super) fn writes_alone(pass: &Pass<'_>, plan: &ServicePlan) -> bool {
-    let writes = |spec: &ServiceSpec| {
-        let mut mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
-        mounts.any(|mount| Tie::of(mount, &spec.labels) == Tie::Binds)
-    };
-    let of_before = |it: &PlannedTask| {
-        let is_earlier = it.task.spec != plan.service.current && !it.gone && it.task.may_run();
-        let version = || pass.view.spec(plan.service.id, it.task.spec);
-        is_earlier && version().is_some_and(|version| writes(&version.spec))
-    };
-    plan.spec.is_once()
-        || pass.format().has(Format::CLAIMS)
-            && !plan.spec.is_attachment()
-            && (writes(&plan.spec) || plan.members.iter().any(of_before))
-}
-
-/// Makes the claims of running tasks, and lets claims follow their data.
+/// Brings the claims of a service up to date with its tasks and their nodes.
 pub(super) fn decide(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
-    let is_excluded = plan.service.removing || plan.spec.is_attachment();
-    if is_excluded || !pass.format().has(Format::CLAIMS) {
+    if !plan.has_volumes {
         return;
     }
-    recognise(pass, plan);
+    recognise_hosts(pass, plan);
+    for claim in own_claims(pass, plan) {
+        take_over(pass, &claim);
+    }
     for slot in plan.slots() {
-        let runs = |it: &&PlannedTask| it.is_live() && it.task.status.state == TaskState::Running;
-        let Some(task) = plan.members[slot].iter().rfind(runs).map(|it| Arc::clone(&it.task))
-        else {
-            continue;
+        let is_placed = |member: &usize| {
+            plan.members[*member].is_live() && plan.members[*member].node().is_some()
         };
-        let Some(node) = task.node.and_then(|id| pass.roster.get(id)).map(Arc::clone) else {
+        if let Some(newest) = slot.clone().rev().find(is_placed).filter(|_| !plan.service.removing)
+        {
+            let task = Arc::clone(&plan.members[newest].task);
+            claim_volumes(pass, plan, &task, DataOrigin::Existing);
+        }
+        confirm(pass, &plan.service.name, &plan.members[slot.clone()]);
+        for member in slot {
+            tell_volumes(pass, plan, member);
+        }
+    }
+    drop_stray_claims(pass, plan);
+}
+
+/// Makes the claims of a task that has just got its node.
+pub(super) fn reserve(pass: &mut Pass<'_>, plan: &mut ServicePlan, member: usize) {
+    let task = Arc::clone(&plan.members[member].task);
+    claim_volumes(pass, plan, &task, DataOrigin::Empty);
+    tell_volumes(pass, plan, member);
+}
+
+/// Lets the slot of a task claim its volumes on the task's node. `origin` is [`DataOrigin::Empty`] for a task that is assigned
+/// at this moment, which may replace a claim that was given up.
+fn claim_volumes(pass: &mut Pass<'_>, plan: &mut ServicePlan, task: &Task, origin: DataOrigin) {
+    let Some(node) = task.node.and_then(|id| pass.roster.get(id)).map(Arc::clone) else { return };
+    let is_new = origin == DataOrigin::Empty;
+    for volume in tied_volumes(pass, plan, task) {
+        let data = pass.data();
+        let own = data.claims.find((&plan.service.name, task.slot), &volume.name).cloned();
+        let held = data.reported(node.id, &volume.name);
+        if held.is_some_and(|it| it.share) {
+            own.inspect(|claim| pass.claims.delete(claim));
             continue;
+        }
+        let has_data =
+            held.is_some_and(|it| !it.empty) && data.other_copy(node.id, &volume.name).is_none();
+        // A follower goes by the stored claims, whichever services this pass looks at.
+        let is_written =
+            pass.view.data().is_written(&volume.name) || is_new && data.is_written(&volume.name);
+        let role = match volume.tie {
+            Tie::Shared | Tie::Binds => ClaimRole::Writer,
+            Tie::Guessed | Tie::Reads if is_written => continue,
+            Tie::Reads if has_data => ClaimRole::Reader,
+            Tie::Guessed | Tie::Prefers if task.status.state == TaskState::Running => {
+                ClaimRole::Replaceable
+            }
+            Tie::Free | Tie::Prefers | Tie::Guessed | Tie::Reads => continue,
         };
-        let facts = plan.facts(pass, task.spec);
-        for volume in tied_volumes(pass, plan, &facts, task.slot) {
-            keep(pass, plan, (task.as_ref(), node.as_ref()), volume);
+        let stays = |claim: &Arc<Claim>| match claim.detached {
+            true => !is_new && (role == ClaimRole::Writer || task.meta.created_at < claim.since),
+            false => {
+                let is_there = claim.node == node.id || role == ClaimRole::Writer;
+                claim.is_in_maintenance() || data.role(claim) == role && is_there
+            }
+        };
+        if !own.as_ref().is_some_and(stays) {
+            let origin = if has_data { DataOrigin::Existing } else { origin };
+            let place = NewClaim {
+                service: &plan.service.name,
+                slot: task.slot,
+                volume: &volume,
+                node: &node,
+            };
+            put_claim(pass, &place, own.as_deref(), (role, origin));
         }
     }
 }
 
-/// Makes or changes the claim on a volume with which a task runs on a node.
-fn keep(
+/// The subject of a claim.
+struct NewClaim<'a> {
+    service: &'a str,
+    slot: Slot,
+    volume: &'a TiedVolume,
+    node: &'a Node,
+}
+
+fn put_claim(
     pass: &mut Pass<'_>,
-    plan: &mut ServicePlan,
-    (task, node): (&Task, &Node),
-    volume: TiedVolume,
+    new: &NewClaim<'_>,
+    own: Option<&Claim>,
+    (role, origin): (ClaimRole, DataOrigin),
 ) {
-    let is_share = |it: &HeldVolume| it.name == volume.name && it.share;
-    if node.volumes().iter().any(is_share) {
-        return plan.claims.avoid(task.slot, &volume.source);
-    }
-    let since = task.meta.created_at;
-    let Some(known) = plan.claims.get(task.slot, &volume.source) else {
-        let claim = Claim {
-            id: pass.ids.claim(),
-            meta: Meta::default(),
-            service: plan.service.name.clone(),
-            slot: task.slot,
-            source: volume.source,
-            node: node.id,
-            host: String::new(),
-            engine: String::new(),
-            volume: volume.name,
-            generation: 1,
-            since,
-            detached: false,
-            standby: None,
-            switch: None,
-        };
-        plan.claims.put(claim.on(node));
-        return;
+    let NewClaim { service, slot, volume, node } = *new;
+    let id = own.map_or_else(|| pass.ids.claim(), |it| it.id);
+    let first = Claim {
+        source: volume.source.clone(),
+        since: pass.now,
+        ..Claim::new(id, (service, slot), &volume.name, node)
     };
-    let is_there = known.node == node.id;
-    // A task that was created before the data moved, or was given up, says nothing new.
-    let is_old = since < known.since && (is_there || !known.detached);
-    if is_old || is_there && !known.detached && known.volume == volume.name {
-        return;
-    }
-    let moved = Claim { volume: volume.name, ..known.moved(node, since) };
-    plan.claims.put(moved);
-}
-
-/// Lets claims follow a host that has left the cluster and joined again. Copies of one machine may
-/// have engines with one id, so the name counts, too.
-fn recognise(pass: &Pass<'_>, plan: &mut ServicePlan) {
-    let is_lost =
-        |claim: &Claim| pass.roster.place(claim.node).is_none() && !claim.engine.is_empty();
-    let lost: Vec<_> =
-        plan.claims.rows.iter().map(|row| &row.claim).filter(|it| is_lost(it)).collect();
-    let mut found = Vec::new();
-    for claim in lost {
-        let has = |node: &&Arc<Node>| {
-            node.description.as_ref().is_some_and(|it| it.engine.id == claim.engine)
-                && node.title() == claim.host
-                && node.volumes().iter().any(|it| it.name == claim.volume)
-        };
-        let mut nodes = pass.roster.iter().filter(has);
-        if let (Some(node), None) = (nodes.next(), nodes.next()) {
-            found.push(claim.moved(node, claim.since));
+    let mut claim = match own {
+        None => first,
+        Some(own) if own.detached => own.moved(node, pass.now),
+        Some(own) if own.node == node.id => own.clone(),
+        // What the slot had elsewhere was not the volume's data, so nothing is superseded.
+        Some(own) => Claim {
+            meta: own.meta,
+            source: own.source.clone(),
+            generation: own.generation,
+            superseded: own.superseded.clone(),
+            ..first
+        },
+    };
+    claim.role = Some(role);
+    match pass
+        .data()
+        .claimed_copy(node.id, &volume.name)
+        .filter(|it| it.data_set().is_some() || it.standby().is_some())
+    {
+        Some(copy) => join(&mut claim, &copy),
+        None if role == ClaimRole::Replaceable => claim.data_set = None,
+        None => {
+            claim.data_set = Some(DataSet::new(origin, pass.ids.bytes()));
+            let is_empty = origin == DataOrigin::Empty;
+            claim.presence = if is_empty { Presence::Reserved } else { Presence::Used };
         }
     }
-    found.into_iter().for_each(|claim| plan.claims.put(claim));
+    pass.claims.put(claim);
 }
 
-/// Whether a task stays on its silent node, as its data is there and nowhere else.
-pub(super) fn stays(pass: &Pass<'_>, plan: &mut ServicePlan, task: &Task) -> bool {
-    let facts = plan.facts(pass, task.spec);
-    let volumes = tied_volumes(pass, plan, &facts, task.slot);
-    if volumes.is_empty() {
-        return false;
+/// Makes a claim say of its copy what the others on it say.
+fn join(claim: &mut Claim, copy: &CurrentCopy) {
+    claim.data_set = copy.data_set();
+    claim.presence = copy.presence();
+    claim.standby = copy.standby().cloned();
+}
+
+/// Completes a claim of an earlier format.
+fn take_over(pass: &mut Pass<'_>, claim: &Claim) {
+    if claim.role.is_some() || !pass.view.format().has(Format::DATA_SETS) {
+        return;
     }
-    let Some(node) = task.node.and_then(|id| pass.roster.get(id)) else { return false };
-    let lies_there = |volume: &TiedVolume| {
-        let claim = plan.claims.get(task.slot, &volume.source);
-        volume.tie.is_firm() && claim.is_some_and(|it| it.node == node.id && !it.detached)
+    let data = pass.data();
+    let role = data.role(claim);
+    let known = data.claimed_copy(claim.node, &claim.volume).and_then(|it| it.data_set());
+    let standby = claim.standby.clone().map(|it| match pass.roster.get(it.node) {
+        Some(node) => it.on(node),
+        None => it,
+    });
+    let mut new = || DataSet::new(DataOrigin::Existing, pass.ids.bytes());
+    let data_set = known.or_else(|| (role > ClaimRole::Replaceable).then(&mut new));
+    pass.claims.put(Claim { role: Some(role), data_set, standby, ..claim.clone() });
+}
+
+/// Notes that the node of a slot's tasks has their volumes.
+fn confirm(pass: &mut Pass<'_>, service: &str, members: &[PlannedTask]) {
+    let Some(slot) = members.first().map(|it| it.task.slot) else { return };
+    let claims = pass.claims.table.of_slot(service, slot);
+    let claims: Vec<_> =
+        claims.filter(|it| !it.detached && it.presence < Presence::Reported).cloned().collect();
+    for claim in claims {
+        let mut tasks =
+            members.iter().map(|it| &it.task).filter(|it| it.node == Some(claim.node)).peekable();
+        // A report of a node concerns only the services with tasks there.
+        if tasks.peek().is_none() {
+            continue;
+        }
+        let has_run = |task: &Arc<Task>| {
+            let has_exited =
+                task.status.container.as_ref().is_some_and(|it| it.exit_code.is_some());
+            let is_since = task.volumes.iter().any(|it| Some(it.data_set) == claim.data_set);
+            is_since
+                && (has_exited
+                    || matches!(task.status.state, TaskState::Running | TaskState::Complete))
+        };
+        let held = pass.data().reported(claim.node, &claim.volume);
+        let is_used = claim.presence > Presence::Reserved || tasks.any(has_run);
+        let presence = match held {
+            Some(held) if is_used || !held.empty => Presence::Reported,
+            _ if is_used => Presence::Used,
+            _ => Presence::Reserved,
+        };
+        if presence != claim.presence {
+            pass.claims.put(Claim { presence, ..Claim::clone(&claim) });
+        }
+    }
+}
+
+/// Tells the node of a live task which data its volumes hold.
+fn tell_volumes(pass: &mut Pass<'_>, plan: &mut ServicePlan, member: usize) {
+    let task = Arc::clone(&plan.members[member].task);
+    let Some(node) = task.node.filter(|_| plan.members[member].is_live()) else { return };
+    let told = |volume: TiedVolume| {
+        let copy = pass.data().claimed_copy(node, &volume.name)?;
+        let must_exist = volume.tie.needs_current_copy() && copy.presence() > Presence::Reserved;
+        Some(TaskVolume { name: volume.name, data_set: copy.data_set()?, must_exist })
     };
-    node.status.reachability == Reachability::Unreachable
-        && node.spec.availability != Availability::Drain
-        && volumes.iter().any(lies_there)
-}
-
-/// Whether the data of a task has left its node, or was given up there.
-pub(super) fn has_left(pass: &Pass<'_>, plan: &mut ServicePlan, task: &Task) -> bool {
-    let facts = plan.facts(pass, task.spec);
-    let volumes = tied_volumes(pass, plan, &facts, task.slot);
-    volumes.iter().filter(|it| it.tie.is_firm()).any(|volume| {
-        plan.claims.get(task.slot, &volume.source).is_some_and(|claim| {
-            let is_there = task.node == Some(claim.node);
-            task.meta.created_at < claim.since && is_there == claim.detached
-        })
-    })
-}
-
-/// Whether an earlier task of a place may still write where the next one will: the next one waits
-/// for its end, however long that takes.
-pub(super) fn is_written<'m>(
-    pass: &Pass<'_>,
-    plan: &ServicePlan,
-    members: impl IntoIterator<Item = &'m PlannedTask>,
-) -> bool {
-    plan.claims.writes_alone
-        && members.into_iter().filter(|it| !it.gone).any(|it| {
-            let task = &it.task;
-            let stops = task.may_run() && task.desired > TaskState::Running;
-            let may_return =
-                |id| pass.roster.place(id).is_some() && plan.claims.lies_on(task.slot, id);
-            let is_there = |id| pass.roster.is_reachable(id) || may_return(id);
-            stops && (task.node.is_some_and(is_there) || plan.fences.hold(task.id))
-        })
-}
-
-/// The message of an update that begins; it says if the wish to start new tasks first cannot be
-/// met.
-pub(super) fn begun(plan: &ServicePlan) -> String {
-    let order = plan.spec.update_config.as_ref().and_then(|it| it.order);
-    let mut message = "update in progress".to_owned();
-    if plan.claims.writes_alone && order == Some(UpdateOrder::StartFirst) {
-        message.push_str(match plan.spec.is_once() {
-            true => "; old tasks stop first, as the service runs at most once",
-            false => "; old tasks stop first, as both would write to its volume",
-        });
+    let volumes: Vec<_> = tied_volumes(pass, plan, &task).into_iter().filter_map(told).collect();
+    let data = |all: &[TaskVolume]| all.iter().map(|it| it.data_set).collect::<Vec<_>>();
+    if data(&volumes) != data(&task.volumes) && !must_leave(pass, plan, &task) {
+        plan.edit(pass, member, |task| task.volumes = volumes);
     }
-    message
+}
+
+/// Deletes what a reader claimed on other nodes before the volume had a writer.
+fn drop_stray_claims(pass: &mut Pass<'_>, plan: &ServicePlan) {
+    for claim in own_claims(pass, plan) {
+        let stored = pass.view.data();
+        let is_stray =
+            || stored.is_written(&claim.volume) && !stored.is_written_on(claim.node, &claim.volume);
+        let follows = || {
+            let volumes = plan.spec.tied_volumes(claim.slot);
+            !volumes.iter().any(|it| it.name == claim.volume && it.tie == Tie::Prefers)
+        };
+        if !claim.detached
+            && pass.data().role(&claim) < ClaimRole::Writer
+            && is_stray()
+            && follows()
+        {
+            pass.claims.delete(&claim);
+        }
+    }
+}
+
+/// Ends the claims that were made for tasks of which none has run or can have: the next task may go anywhere.
+pub(super) fn release(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
+    if !plan.has_volumes {
+        return;
+    }
+    let is_reserved = |it: &Arc<Claim>| it.presence == Presence::Reserved && !it.detached;
+    for claim in own_claims(pass, plan).into_iter().filter(is_reserved) {
+        let may_start = |it: &PlannedTask| {
+            let is_told =
+                it.task.status.state > TaskState::Assigned || pass.roster.is_reachable(claim.node);
+            (it.task.slot, it.task.node) == (claim.slot, Some(claim.node))
+                && it.task.may_run()
+                && (is_told || it.is_live())
+        };
+        if plan.members.iter().any(may_start) {
+            continue;
+        }
+        if claim.generation == 1 {
+            pass.claims.delete(&claim);
+        } else {
+            // The slot still must not return to the data that was given up before.
+            let since = claim.superseded.iter().map(|it| it.until).max().unwrap_or_default();
+            pass.claims.put(Claim { detached: true, since, standby: None, ..Claim::clone(&claim) });
+        }
+    }
+}
+
+/// Lets claims follow a host that has left the cluster and joined again, or was a manager before a restore.
+fn recognise_hosts(pass: &mut Pass<'_>, plan: &ServicePlan) {
+    let is_gone = |node: NodeId| pass.roster.place(node).is_none();
+    let find = |host: &str, engine: &str| {
+        let mut nodes = pass.roster.iter().filter(|node| is_same_host(node, (host, engine)));
+        nodes.next().filter(|_| nodes.next().is_none()).map(Arc::clone)
+    };
+    let followed = plan.facts_of_current().ties.iter().filter(|it| !it.tie.is_writer());
+    let followed: Vec<_> = followed.filter_map(|it| it.common_name(&plan.service.name)).collect();
+    let of_others = followed.iter().flat_map(|volume| pass.claims.table.on_volume(volume));
+    let mut found = Vec::new();
+    for claim in pass.claims.table.of_service(&plan.service.name).chain(of_others) {
+        let has_volume = |node: &Arc<Node>| pass.data().reported(node.id, &claim.volume).is_some();
+        if is_gone(claim.node)
+            && let Some(node) = find(&claim.host, &claim.engine).filter(has_volume)
+        {
+            // The claims of other services on the copy follow, too.
+            let all = pass.claims.table.on_copy(claim.node, &claim.volume);
+            found.extend(all.map(|it| Claim { node: node.id, ..Claim::clone(it) }));
+        } else if let Some(standby) = claim.standby.as_ref().filter(|it| is_gone(it.node))
+            && let Some(node) = find(&standby.host, &standby.engine)
+        {
+            found.push(Claim { standby: Some(standby.clone().on(&node)), ..Claim::clone(claim) });
+        }
+    }
+    found.into_iter().for_each(|claim| pass.claims.put(claim));
 }

@@ -4,6 +4,7 @@
 //! repeats a run nor forgets one. After an outage, all times that have passed make one run.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::global::qualifies;
 use super::job;
@@ -22,6 +23,7 @@ const RUNS_KEPT: usize = 20;
 pub(super) fn decide(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
     // The labels were checked when the service was written.
     let Ok(Some(schedule)) = JobSchedule::of(&plan.spec) else { return };
+    replace_waiting(pass, plan);
     let mut log = plan.service.log.clone();
     let is_empty = plan.spec.mode.extent().is_some_and(|extent| extent.total == 0);
     let text = if schedule.suspended || is_empty { "" } else { schedule.text.as_str() };
@@ -51,6 +53,16 @@ pub(super) fn decide(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
     forget(pass, plan);
     let open: Vec<u64> = plan.service.log.open().map(|run| run.number).collect();
     job::fill(pass, plan, &open);
+}
+
+/// Lets a task that has found no node make way for one of the current version, whose constraints or volumes may be repaired.
+fn replace_waiting(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
+    for member in 0..plan.members.len() {
+        let task = Arc::clone(&plan.members[member].task);
+        if plan.members[member].waits() && plan.is_outdated(pass, &task) {
+            plan.want(pass, member, TaskState::Shutdown);
+        }
+    }
 }
 
 /// Begins a run if one is due or a user asks for it.
@@ -132,7 +144,7 @@ fn goes_on(pass: &Pass<'_>, plan: &mut ServicePlan, run: &JobTurn) -> bool {
             !(1..=last).map(Slot::Number).all(|slot| is_over(&slot))
         }
         None => pass.roster.iter().any(|node| {
-            let has_place = node.meta.created_at <= run.began && qualifies(node, &facts);
+            let has_place = node.meta.created_at <= run.began && qualifies(pass, node, &facts);
             has_place && !is_over(&Slot::Node(node.id))
         }),
     }

@@ -2,11 +2,12 @@
 //! saves work and never alters the result.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::idle::IdleServices;
 use super::pass::Pass;
 use super::service_plan::ServicePlan;
-use crate::domain::{Network, NodeId, ServiceId, Timestamp};
+use crate::domain::{Network, NodeId, ServiceId, SpecVersion, Timestamp};
 use crate::state::{Event, EventKind, Object, ObjectKey, View};
 
 /// The objects that a pass must look at.
@@ -39,6 +40,7 @@ impl Dirty {
     #[must_use]
     pub fn from_events(view: &View, events: &[Event]) -> Self {
         let mut dirty = Self::none();
+        readers_of_changed_volumes(view, events).for_each(|id| dirty.mark(ObjectKey::Service(id)));
         for event in events.iter().filter(|event| !is_cursor(event)) {
             dirty.mark(match &event.object {
                 Object::Cluster(_) => ObjectKey::Cluster,
@@ -92,6 +94,30 @@ impl Dirty {
             }
         }
     }
+}
+
+/// The services that may mount a volume whose claims have changed: readers have no claims of their own.
+fn readers_of_changed_volumes<'a>(
+    view: &'a View,
+    events: &'a [Event],
+) -> impl Iterator<Item = ServiceId> + 'a {
+    let of_claim = |event: &'a Event| match &event.object {
+        Object::Claim(claim) => Some(claim.volume.as_str()),
+        _ => None,
+    };
+    let volumes: BTreeSet<&str> = events.iter().filter_map(of_claim).collect();
+    let versions = (!volumes.is_empty()).then(|| view.specs.values()).into_iter().flatten();
+    let may_mount = move |version: &&Arc<SpecVersion>| {
+        let mut mounts = version.spec.task_template.containers().flat_map(|it| &it.mounts);
+        mounts.any(|it| {
+            let before_template = it.source.split_once("{{").map(|(start, _)| start);
+            before_template.map_or_else(
+                || volumes.contains(it.source.as_str()),
+                |start| volumes.range(start..).next().is_some_and(|name| name.starts_with(start)),
+            )
+        })
+    };
+    versions.filter(may_mount).map(|version| version.service)
 }
 
 /// Whether the event only moved a network's address cursor, which concerns no service.

@@ -2,7 +2,7 @@
 //! longer qualifies. The orchestrators replace them in the same pass (Docker skips the restart
 //! delay then, too). Tasks on a node that was given up become orphaned.
 //!
-//! A task whose data is on a silent node stays there: see `claims`.
+//! A task whose data is on a silent node stays there: see `data`.
 //!
 //! A drained node still works: with start-first, a task there continues until its successor has
 //! served elsewhere for the monitor time.
@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claims;
+use super::data;
 use super::liveness;
 use super::moves;
 use super::pass::Pass;
@@ -36,7 +36,7 @@ pub(super) fn decide(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
         };
         let (Some(id), number) = (task.node.or(pinned), task.spec) else { continue };
         let live = task.is_live();
-        let waits_there = claims::stays(pass, plan, &task);
+        let waits_there = data::stays(pass, plan, &task);
         let may_run = waits_there || plan.fences.hold(task.id);
         if task.node.is_some() && liveness::is_given_up(pass, id) && !may_run {
             let now = pass.now;
@@ -56,8 +56,11 @@ pub(super) fn decide(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
             // Tasks on a paused node stay, as in Docker.
             let is_paused = node.is_some_and(|node| node.spec.availability == Availability::Pause);
             let stays = allows(current) || pinned.is_none() && (is_paused || allows(number));
-            let stays = stays && !claims::has_left(pass, plan, &task);
-            if !stays && !is_awaiting_successor(pass, plan, place) {
+            let is_excluded =
+                pinned.is_some() && data::excludes(pass, &plan.facts(pass, current), id);
+            let lacks_data = is_excluded && (number != current || task.node.is_none())
+                || data::must_leave(pass, plan, &task);
+            if lacks_data || !stays && !is_awaiting_successor(pass, plan, place) {
                 plan.want(pass, place, TaskState::Shutdown);
             }
         }

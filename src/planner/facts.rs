@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use super::claims::ties;
 use crate::domain::service::VersionNumber;
 use crate::domain::versions::Likeness;
-use crate::domain::volume::Tie;
+use crate::domain::volume_mount::TiedSource;
 use crate::domain::{ServiceSpec, SpecVersion};
 use crate::state::View;
 use crate::state::filter::Demand;
@@ -19,7 +18,7 @@ pub(super) struct VersionFacts {
     /// What the version asks of its nodes.
     pub(super) demand: Demand,
     /// How its named volumes tie a task to a node, without those that do not.
-    pub(super) ties: Vec<(Tie, String)>,
+    pub(super) ties: Vec<TiedSource>,
 }
 
 impl VersionFacts {
@@ -29,7 +28,7 @@ impl VersionFacts {
             number: version.number,
             likeness: Likeness::between(spec, current),
             demand: Demand::new(view, spec, current),
-            ties: ties(spec),
+            ties: spec.tied_sources(&current.labels),
         }
     }
 }

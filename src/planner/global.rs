@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use super::data;
 use super::facts::VersionFacts;
 use super::pass::Pass;
 use super::restart::{SlotNeed, is_postponed, refill, standing};
@@ -39,7 +40,8 @@ fn fill(pass: &mut Pass<'_>, plan: &mut ServicePlan, (run, until): (u64, Option<
     for place in 0..pass.roster.len() {
         let node = pass.roster.at(place);
         let id = node.id;
-        if !qualifies(node, &facts) || until.is_some_and(|until| node.meta.created_at > until) {
+        if !qualifies(pass, node, &facts) || until.is_some_and(|until| node.meta.created_at > until)
+        {
             continue;
         }
         let members = slots.remove(&id).unwrap_or_default();
@@ -56,10 +58,11 @@ fn fill(pass: &mut Pass<'_>, plan: &mut ServicePlan, (run, until): (u64, Option<
 }
 
 /// Whether a node gets a task of a global service now.
-pub(super) fn qualifies(node: &Node, facts: &VersionFacts) -> bool {
+pub(super) fn qualifies(pass: &Pass<'_>, node: &Node, facts: &VersionFacts) -> bool {
     let demand = &facts.demand;
     node.takes_tasks()
         && demand.allows(node)
         && demand.runs_on(node)
         && node.spec.is_tolerated_by(&demand.spec)
+        && !data::excludes(pass, facts, node.id)
 }

@@ -12,7 +12,7 @@ use crate::domain::{
     Format, Node, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState,
 };
 
-use super::claims::ties;
+use super::data::has_volumes;
 use super::pass::Pass;
 
 type Specs<'a> = dyn Iterator<Item = (&'a (ServiceId, VersionNumber), &'a Arc<SpecVersion>)> + 'a;
@@ -63,7 +63,7 @@ impl<'a> IdleServices<'a> {
             && spec.replicas() == Some(count)
             && versions == 1 + usize::from(service.previous.is_some())
             && !is_constrained(spec)
-            && ties(spec).is_empty()
+            && !has_volumes(pass, service, spec)
             && is_update_over(service)
             && has_addresses(pass, service, spec)
     }

@@ -38,7 +38,7 @@ impl IdSource {
         ClaimId::from_bytes(self.bytes())
     }
 
-    fn bytes(&mut self) -> [u8; 16] {
+    pub(super) fn bytes(&mut self) -> [u8; 16] {
         self.high = self.high.wrapping_add(GOLDEN);
         self.low = self.low.wrapping_add(GOLDEN.rotate_left(17) | 1);
         let mut bytes = [0; 16];

@@ -19,6 +19,7 @@ mod allocate;
 mod attachment;
 mod claims;
 mod clock;
+mod data;
 mod dirty;
 mod drain;
 mod facts;
@@ -201,11 +202,12 @@ const CLUSTER_STEPS: [fn(&mut Pass<'_>); 5] =
     [liveness::decide, membership::decide, former::decide, format::decide, rotation::decide];
 
 /// Steps about one service: the tasks that it should have.
-const SERVICE_STEPS: [fn(&mut Pass<'_>, &mut ServicePlan); 17] = [
+const SERVICE_STEPS: [fn(&mut Pass<'_>, &mut ServicePlan); 18] = [
     claims::decide,
     fence::decide,
     scale::decide,
     drain::decide,
+    claims::release,
     places::decide,
     fallback::decide,
     job::decide,

@@ -37,7 +37,7 @@ fn forget(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
         let takes = |id| pass.roster.get(id).is_some_and(|node| node.takes_tasks());
         let live = plan.members.iter().filter(|it| it.is_live() && it.task.slot == order.slot);
         // Two tasks of such a service must not run at a time.
-        let may_move = order.to.is_some_and(takes) && !plan.claims.writes_alone;
+        let may_move = order.to.is_some_and(takes) && !plan.writes_alone;
         may_move && live.filter(|it| is_leaving(plan, &it.task)).count() > 0
     };
     let stays = |order: &&PlaceOrder| order.wish != PlaceWish::Move || goes_on(order);

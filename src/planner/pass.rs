@@ -13,18 +13,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::addresses::Given;
+use super::claims::PlannedClaims;
 use super::ids::IdSource;
 use super::noted_services::NotedServices;
 use super::schedule::ReservedResources;
 use super::service_plan::{PlanOrigin, PlannedTask, ServicePlan};
 use super::stored_tasks::StoredTasks;
 use super::{Dirty, Effect, Observed, Plan};
+use crate::domain::access::stack_of;
 use crate::domain::node::{Availability, Reachability};
 use crate::domain::task::Restarts;
 use crate::domain::{
     Cluster, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId, SpecVersion, Task,
     Timestamp,
 };
+use crate::state::data::copies::DataView;
+use crate::state::data::placement::DataPlacer;
 use crate::state::{Change, Expect, Object, ObjectKey, View};
 
 /// The most bytes of changes in one batch, by estimate. sled stores values of 128 KiB and more out
@@ -54,6 +58,9 @@ pub(super) struct Pass<'a> {
     cluster: Option<Arc<Cluster>>,
     /// All nodes, as this pass leaves them.
     pub(super) roster: NodeRoster<'a>,
+    /// All claims, as this pass leaves them.
+    pub(super) claims: PlannedClaims,
+    pub(super) placer: DataPlacer,
     /// Removed networks that no task or service uses any more, with their last revision.
     pub(super) networks_gone: Vec<(NetworkId, Revision)>,
     /// New gateways of nodes in networks.
@@ -83,6 +90,8 @@ pub(super) struct Pass<'a> {
     pub(super) usage: Option<ReservedResources>,
     /// Whether a node is drained; found when somebody asks.
     drains: OnceCell<bool>,
+    /// When the newest service of each stack was created; found when somebody asks.
+    stacks: OnceCell<BTreeMap<&'a str, Timestamp>>,
     notes: Vec<(ObjectKey, String)>,
     timers: Vec<(Timestamp, ObjectKey)>,
     touches: u32,
@@ -102,6 +111,9 @@ impl<'a> Pass<'a> {
             now: observed.now.max(view.clock),
             cluster: None,
             roster: NodeRoster::new(view),
+            claims: PlannedClaims::new(view),
+            placer: DataPlacer::default(),
+            stacks: OnceCell::new(),
             networks_gone: Vec::new(),
             parts: BTreeMap::new(),
             parts_gone: BTreeMap::new(),
@@ -166,6 +178,25 @@ impl<'a> Pass<'a> {
     pub(super) fn drains(&self) -> bool {
         let is_drained = |node: &Arc<Node>| node.spec.availability == Availability::Drain;
         *self.drains.get_or_init(|| self.roster.iter().any(is_drained))
+    }
+
+    /// The volumes and their copies, with the claims of this pass.
+    pub(super) fn data(&self) -> DataView<'_> {
+        DataView { state: self.view, claims: &self.claims.table }
+    }
+
+    /// When the newest service of a stack was created.
+    pub(super) fn newest_service_of(&self, stack: &str) -> Timestamp {
+        let stacks = self.stacks.get_or_init(|| {
+            let mut stacks: BTreeMap<&str, Timestamp> = BTreeMap::new();
+            for service in self.view.services.values() {
+                let Some(spec) = self.view.current_spec(service) else { continue };
+                let newest = stacks.entry(stack_of(&spec.labels)).or_default();
+                *newest = service.meta.created_at.max(*newest);
+            }
+            stacks
+        });
+        stacks.get(stack).copied().unwrap_or_default()
     }
 
     /// The restarts that a task's successor begins with.
@@ -243,13 +274,12 @@ impl<'a> Pass<'a> {
             let expect = Expect::At(plan.service.meta.revision);
             batches.put(Object::Service(Arc::clone(&plan.service)), expect);
         }
-        for (claim, expect) in plans.iter().flat_map(|plan| plan.claims.changes()) {
-            if self.view.claims.get(&claim.id) != Some(claim) {
-                batches.put(Object::Claim(Arc::clone(claim)), expect);
-            }
-        }
-        for claim in plans.iter().flat_map(|plan| plan.claims.void()) {
+        // A slot may get a new claim in the place of one that is deleted.
+        for claim in self.claims.deleted(self.view) {
             batches.delete(ObjectKey::Claim(claim.id), Expect::At(claim.meta.revision));
+        }
+        for (claim, expect) in self.claims.written(self.view) {
+            batches.put(Object::Claim(Arc::clone(claim)), expect);
         }
         batches.tasks(plans, self.view);
         for (id, revision) in std::mem::take(&mut self.nodes_gone) {
@@ -374,7 +404,11 @@ fn size(object: &Object) -> usize {
             128 + network.name.len() + labels
         }
         Object::NetworkNode(_) => 64,
-        Object::Claim(claim) => 160 + claim.service.len() + claim.source.len() + claim.volume.len(),
+        Object::Claim(claim) => {
+            let standby = claim.standby.as_ref().map_or(0, |it| 256 + it.error.len());
+            let names = claim.service.len() + claim.source.len() + claim.volume.len();
+            320 + names + standby + 64 * claim.superseded.len()
+        }
         Object::Cluster(_) | Object::Secret(_) | Object::Config(_) | Object::Audit(_) => {
             BATCH_BYTES
         }
@@ -388,6 +422,7 @@ fn task_size(task: &Task) -> usize {
         + status.message.len()
         + status.error.len()
         + status.ports.len() * 32
+        + task.volumes.iter().map(|it| 32 + it.name.len()).sum::<usize>()
         + container
 }
 

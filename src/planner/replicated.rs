@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use super::data::has_data_in_slots;
 use super::pass::Pass;
 use super::restart::{SlotNeed, is_postponed, refill, standing};
 use super::service_plan::ServicePlan;
@@ -74,13 +75,17 @@ fn held(pass: &Pass<'_>, plan: &mut ServicePlan) -> Vec<Held> {
 }
 
 /// The slots to give up, chosen as Docker does: first slots without a running task, then in turn
-/// from the label values (level by level) and nodes on which the service has the most tasks.
+/// from the label values (level by level) and nodes on which the service has the most tasks. Where
+/// slots have data, the highest go, so that those which were there first keep theirs.
 fn least_useful(
     pass: &Pass<'_>,
     plan: &mut ServicePlan,
     slots: &[Held],
     count: usize,
 ) -> Vec<usize> {
+    if has_data_in_slots(pass, plan) {
+        return (0..slots.len()).rev().take(count).collect();
+    }
     let facts = plan.facts(pass, plan.service.current);
     let live = |slot: &Held| plan.members[slot.members.clone()].iter().filter(|it| it.is_live());
     // Slots without a task that is ready serve nobody and go first, whatever the balance.

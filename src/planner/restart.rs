@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claims::is_written;
+use super::data::{is_written, must_leave};
 use super::fallback::returns_from_failure;
 use super::pass::Pass;
 use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
@@ -69,7 +69,9 @@ pub(super) fn standing(pass: &Pass<'_>, plan: &mut ServicePlan, slot: Range<usiz
         // A task without restarts does not run again because its node was drained or lost (Docker:
         // `shouldRestart`).
         let runs_once = policy.condition == Some(RestartCondition::None);
-        if runs_once && task.node.is_some() && !is_outdated {
+        // A move or a restore of its volume only interrupts a service.
+        let is_interrupted = task.may_run() && !spec.mode.is_job() && must_leave(pass, plan, &task);
+        if runs_once && task.node.is_some() && !is_outdated && !is_interrupted {
             return SlotNeed::Held;
         }
         // A task that replaces an added task on a lost node counts as added too. So does the

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::claims::{ServiceClaims, writes_alone};
+use super::data::{has_volumes, writes_alone};
 use super::facts::VersionFacts;
 use super::fence::Fences;
 use super::pass::Pass;
@@ -43,8 +43,10 @@ pub(super) struct ServicePlan {
     /// Whether any stored version starts new tasks first. A rollback then does so too, unless the
     /// spec sets an order.
     pub(super) has_started_first: bool,
-    /// The claims on volumes.
-    pub(super) claims: ServiceClaims,
+    /// Whether the service has claims, or a version with volumes.
+    pub(super) has_volumes: bool,
+    /// Whether two tasks of one slot must never run at a time, as both would write to its volume, or as the user said so.
+    pub(super) writes_alone: bool,
     /// The tasks that may still run on nodes that are not heard from, if they run at most once.
     pub(super) fences: Fences,
     /// The run of a job that new tasks belong to; 0 for services without a schedule.
@@ -196,13 +198,14 @@ impl ServicePlan {
             vacancies: Vacancies::default(),
             is_arranged: false,
             has_started_first: has_started_first(pass, service),
-            claims: ServiceClaims::load(pass, &service.name),
+            has_volumes: has_volumes(pass, service, &version.spec),
+            writes_alone: false,
             fences: Fences::default(),
             run: service.log.runs.last().map_or(0, |run| run.number),
             facts: vec![Rc::new(VersionFacts::new(pass.view, version, &version.spec))],
         };
         plan.arrange();
-        plan.claims.writes_alone = writes_alone(pass, &plan);
+        plan.writes_alone = writes_alone(pass, &plan);
         Some(plan)
     }
 
@@ -258,6 +261,11 @@ impl ServicePlan {
         facts
     }
 
+    /// The facts about the current version.
+    pub(super) fn facts_of_current(&self) -> &VersionFacts {
+        &self.facts[0]
+    }
+
     /// The service's priority over others.
     pub(super) fn priority(&self) -> i32 {
         self.facts[0].demand.labels.priority
@@ -266,7 +274,7 @@ impl ServicePlan {
     /// Makes another version the current one.
     pub(super) fn adopt(&mut self, pass: &Pass<'_>, version: &SpecVersion) {
         self.spec = Arc::clone(&version.spec);
-        self.claims.writes_alone = writes_alone(pass, self);
+        self.writes_alone = writes_alone(pass, self);
         self.facts = vec![Rc::new(VersionFacts::new(pass.view, version, &version.spec))];
     }
 

@@ -92,7 +92,7 @@ pub(super) fn policy(plan: &ServicePlan) -> EffectivePolicy {
         overlap,
         action: given.failure_action.unwrap_or_default(),
         max_failure_ratio: given.max_failure_ratio,
-        order: match plan.claims.writes_alone {
+        order: match plan.writes_alone {
             true => UpdateOrder::StopFirst,
             false => given.order.unwrap_or(unsaid),
         },
@@ -199,7 +199,7 @@ pub(super) fn takes_turns(pass: &Pass<'_>, plan: &mut ServicePlan, slot: Slot) -
     }
     let Slot::Node(id) = slot else { return true };
     let facts = plan.facts(pass, plan.service.current);
-    pass.roster.get(id).is_some_and(|node| qualifies(node, &facts))
+    pass.roster.get(id).is_some_and(|node| qualifies(pass, node, &facts))
 }
 
 /// Whether a slot is empty because of the restart policy of an outdated version.

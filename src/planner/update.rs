@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::claims::begun;
+use super::data::begun;
 use super::fallback::is_repeated;
 use super::pass::Pass;
 use super::restart::{first_desired, next_try, waits_for};

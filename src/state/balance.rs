@@ -10,7 +10,7 @@ use crate::domain::placement::labels::Filling;
 use crate::domain::policy::RestartCondition;
 use crate::domain::service::UpdateState;
 use crate::domain::task::Slot;
-use crate::domain::volume::Tie;
+use crate::domain::volume_mount::Tie;
 use crate::domain::{Node, NodeId, Service, ServiceId, ServiceSpec};
 
 /// A task that would run better on another node.

@@ -1,18 +1,12 @@
-//! The claims on volumes, by service and by node.
+//! What the state says about the volumes and earlier tasks that a task waits for.
 
 use std::sync::Arc;
 
-use super::{Change, Expect, Object, State};
+use super::State;
 use crate::domain::container::Mount;
 use crate::domain::node::Reachability;
-use crate::domain::task::Slot;
-use crate::domain::volume::{Away, HeldVolume, Tie, VolumeSwitch, options_digest};
-use crate::domain::{Claim, Labels, Node, NodeId, ServiceSpec, Task, TaskState};
-
-/// What a claim is about: service name, slot and source. A place has one claim.
-pub(super) fn place(claim: &Claim) -> (String, Slot, String) {
-    (claim.service.clone(), claim.slot, claim.source.clone())
-}
+use crate::domain::volume::{HeldVolume, options_digest};
+use crate::domain::{Claim, Labels, NodeId, ServiceSpec, Task, TaskState};
 
 /// The digest of the options that a mount gives its volume; `None` if it gives none, or others on
 /// each node.
@@ -25,20 +19,13 @@ fn wanted_options(mount: &Mount) -> Option<String> {
 }
 
 impl State {
-    /// The claims of a service, by its name.
-    pub fn claims_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Arc<Claim>> {
-        let first = (service.to_owned(), Slot::Number(0), String::new());
-        let rows = self.claims_by_place.range(first..);
-        rows.take_while(move |((name, ..), _)| name == service).map(|(_, claim)| claim)
-    }
-
     /// The claims on a volume of a node.
     pub fn claims_on<'a>(
         &'a self,
         node: NodeId,
         volume: &'a str,
     ) -> impl Iterator<Item = &'a Arc<Claim>> {
-        self.claims.values().filter(move |it| it.node == node && it.volume == volume)
+        self.claim_table.on_copy(node, volume)
     }
 
     /// Whether a task is on a node that is not heard from. Most such tasks are replaced at once;
@@ -58,25 +45,6 @@ impl State {
         task.desired == TaskState::Ready
             && !task.status.state.is_terminal()
             && self.tasks_of(task.service).any(stops)
-    }
-
-    /// The claim that keeps a live task from running, and why its node does not run the task; `None`
-    /// if the task runs, or waits for something else.
-    #[must_use]
-    pub fn data_away(&self, task: &Task) -> Option<(&Arc<Claim>, Away)> {
-        let waits = task.is_live() && (task.node.is_none() || self.is_out_of_sight(task));
-        let service = self.service(task.service).filter(|_| waits)?;
-        let spec = &self.spec(task.service, task.spec)?.spec;
-        let mounts = || spec.task_template.containers().flat_map(|it| &it.mounts);
-        let is_firm = |source: &str| {
-            let mut ties = mounts().filter(|it| it.source == source);
-            ties.any(|mount| Tie::of(mount, &spec.labels).is_firm())
-        };
-        let claims = self.claims_of(&service.name);
-        let claims =
-            claims.filter(|it| it.slot == task.slot && !it.detached && is_firm(&it.source));
-        let claim = claims.max_by_key(|it| it.since)?;
-        Some((claim, Away::of(self.node(claim.node).map(Arc::as_ref))?))
     }
 
     /// Why a spec's volumes cannot be had as it describes them: nodes have volumes of these names
@@ -107,24 +75,6 @@ impl State {
                 )
             })
         })
-    }
-
-    /// The changes by which all claims on a volume follow its data to another node. Tasks that
-    /// still run where the data was are then replaced.
-    #[must_use]
-    pub fn move_claims(
-        &self,
-        volume: &str,
-        from: NodeId,
-        to: &Node,
-        switch: impl Fn(&Claim) -> Option<VolumeSwitch>,
-    ) -> Vec<Change> {
-        let moved = |claim: &Claim| Claim { switch: switch(claim), ..claim.moved(to, self.clock) };
-        let follow = |claim: &Arc<Claim>| Change::Put {
-            object: Object::Claim(Arc::new(moved(claim))),
-            expect: Expect::At(claim.meta.revision),
-        };
-        self.claims_on(from, volume).map(follow).collect()
     }
 }
 

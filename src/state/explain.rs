@@ -70,7 +70,7 @@ impl Explanation {
                     _ => text.clone(),
                 };
                 let is_global = is_per_node && matches!(reason, Reason::Replicas(_));
-                if let Some(way) = way(&reason, &service.name, &node.title())
+                if let Some(way) = remedy(&reason, &service.name, &node.title())
                     && !is_global
                 {
                     ways.entry(subject).or_insert(way);
@@ -79,7 +79,8 @@ impl Explanation {
             });
             let tasks = live().filter(|task| task.node == Some(node.id));
             let mut data: Vec<Slot> = state
-                .claims_of(&service.name)
+                .claim_table
+                .of_service(&service.name)
                 .filter(|claim| claim.node == node.id && !claim.detached)
                 .map(|claim| claim.slot)
                 .collect();
@@ -107,7 +108,7 @@ fn holder<'a>(state: &'a State, node: &Node, port: (Protocol, u16)) -> Option<&'
 }
 
 /// What would take a reason away.
-fn way(reason: &Reason<'_>, service: &str, node: &str) -> Option<String> {
+pub(super) fn remedy(reason: &Reason<'_>, service: &str, node: &str) -> Option<String> {
     Some(match reason {
         Reason::Unknown | Reason::Down | Reason::Away => {
             format!("start {node} and its swarm daemon, or: swarm node rm --force {node}")

@@ -18,6 +18,7 @@ mod certificates;
 mod change;
 mod claims;
 pub mod company;
+pub mod data;
 mod deeds;
 pub mod endpoints;
 pub mod explain;
@@ -48,7 +49,6 @@ use std::sync::Arc;
 
 use crate::domain::audit::AuditRecord;
 use crate::domain::service::{Protocol, VersionNumber};
-use crate::domain::task::Slot;
 use crate::domain::{
     Claim, ClaimId, Cluster, Config, ConfigId, Network, NetworkId, NetworkNode, Node, NodeId,
     Position, Secret, SecretId, Service, ServiceId, SpecVersion, Task, TaskId, Timestamp,
@@ -95,8 +95,8 @@ pub struct State {
     pub tasks_by_service: Table<(ServiceId, TaskId), Task>,
     /// Derived: tasks by node.
     pub tasks_by_node: Table<(NodeId, TaskId), Task>,
-    /// Derived: claims by service name, slot and source.
-    pub claims_by_place: Table<(String, Slot, String), Claim>,
+    /// Derived: claims by slot and by volume.
+    pub claim_table: data::ClaimTable,
     /// Derived: addresses of gateways, of services and of tasks that have not ended.
     pub addresses: Table<(NetworkId, IpAddr), AddressOwner>,
     /// Derived: fixed host ports of tasks that have a node and have not ended.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::addresses::AddressOwner;
-use super::{Object, ObjectKey, State, claims};
+use super::{Object, ObjectKey, State};
 use crate::domain::service::{PortConfig, Protocol};
 use crate::domain::task::TaskAddress;
 use crate::domain::{NetworkId, NodeId, Position, Task, TaskId, Timestamp};
@@ -118,9 +118,8 @@ impl State {
                 let old = self.configs.insert(id, row);
                 rename(&mut self.config_names, old.map(|old| old.spec.name.clone()), &name, id);
             }
-            // The place of a claim never changes.
             Object::Claim(row) => {
-                self.claims_by_place.insert(claims::place(&row), Arc::clone(&row));
+                self.claim_table.insert(Arc::clone(&row));
                 self.claims.insert(row.id, row);
             }
             Object::Audit(row) => {
@@ -176,7 +175,7 @@ impl State {
             }
             ObjectKey::Claim(id) => {
                 if let Some(old) = self.claims.remove(id) {
-                    self.claims_by_place.remove(&claims::place(&old));
+                    self.claim_table.remove(&old);
                 }
             }
             ObjectKey::Audit(number) => {

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use super::addresses::AddressOwner;
 use super::rows::index_name;
-use super::{Event, EventKind, Object, ObjectKey, Rejection, State, claims};
+use super::{Event, EventKind, Object, ObjectKey, Rejection, State};
 use crate::domain::{
     Claim, Cluster, Config, ConfigId, Format, Network, NetworkId, NetworkNode, Node, Secret,
     SecretId, Service, ServiceSpec, SpecVersion, Task, TaskState,
@@ -127,14 +127,15 @@ fn node(state: &State, new: &Node, old: Option<&Node>) -> Result<(), Rejection> 
 
 /// A place in a service has one claim on a volume, and what a claim is about never changes.
 fn claim(state: &State, new: &Claim, old: Option<&Object>) -> Result<(), Rejection> {
-    let place = claims::place(new);
+    let is_same =
+        |it: &Claim| (&it.service, it.slot, &it.source) == (&new.service, new.slot, &new.source);
     match old {
         Some(Object::Claim(old)) => {
-            ensure!(place == claims::place(old), "the place of a claim never changes");
+            ensure!(is_same(old), "the place of a claim never changes");
             ensure!(new.generation >= old.generation, "the generation of a claim never falls");
             Ok(())
         }
-        _ if state.claims_by_place.get(&place).is_some() => {
+        _ if state.claim_table.of_slot(&new.service, new.slot).any(|it| is_same(it)) => {
             taken("claim", &format!("{}.{} {}", new.service, new.slot, new.source))
         }
         _ => Ok(()),

@@ -1,3 +1,4 @@
-//! Fuzz tests of input from outside, across all folders. Production code never uses this module.
+//! Tests across all folders: fuzzing of input from outside, and a model-based operator. Production code never uses this module.
 
 mod fuzz;
+mod operator;

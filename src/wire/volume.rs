@@ -1,11 +1,16 @@
 //! Claims on volumes ⇄ messages.
 
-use super::parts::{id, id_to, meta, wrong};
+use super::parts::{Numbered, id, id_opt, id_to, meta, numbered, wrong};
 use super::task::{slot, slot_to};
 use super::{DecodeError, types};
-use crate::domain::data_set::TaskVolume;
-use crate::domain::volume::{Standby, VolumeSwitch};
+use crate::domain::claim::{
+    ClaimRole, Maintenance, MaintenanceWork, Presence, Standby, SupersededCopy, VolumeSwitch,
+};
+use crate::domain::data_set::{DataSet, TaskVolume};
 use crate::domain::{Claim, ClaimId, NodeId, Timestamp};
+
+numbered!(ClaimRole { Replaceable = 1, Reader = 2, Writer = 3 });
+numbered!(Presence { Used = 0, Reserved = 1, Reported = 2 });
 
 impl From<&Claim> for types::Claim {
     fn from(it: &Claim) -> Self {
@@ -30,6 +35,8 @@ impl From<&Claim> for types::Claim {
                 rate: it.rate,
                 copied: it.copied.0,
                 error: it.error.clone(),
+                host: it.host.clone(),
+                engine: it.engine.clone(),
             }),
             switch: it.switch.as_ref().map(|it| types::VolumeSwitch {
                 from: id_to(it.from.to_bytes()),
@@ -37,6 +44,11 @@ impl From<&Claim> for types::Claim {
                 rate: it.rate,
                 constraints: it.constraints.clone(),
             }),
+            role: it.role.map_or(0, ClaimRole::number),
+            data_set: data_set_to(it.data_set),
+            presence: it.presence.number(),
+            superseded: it.superseded.iter().map(superseded_to).collect(),
+            maintenance: it.maintenance.map(maintenance_to),
         }
     }
 }
@@ -60,6 +72,11 @@ impl TryFrom<types::Claim> for Claim {
             engine: it.engine,
             standby: it.standby.map(standby).transpose()?,
             switch: it.switch.map(switch).transpose()?,
+            role: (it.role > 0).then(|| ClaimRole::numbered("role", it.role)).transpose()?,
+            data_set: data_set(&it.data_set)?,
+            presence: Presence::numbered("presence", it.presence)?,
+            superseded: it.superseded.iter().map(superseded).collect::<Result<_, _>>()?,
+            maintenance: it.maintenance.as_ref().map(maintenance).transpose()?,
         })
     }
 }
@@ -71,6 +88,8 @@ fn standby(it: types::VolumeStandby) -> Result<Standby, DecodeError> {
         rate: it.rate,
         copied: Timestamp(it.copied),
         error: it.error,
+        host: it.host,
+        engine: it.engine,
     })
 }
 
@@ -80,6 +99,45 @@ fn switch(it: types::VolumeSwitch) -> Result<VolumeSwitch, DecodeError> {
         by: id("by", &it.by, NodeId::from_slice)?,
         rate: it.rate,
         constraints: it.constraints,
+    })
+}
+
+fn data_set_to(data_set: Option<DataSet>) -> String {
+    data_set.map(String::from).unwrap_or_default()
+}
+
+fn data_set(text: &str) -> Result<Option<DataSet>, DecodeError> {
+    let read = (!text.is_empty()).then(|| text.parse()).transpose();
+    read.map_err(|text: String| wrong("data_set", text))
+}
+
+fn superseded_to(it: &SupersededCopy) -> types::SupersededCopy {
+    let (node, data_set) = (id_to(it.node.to_bytes()), data_set_to(it.data_set));
+    types::SupersededCopy { node, data_set, until: it.until.0 }
+}
+
+fn superseded(it: &types::SupersededCopy) -> Result<SupersededCopy, DecodeError> {
+    Ok(SupersededCopy {
+        node: id("node", &it.node, NodeId::from_slice)?,
+        data_set: data_set(&it.data_set)?,
+        until: Timestamp(it.until),
+    })
+}
+
+fn maintenance_to(it: Maintenance) -> types::VolumeMaintenance {
+    let (to, rate) = match it.work {
+        MaintenanceWork::Move { to, rate } => (id_to(to.to_bytes()), rate),
+        MaintenanceWork::Restore => (bytes::Bytes::new(), 0),
+    };
+    types::VolumeMaintenance { by: id_to(it.by.to_bytes()), began: it.began.0, to, rate }
+}
+
+fn maintenance(it: &types::VolumeMaintenance) -> Result<Maintenance, DecodeError> {
+    let to = id_opt("to", &it.to, NodeId::from_slice)?;
+    Ok(Maintenance {
+        by: id("by", &it.by, NodeId::from_slice)?,
+        began: Timestamp(it.began),
+        work: to.map_or(MaintenanceWork::Restore, |to| MaintenanceWork::Move { to, rate: it.rate }),
     })
 }
 

@@ -52,7 +52,11 @@ pub(crate) fn moves_only_when_told(lab: &Lab) {
     };
     assert_eq!(row(3), "row");
     let drained = lab.try_swarm(1, &["node", "drain", "host-3"]);
-    assert!(drained.ok && drained.err.contains("db.1 waits for host-3"), "{}", drained.err);
+    assert!(
+        drained.ok && drained.err.contains("db.1 stops and waits for host-3"),
+        "{}",
+        drained.err
+    );
     lab.until("it waits", || error_of_db(lab).contains("data on host-3 (drained)"));
     lab.swarm(1, &["volume", "detach", "--yes", "db-data"]);
     lab.until("it begins empty", || lab.replicas(1, "db") == "1/1");

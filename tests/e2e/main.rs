@@ -56,6 +56,7 @@ mod traefik;
 mod updates;
 mod usage;
 mod volume_backups;
+mod volume_moves;
 mod volumes;
 mod watch;
 mod wildcards;

@@ -119,11 +119,11 @@ fn a_cluster_is_upgraded_one_by_one_and_back_and_no_container_notices() {
     let programs = [(followers[0], new), (followers[1], &*previous), (old, &*previous)];
     it.lead(followers[0], &programs);
     it.forward(followers[1], HELD);
-    assert_eq!(format(&it.lab, followers[0]), Some(3), "one manager does not know format 4");
+    assert_eq!(format(&it.lab, followers[0]), Some(4), "one manager does not know format 5");
     it.forward(old, HELD);
     // All managers are new, but the format is held back: any of them may return to the previous
     // release.
-    assert_eq!(format(&it.lab, 1), Some(3));
+    assert_eq!(format(&it.lab, 1), Some(4));
     it.back(followers[1]);
     it.forward(followers[1], HELD);
     // Every manager gets the setting that permits the new format; the leader's setting counts.
@@ -131,7 +131,7 @@ fn a_cluster_is_upgraded_one_by_one_and_back_and_no_container_notices() {
         it.lab.replace_daemon(host, new, FREE);
         it.goes_on();
     }
-    it.lab.until("the format is raised", || (1..=3).all(|host| format(&it.lab, host) == Some(4)));
+    it.lab.until("the format is raised", || (1..=3).all(|host| format(&it.lab, host) == Some(5)));
     it.goes_on();
     let lab = &it.lab;
 
@@ -141,7 +141,7 @@ fn a_cluster_is_upgraded_one_by_one_and_back_and_no_container_notices() {
     lab.replace_daemon(back, &previous, NONE);
     lab.until("the old release says why it cannot", || {
         // The old release detects the format in the state or in the log, whichever it reads first.
-        let words = ["format 4 is not known to this release", "has format 4, and this release"];
+        let words = ["format 5 is not known to this release", "has format 5, and this release"];
         words.iter().any(|words| lab.log(back).contains(words))
     });
     let by = followers[0];
@@ -156,7 +156,7 @@ fn a_cluster_is_upgraded_one_by_one_and_back_and_no_container_notices() {
     lab.swarm(1, &["node", "promote", "host-4"]);
     lab.until("it is told which release is needed", || {
         lab.log(4)
-            .contains("this cluster uses format 4 and this node's release of swarm knows format 3")
+            .contains("this cluster uses format 5 and this node's release of swarm knows format 4")
     });
     lab.replace_daemon(4, new, FREE);
     lab.until("it is a manager as soon as it is upgraded", || {
@@ -168,4 +168,55 @@ fn a_cluster_is_upgraded_one_by_one_and_back_and_no_container_notices() {
             == 4
     });
     assert_eq!(lab.all_containers(&[1, 2, 3, 4], "web"), it.containers);
+}
+
+#[test]
+fn a_moved_volume_and_its_backup_are_taken_over() {
+    let Some(previous) = std::env::var_os("SWARM_PREVIOUS").map(PathBuf::from) else {
+        println!("SKIPPED: SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed");
+        return;
+    };
+    let lab = Lab::hosts_of(3, &previous, NONE);
+    lab.form(1);
+    let swarm = |line: &str| lab.try_swarm(1, &line.split(' ').collect::<Vec<_>>());
+    let succeeds = |line: &str| lab.swarm(1, &line.split(' ').collect::<Vec<_>>());
+    let run = |script: &str| lab.try_swarm(1, &["exec", "db.1", "sh", "-c", script]).out;
+    let has = |host, rows: &str| {
+        let is_there =
+            || lab.containers(host, "db").len() == 1 && run("echo $(cat /data/rows)") == rows;
+        lab.until(&format!("host {host} has the rows {rows}"), is_there);
+    };
+    let place = ["--mount", "source=data,target=/data", "--constraint", "node.hostname==host-2"];
+    lab.web(1, "db", 1, &[&place[..], &["--stop-signal", "KILL"]].concat());
+    run("echo 1 >>/data/rows");
+    succeeds("volume move data host-3");
+    has(3, "1");
+    run("echo 2 >>/data/rows");
+    let backups = crate::lab::disk(3).join("backups");
+    std::fs::create_dir(&backups).unwrap();
+    succeeds(&format!("volume backup host-3/data --to {}", backups.display()));
+    run("echo 3 >>/data/rows");
+
+    let containers = lab.containers(3, "db");
+    for host in [3, 2, 1] {
+        lab.replace_daemon(host, Path::new(env!("CARGO_BIN_EXE_swarm")), FREE);
+    }
+    lab.until("the format is raised", || lab.ready() == 3 && format(&lab, 1) == Some(5));
+    lab.until("the copies are told apart", || {
+        let listed = swarm("volume ls --format {{.Node}}:{{.Copy}}").out;
+        listed.contains("host-2:superseded") && listed.contains("host-3:current")
+    });
+    assert_eq!(lab.containers(3, "db"), containers);
+
+    // The version from before the move wants the host with the old copy.
+    succeeds("service rollback --detach db");
+    lab.until("it waits", || swarm("status").out.contains("data-blocked of db"));
+    assert!(lab.containers(2, "db").is_empty());
+    succeeds("service update --detach --constraint-rm node.hostname==host-2 db");
+    has(3, "1 2 3");
+    succeeds(&format!("volume restore data --from {}", backups.display()));
+    has(3, "1 2");
+    let moved = swarm("volume move data host-2");
+    assert!(moved.ok && moved.err.contains("kept as the volume data-before-"), "{}", moved.err);
+    has(2, "1 2");
 }

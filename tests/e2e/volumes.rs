@@ -2,6 +2,7 @@
 //! copies, sizes and removal.
 
 mod databases;
+mod site;
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -117,11 +118,13 @@ fn a_volume_is_safe_in_an_object_store_and_on_a_second_host() {
     lab.until("the copy is up to date", || copied().starts_with("three\nA whole copy"));
     lab.act(&["stop", "2"]);
     lab.until("its host is lost", || lab.ready() == 1);
-    lab.swarm(1, &["volume", "use", "host-1/db-data"]);
+    let refused = lab.try_swarm(1, &["volume", "use", "host-1/db-data"]);
+    assert!(refused.err.contains("--constraint-rm 'node.hostname==host-2' db"), "{}", refused.err);
     lab.swarm(
         1,
         &["service", "update", "--detach", "--constraint-rm", "node.hostname==host-2", "db"],
     );
+    lab.swarm(1, &["volume", "use", "host-1/db-data"]);
     lab.until("it goes on with the copy", || row(&lab, 1) == "three");
 
     lab.swarm(1, &["service", "rm", "db"]);
@@ -151,6 +154,7 @@ fn a_move_goes_on_when_its_manager_is_lost() {
     let there = ["--constraint", "node.hostname==host-2", "--stop-grace-period", "4s"];
     lab.web(1, "db", 1, &[&there[..], &["--mount", "source=db-data,target=/data"]].concat());
     write(&lab, 2, "one");
+    lab.swarm(1, &["service", "update", "--constraint-rm", "node.hostname==host-2", "db"]);
     let line = [env!("CARGO_BIN_EXE_swarm"), "volume", "move", "db-data", "host-3"];
     let mut moving = lab.command(1, &line).stderr(Stdio::piped()).spawn().unwrap();
     let mut steps = BufReader::new(moving.stderr.take().unwrap()).lines().map_while(Result::ok);

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use swarm::domain::node::Availability;
 use swarm::domain::service::Protocol;
 use swarm::domain::task::Slot;
-use swarm::domain::volume::Tie;
+use swarm::domain::volume_mount::Tie;
 use swarm::domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState};
 use swarm::planner::{Dirty, Observed, Plan, plan};
 use swarm::state::{Change, State, View};
@@ -121,11 +121,9 @@ fn data_holds(state: &State) {
         if task.status.state >= TaskState::Starting {
             assert!(writers.insert((service.id, task.slot, node)), "two tasks write: {task:?}");
         }
-        // A copy of the data may lie where the claim's node is excluded.
-        let has_copies = state.nodes.values().any(|node| !node.volumes().is_empty());
-        for claim in state.claims_of(&service.name).filter(|it| it.slot == task.slot) {
-            let is_there = claim.node == node || task.meta.created_at < claim.since;
-            assert!(is_there || claim.detached || has_copies, "{task:?} has left {claim:?}");
+        for claim in state.claim_table.of_slot(&service.name, task.slot).filter(|_| task.is_live())
+        {
+            assert!(claim.node == node && !claim.detached, "{task:?} has left {claim:?}");
         }
     }
 }

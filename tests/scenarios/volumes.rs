@@ -29,23 +29,26 @@ pub(crate) fn step(world: &mut World, words: &[&str]) -> Vec<String> {
         ["claims"] => return world.state.claims.values().map(|it| line(world, it)).collect(),
         ["on", node, name, ref options @ ..] => report(world, node, name, options),
         ["move", name, from, to] => {
-            let (from, to) = (world.node(from).id, world.node(to));
-            let changes = world.state.move_claims(name, from, &to, |_| None);
-            assert!(!changes.is_empty(), "nobody claims {name}");
-            world.commit(changes).unwrap();
+            let (to, now) = (world.node(to), world.now);
+            change_claims(world, (name, from), |claim| claim.moved(&to, now));
         }
         ["detach", name, node] => {
-            let (node, since) = (world.node(node).id, world.now);
-            let detached = |it: &std::sync::Arc<Claim>| Change::Put {
-                object: Object::Claim(Claim { detached: true, since, ..(**it).clone() }.into()),
-                expect: Expect::At(it.meta.revision),
-            };
-            let changes = world.state.claims_on(node, name).map(detached).collect();
-            world.commit(changes).unwrap();
+            let now = world.now;
+            change_claims(world, (name, node), |claim| claim.given_up(now));
         }
         ref other => panic!("what is {other:?} of a volume?"),
     }
     Vec::new()
+}
+
+fn change_claims(world: &mut World, (name, node): (&str, &str), change: impl Fn(&Claim) -> Claim) {
+    let put = |it: &std::sync::Arc<Claim>| Change::Put {
+        object: Object::Claim(change(it).into()),
+        expect: Expect::At(it.meta.revision),
+    };
+    let changes: Vec<_> = world.state.claims_on(world.node(node).id, name).map(put).collect();
+    assert!(!changes.is_empty(), "nobody claims {name}");
+    world.commit(changes).unwrap();
 }
 
 fn line(world: &World, claim: &Claim) -> String {

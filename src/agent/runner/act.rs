@@ -14,7 +14,7 @@ use crate::agent::guard::kept_volumes;
 use crate::agent::images::PULL_SILENCE;
 use crate::agent::order::StopOrder;
 use crate::agent::step::{ContainerView, TaskGoal};
-use crate::agent::volume::copy_in_the_way;
+use crate::agent::volume::marker::unusable_volume;
 use crate::agent::worker::{TaskInputs, TaskOrder};
 use crate::domain::admission::Leads;
 use crate::domain::{TaskState, TaskStatus};
@@ -237,6 +237,9 @@ impl Runner {
         match created {
             Ok(id) => {
                 self.pass(Point::AgentAfterCreate).await;
+                if !plan.task.volumes.is_empty() {
+                    tools.board.volume_checks.send_modify(|count| *count += 1);
+                }
                 let has_others = !inputs.spec.task_template.companions.is_empty();
                 self.seen = match has_others {
                     true => ContainerView::Unknown,
@@ -263,7 +266,7 @@ impl Runner {
         }
     }
 
-    /// Waits while a volume of the task is a copy that is not finished. Returns whether the task is
+    /// Waits while a volume of the task is missing or not the current copy. Returns whether the task is
     /// still wanted and its volumes are usable.
     async fn await_copies(&mut self, plan: &ContainerPlan) -> bool {
         let tools = Arc::clone(&self.tools);
@@ -271,16 +274,17 @@ impl Runner {
         let mut wanted = self.wanted.clone();
         loop {
             copies.borrow_and_update();
-            let name = match copy_in_the_way(&*tools.runtime, plan).await {
+            let reason = match unusable_volume(&*tools.runtime, plan).await {
                 Ok(None) => return true,
-                Ok(Some(name)) => name,
+                Ok(Some(reason)) => reason,
                 Err(error) => {
                     self.trouble(error).await;
                     return false;
                 }
             };
-            let way = "give the same `swarm volume move` again, or `swarm volume use` it";
-            self.complain(format!("{name} is an unfinished or unused copy here: {way}")).await;
+            // The managers learn of a missing volume from the next list.
+            tools.board.volume_checks.send_modify(|count| *count += 1);
+            self.complain(reason).await;
             tokio::select! {
                 biased;
                 _ = wanted.wait_for(|wanted| wanted.wish > TaskGoal::Run) => return false,

@@ -9,15 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::tree::{MARK, WHOLE};
 use super::{VolumeCopier, encoded, refused};
 use crate::env::{Clock, Instant};
 use crate::runtime::EngineVolume;
 use crate::transport::{Line, LineError};
 use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{
-    CountedVolume, CountedVolumes, VolumeAdoption, VolumeCount, VolumeRemoval,
-};
+use crate::wire::node::{CountedVolume, CountedVolumes, VolumeCount, VolumeRemoval};
 
 /// The longest time for counting: a person waits for it.
 const COUNT_LIMIT: Duration = Duration::from_secs(25);
@@ -37,32 +34,6 @@ impl VolumeCopier {
         let counted = self.scope.blocking(move || count_all(&found, &idle, &*clock)).await;
         let frame = Frame::Counted(CountedVolumes { volumes: counted.unwrap_or_default() });
         line.to.send(encoded(frame)).await?;
-        line.to.end().await
-    }
-
-    /// Lets containers start on a copy, or only says whether they could.
-    pub(in crate::agent) async fn adopt(
-        &self,
-        wanted: VolumeAdoption,
-        line: Line,
-    ) -> Result<(), LineError> {
-        let root = self.runtime.volume_dir(&wanted.volume).await.map_err(refused)?;
-        let mark = root.map(|root| root.join(MARK)).filter(|mark| mark.exists());
-        if let Some(mark) = mark {
-            let failed =
-                |error: io::Error| LineError::Refused(format!("{}: {error}", mark.display()));
-            if std::fs::read_to_string(&mark).map_err(failed)? != WHOLE {
-                return Err(LineError::Refused(format!(
-                    "the copy in volume {} is not whole, as it was being made or brought up to date when that broke off: restore a backup instead",
-                    wanted.volume
-                )));
-            }
-            if wanted.begin {
-                std::fs::remove_file(&mark).map_err(failed)?;
-                self.board.copies.send_modify(|count| *count += 1);
-            }
-        }
-        line.to.send(Bytes::new()).await?;
         line.to.end().await
     }
 

@@ -6,8 +6,7 @@
 //! What the target's disk gives back is compared after each pass. A copy that broke off goes on: the
 //! target says first what it has.
 //!
-//! A volume that is not complete, or a copy beside the original, has a mark inside. Containers do
-//! not start on it.
+//! A copy that is not the current one has a [`marker`]. Containers do not start on it.
 
 mod archive;
 mod backup;
@@ -16,7 +15,9 @@ mod bucket;
 mod census;
 mod content;
 mod dump;
+mod exchange;
 mod lookup;
+pub(super) mod marker;
 mod pack;
 mod pax;
 mod restore;
@@ -33,7 +34,7 @@ mod tree;
 mod way;
 mod writer;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -45,7 +46,7 @@ use tokio::sync::{Mutex, mpsc};
 use self::blocks::Comparison;
 use self::source::CopySource;
 use self::target::CopyTarget;
-use self::tree::{Failure, MARK, VolumeTree, WHOLE};
+use self::tree::{Failure, VolumeTree};
 use self::way::CopyWay;
 use super::board::Board;
 use super::guard::Guard;
@@ -53,8 +54,9 @@ use super::images::PULL_SILENCE;
 use crate::domain::admission::Access;
 use crate::domain::backup_plan::is_bucket;
 use crate::domain::container::RegistryAuth;
+use crate::domain::volume_copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
 use crate::env::{BufferPool, Env, Scope, files};
-use crate::runtime::{ContainerPlan, Error, Pause, Runtime, spec};
+use crate::runtime::{Error, Pause, Runtime};
 use crate::transport::{Line, LineError, LineReceiver, LineSender, ManagerLink};
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{NeededImage, VolumeFrame, VolumeSource, VolumeTarget};
@@ -63,6 +65,9 @@ use crate::wire::node::{NeededImage, VolumeFrame, VolumeSource, VolumeTarget};
 const QUEUE: usize = 4;
 /// How often the engine is asked whether containers still use a volume.
 const LOOK: Duration = Duration::from_millis(50);
+
+/// How long a last pass waits for containers that no manager stops.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a copy waits until containers do not pause for another one any more.
 const PAUSED_LIMIT: Duration = Duration::from_secs(600);
@@ -132,8 +137,8 @@ impl VolumeCopier {
         let root = self.runtime.volume_dir(&wanted.volume).await.map_err(refused)?;
         let missing = || LineError::Refused(format!("there is no volume {}", wanted.volume));
         let tree = self.tree(root.ok_or_else(missing)?).await?;
-        if is_partial(&tree.root) {
-            let text = format!("its volume {} is a copy that is not whole", wanted.volume);
+        if let Some(marker) = marker::read(&tree.root).filter(|it| it.kind != CopyKind::Standby) {
+            let text = format!("its copy of volume {} is {}", wanted.volume, marker.kind.as_str());
             return Err(LineError::Refused(text));
         }
         line.to.send(Bytes::new()).await?;
@@ -146,7 +151,8 @@ impl VolumeCopier {
 
     /// Takes a copy of another node's volume.
     pub(super) async fn take(&self, wanted: VolumeTarget, mut line: Line) -> Result<(), LineError> {
-        let VolumeTarget { volume, from, labels, peer, images } = wanted;
+        let VolumeTarget { volume, labels, peer, images, data_set, superseded, .. } = wanted;
+        let data_set = data_set.parse().ok();
         let _taking = self.alone(&volume).await?;
         let users = self.runtime.volume_users(&volume).await.map_err(refused)?;
         if let Some(user) = users.first() {
@@ -158,12 +164,28 @@ impl VolumeCopier {
             Some(root) => root,
             None => self.runtime.create_volume(&volume, &labels).await.map_err(refused)?,
         };
-        let (place, name) = (root.clone(), volume.clone());
-        let marked = self.scope.blocking(move || mark(&place, &name, &from)).await;
-        let marked = marked.unwrap_or_else(|| Err("the copy did not begin".to_owned()));
-        marked.map_err(LineError::Refused)?;
         let tree = self.tree(root).await?;
+        let unmarked = if superseded { ExistingCopy::Superseded } else { ExistingCopy::Unknown };
+        let kept = match marker::action(&tree.root, data_set, unmarked)
+            .map_err(LineError::Refused)?
+        {
+            ExistingCopyAction::Update => None,
+            ExistingCopyAction::KeepAside => {
+                self.keep_aside(&volume, &tree.root).await.map_err(LineError::Refused)?
+            }
+            ExistingCopyAction::Refuse => {
+                return Err(LineError::Refused(format!(
+                    "it has a volume {volume} with data of its own: remove that first, or choose another node"
+                )));
+            }
+        };
+        marker::write(&tree.root, CopyMarker::INCOMPLETE).map_err(LineError::Refused)?;
+        self.board.copies.send_modify(|count| *count += 1);
         line.to.send(Bytes::new()).await?;
+        // Managers of format 4, which name no data set, would pass the news on to the source.
+        if let Some(kept) = kept.filter(|_| data_set.is_some()) {
+            line.to.send(encoded(Frame::Kept(kept))).await?;
+        }
         // A service must not stand still while its image comes.
         for NeededImage { name, auth } in images {
             let auth = Some(RegistryAuth::new(auth)).filter(|it| !it.expose().is_empty());
@@ -179,7 +201,9 @@ impl VolumeCopier {
             };
             pulled.map_err(refused)?;
         }
-        let work = |comparison, frames, out: &_| CopyTarget::new(tree, comparison).run(frames, out);
+        let work = move |comparison, frames, out: &_| {
+            CopyTarget::new(tree, comparison).of(data_set).run(frames, out)
+        };
         let ended = async { self.serve(&volume, self.way_from(line, &peer).await?, work).await };
         let ended = ended.await;
         // Containers may wait for the end of the copy.
@@ -256,6 +280,22 @@ impl VolumeCopier {
 
     async fn users(&self, volume: &str) -> Result<Vec<String>, LineError> {
         self.runtime.volume_users(volume).await.map_err(refused)
+    }
+
+    /// Waits until no container uses a volume.
+    async fn await_idle(&self, volume: &str, timeout: Option<Duration>) -> Result<(), LineError> {
+        let began = self.env.clock.instant();
+        while let Some(user) = self.users(volume).await?.first() {
+            if timeout.is_some_and(|timeout| self.env.clock.instant().since(began) > timeout) {
+                let id = user.get(..12).unwrap_or(user);
+                let text = format!(
+                    "the container {id}, which no service owns, uses its volume {volume}: stop it first"
+                );
+                return Err(LineError::Refused(text));
+            }
+            self.env.clock.sleep(LOOK).await;
+        }
+        Ok(())
     }
 
     /// Notes the containers that use a volume, as they are about to be paused.
@@ -385,8 +425,10 @@ impl CopyTraffic<'_> {
             let Some(kind) = frame.kind else { continue };
             if let Frame::Pass(pass) = &kind {
                 self.rate.store(pass.rate, Ordering::Relaxed);
-                while pass.last && !self.copier.users(self.volume).await?.is_empty() {
-                    self.copier.env.clock.sleep(LOOK).await;
+                if pass.last {
+                    self.copier
+                        .await_idle(self.volume, pass.stopped.then_some(IDLE_TIMEOUT))
+                        .await?;
                 }
                 if pass.freeze {
                     let paused = self.copier.note_users(self.volume).await?;
@@ -424,44 +466,6 @@ fn refused(error: Error) -> LineError {
         | Error::NoImage(text)
         | Error::PortInUse(text) => LineError::Refused(text),
     }
-}
-
-/// Marks a volume as a copy. Refuses one that has data of its own.
-fn mark(root: &Path, volume: &str, from: &str) -> Result<(), Failure> {
-    let failed = |error: std::io::Error| format!("{}: {error}", root.display());
-    let mark = root.join(MARK);
-    if !mark.exists() && std::fs::read_dir(root).map_err(failed)?.next().is_some() {
-        return Err(format!(
-            "it has a volume {volume} with data of its own: remove that first, or choose another node"
-        ));
-    }
-    let text =
-        format!("A copy of the volume on {from}, made by swarm. Containers do not start on it.\n");
-    std::fs::write(&mark, text).map_err(failed)
-}
-
-/// Whether a volume is a copy that is being made, or whose making broke off.
-fn is_partial(root: &Path) -> bool {
-    std::fs::read_to_string(root.join(MARK)).is_ok_and(|it| it != WHOLE)
-}
-
-/// The name of a volume of a task that is a copy, on which no container may start.
-pub(super) async fn copy_in_the_way(
-    runtime: &dyn Runtime,
-    plan: &ContainerPlan,
-) -> Result<Option<String>, Error> {
-    for name in spec::volume_names(plan)? {
-        let root = match runtime.volume_dir(&name).await {
-            Ok(root) => root,
-            // The data lies elsewhere.
-            Err(Error::Permanent(_)) => None,
-            Err(error) => return Err(error),
-        };
-        if root.is_some_and(|root| root.join(MARK).exists()) {
-            return Ok(Some(name));
-        }
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

@@ -1,26 +1,23 @@
 //! The return of a backup: it is unpacked beside the volume, and takes the place of the data once no
 //! container uses the volume. The former data gets a volume of its own.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
-use prost::Message as _;
 
 use super::census::disk_usage;
 use super::lookup::FoundBackup;
 use super::room::check_room;
 use super::scratch::{ScratchUse, remove_all};
 use super::storage::{blocking, failed_at};
-use super::tree::{Failure, MARK, VolumeTree};
-use super::{LOOK, VolumeCopier, encoded, is_partial, refused};
+use super::tree::{Failure, VolumeTree};
+use super::{VolumeCopier, encoded, marker, refused};
 use crate::domain::Labels;
 use crate::domain::backup_name::BackupKind;
-use crate::env::files;
-use crate::transport::{Line, LineError, LineReceiver};
+use crate::domain::volume_copy::CopyMarker;
+use crate::transport::{Line, LineError};
 use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeArchive, VolumeFrame, VolumeRestore};
+use crate::wire::node::{VolumeArchive, VolumeRestore};
 
 /// The directory beside a volume's files that has a completely unpacked backup, and after the exchange the former data.
 const RESTORED: &str = "swarm-restored";
@@ -61,7 +58,9 @@ impl VolumeCopier {
             drop(self.scope.blocking(move || remove_all(&beside)).await);
             return Err(error);
         }
-        let former = self.keep_former(&volume, beside).await.map_err(LineError::Refused)?;
+        let former = self.keep_aside(&volume, &beside).await.map_err(LineError::Refused)?;
+        let former = former.unwrap_or_default();
+        self.remove_scratch(beside).await;
         tracing::info!(volume, file = shown, former, "a volume is restored");
         to.send(encoded(Frame::Archive(VolumeArchive { file: former, bytes }))).await?;
         to.end().await
@@ -71,7 +70,7 @@ impl VolumeCopier {
         let file = &wanted.file;
         if !file.contains('/') {
             let tree = self.tree_of(file).await?;
-            if is_partial(&tree.root) {
+            if marker::read(&tree.root) == Some(CopyMarker::INCOMPLETE) {
                 return Err(format!(
                     "volume {file} is an incomplete copy: restore a backup instead"
                 ));
@@ -96,6 +95,10 @@ impl VolumeCopier {
             None => self.runtime.create_volume(volume, &Labels::new()).await.map_err(refused)?,
         };
         let VolumeTree { root, owner } = self.tree(root).await?;
+        if known.is_none() {
+            // A task that waits for its missing volume must not start on this empty one.
+            marker::write(&root, CopyMarker::INCOMPLETE).map_err(LineError::Refused)?;
+        }
         let scratch = ScratchUse::Restore.directory(&root);
         let unpacked = self.unpack(VolumeTree { root: scratch.clone(), owner }, source).await;
         if unpacked.is_err() {
@@ -134,63 +137,5 @@ impl VolumeCopier {
         };
         std::fs::rename(&scratch, restored).map_err(failed_at(&scratch))?;
         Ok(bytes)
-    }
-
-    /// Keeps containers from starting on the volume, waits until none uses it, and puts the restored
-    /// files in its place.
-    async fn exchange(
-        &self,
-        volume: &str,
-        (root, beside): (&Path, &Path),
-        to: &crate::transport::LineSender,
-        from: &mut LineReceiver,
-    ) -> Result<(), LineError> {
-        let given_up = || LineError::Refused("the restore was given up".to_owned());
-        while let Some(data) = from.next().await? {
-            let frame = VolumeFrame::decode(data).ok().and_then(|frame| frame.kind);
-            if matches!(frame, Some(Frame::End(_))) {
-                break;
-            }
-        }
-        let mark = root.join(MARK);
-        let failed = |error: io::Error| LineError::Refused(format!("{}: {error}", root.display()));
-        std::fs::write(&mark, "A backup takes the place of this volume.\n").map_err(failed)?;
-        let idle = async {
-            to.send(encoded(Frame::Settled(true))).await?;
-            while !self.users(volume).await?.is_empty() {
-                self.env.clock.sleep(LOOK).await;
-            }
-            Ok::<(), LineError>(())
-        };
-        let idle = tokio::select! {
-            biased;
-            idle = idle => idle,
-            // The manager has no patience any more, or has gone.
-            _ = from.next() => Err(given_up()),
-        };
-        let exchanged = idle.and_then(|()| {
-            let flags = RenameFlags::RENAME_EXCHANGE;
-            let done = renameat2(AT_FDCWD, beside, AT_FDCWD, root, flags);
-            done.map_err(|error| failed(error.into()))
-        });
-        let marked = if exchanged.is_ok() { beside.join(MARK) } else { mark };
-        files::remove(&marked).map_err(failed)?;
-        exchanged
-    }
-
-    /// Gives the former data a volume of its own. Returns its name; empty if there was no data.
-    async fn keep_former(&self, volume: &str, beside: PathBuf) -> Result<String, Failure> {
-        let failed = |error: io::Error| format!("{}: {error}", beside.display());
-        if std::fs::read_dir(&beside).map_err(failed)?.next().is_none() {
-            return remove_all(&beside).map(|()| String::new()).map_err(failed);
-        }
-        let now = self.env.clock.now().to_string();
-        let stamp: String = now.chars().take(19).filter(|it| *it != ':').collect();
-        let name = format!("{volume}-before-{stamp}Z");
-        let root = self.runtime.create_volume(&name, &Labels::new()).await;
-        let root = root.map_err(|error| error.to_string())?;
-        let exchanged = renameat2(AT_FDCWD, &beside, AT_FDCWD, &root, RenameFlags::RENAME_EXCHANGE);
-        exchanged.map_err(|error| failed(error.into()))?;
-        remove_all(&beside).map(|()| name).map_err(failed)
     }
 }

@@ -11,9 +11,13 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::blocks::{BLOCK, BlockReader, Comparison, Digest, Digests, WantedBlocks, count};
+use super::marker;
 use super::source::say;
-use super::tree::{Failure, MARK, NameWas, VolumeTree, WHOLE, folder_of, link};
+use super::tree::{Failure, NameWas, VolumeTree, folder_of, link};
 use super::writer::{BlockWriter, TargetFile};
+use crate::domain::Timestamp;
+use crate::domain::data_set::DataSet;
+use crate::domain::volume_copy::{CopyKind, CopyMarker};
 use crate::env::files;
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeBlock, VolumeEnd, VolumeFile, VolumeFileKind as Kind};
@@ -42,6 +46,8 @@ pub(super) struct CopyTarget {
     open: Option<Arc<TargetFile>>,
     /// The size for which there is room.
     room: u64,
+    /// The data that arrives, if that is known.
+    data_set: Option<DataSet>,
 }
 
 impl CopyTarget {
@@ -58,7 +64,13 @@ impl CopyTarget {
             writer: None,
             open: None,
             room: 0,
+            data_set: None,
         }
+    }
+
+    /// Names the data that arrives, for the marker of the complete copy.
+    pub(super) fn of(self, data_set: Option<DataSet>) -> Self {
+        Self { data_set, ..self }
     }
 
     /// Works until the manager ends the copy.
@@ -262,16 +274,16 @@ impl CopyTarget {
     /// Takes the mark away if containers may use the volume now; otherwise notes in it that the copy is
     /// whole.
     fn end(&mut self, end: &VolumeEnd) -> Result<(), Failure> {
-        let mark = self.tree.root.join(MARK);
-        let failed = |error: std::io::Error| format!("{}: {error}", mark.display());
-        if !end.usable {
-            // The copy for a backup has no mark.
-            return match mark.exists() {
-                true => files::replace(&mark, WHOLE.as_bytes()).map_err(failed),
-                false => Ok(()),
-            };
+        let place = &self.tree.root;
+        if end.usable {
+            marker::remove(place)?;
+        } else if marker::read(place).is_some() {
+            let (as_of, data_set) = (Timestamp::default(), self.data_set);
+            return marker::write(place, CopyMarker { kind: CopyKind::Standby, as_of, data_set });
+        } else {
+            // The copy for a backup has no marker.
+            return Ok(());
         }
-        std::fs::remove_file(&mark).map_err(failed)?;
         let Some(root) = self.folders.get(&Bytes::new()) else { return Ok(()) };
         self.tree.dress(root)?;
         self.tree.flush([root].into_iter())

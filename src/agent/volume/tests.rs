@@ -9,10 +9,11 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::blocks::{BLOCK, Comparison};
-use super::mark;
+use super::marker;
 use super::source::CopySource;
 use super::target::CopyTarget;
 use super::tree::{MARK, NameWas, VolumeTree};
+use crate::domain::volume_copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
 use crate::env::SystemClock;
 use crate::runtime::ContainerRoot;
 use crate::wire::node::volume_frame::Kind as Frame;
@@ -24,7 +25,7 @@ fn tree(root: &Path) -> VolumeTree {
 
 /// Copies a directory in two passes, with changes in between. Returns what was sent.
 fn transfer(from: &Path, to: &Path, between: impl FnOnce()) -> [VolumeProgress; 2] {
-    mark(to, "data", "host-2").unwrap();
+    marker::write(to, CopyMarker::INCOMPLETE).unwrap();
     let (to_source, source_in) = mpsc::channel(2);
     let (to_target, target_in) = mpsc::channel(2);
     let (source_out, mut said) = mpsc::channel(2);
@@ -113,7 +114,7 @@ fn a_copy_that_broke_off_goes_on() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (from, to) = (from.path(), to.path());
     many_kinds(from);
-    mark(to, "data", "host-2").unwrap();
+    marker::write(to, CopyMarker::INCOMPLETE).unwrap();
     fs::create_dir_all(to.join("base/16384")).unwrap();
     fs::write(to.join("base/16384/2619"), vec![7; 2 * BLOCK + 5]).unwrap();
     fs::write(to.join("left"), b"of an earlier state").unwrap();
@@ -127,9 +128,14 @@ fn a_copy_that_broke_off_goes_on() {
 fn a_volume_with_data_of_its_own_is_not_overwritten() {
     let to = tempfile::tempdir().unwrap();
     fs::write(to.path().join("PG_VERSION"), b"16").unwrap();
-    let refused = mark(to.path(), "data", "host-2").unwrap_err();
-    assert!(refused.contains("data of its own"), "{refused}");
-    assert!(!to.path().join(MARK).exists());
+    let action = |unmarked| marker::action(to.path(), None, unmarked).unwrap();
+    assert_eq!(action(ExistingCopy::Unknown), ExistingCopyAction::Refuse);
+    assert_eq!(action(ExistingCopy::Superseded), ExistingCopyAction::KeepAside);
+    let as_of = crate::domain::Timestamp(1_800_000_000_000_000_000);
+    let superseded = CopyMarker { kind: CopyKind::Superseded, as_of, data_set: None };
+    marker::write(to.path(), superseded).unwrap();
+    assert_eq!(marker::read(to.path()), Some(superseded));
+    assert_eq!(action(ExistingCopy::Unknown), ExistingCopyAction::Update);
 }
 
 #[test]

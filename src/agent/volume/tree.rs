@@ -25,8 +25,6 @@ use crate::wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
 /// The file that marks a volume as a copy, which no container may use.
 pub(super) const MARK: &str = ".swarm-copy";
-/// What the mark of a whole copy says.
-pub(super) const WHOLE: &str = "A whole copy of a volume on another node, made by swarm. Containers start on it after `swarm volume use`.\n";
 /// SELinux labels a file for its host.
 const LABEL_OF_HOST: &[u8] = b"security.selinux";
 /// Up to this number of files are flushed one by one; more, by flushing their whole file system.

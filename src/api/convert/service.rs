@@ -42,6 +42,9 @@ pub(in crate::api) fn service(state: &State, service: &Service) -> Value {
     if health::newer_images(state, service).next().is_some() {
         put(&mut members, "NewerImage", true.into());
     }
+    if let Some(nodes) = state.current_spec(service).and_then(|spec| state.data_nodes(spec)) {
+        put(&mut members, "DataNodes", nodes.iter().map(ToString::to_string).collect());
+    }
     if service.is_external() {
         put(&mut members, "Instances", instances::shown(service));
     }

@@ -16,6 +16,7 @@ mod serving;
 mod streams;
 mod swarm;
 mod usage;
+mod use_cases;
 mod volumes;
 mod wellbeing;
 
@@ -35,6 +36,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 
+pub(crate) use self::use_cases::app_without_engine;
 use super::*;
 use crate::domain::attachment::{AttachmentAddress, WantedPlace};
 use crate::domain::cluster::{AddressPool, Authority, ClusterSpec, RootRotation};
@@ -80,6 +82,20 @@ struct Control {
     followed: Mutex<u32>,
     stores: watch::Sender<Option<Store>>,
     env: Env,
+}
+
+impl Control {
+    fn new(state: LocalState, env: &Env) -> Self {
+        Self {
+            state: Mutex::new(state),
+            vitals: Mutex::default(),
+            init: Mutex::default(),
+            join: Mutex::default(),
+            followed: Mutex::default(),
+            stores: watch::Sender::new(None),
+            env: env.clone(),
+        }
+    }
 }
 
 impl NodeControl for Control {
@@ -481,15 +497,8 @@ impl Bench {
         let folder = tempfile::tempdir().unwrap();
         let scope = Scope::root("test");
         let env = Env::system();
-        let control = Arc::new(Control {
-            state: Mutex::new(LocalState { hostname: "vm".into(), ..LocalState::default() }),
-            vitals: Mutex::default(),
-            init: Mutex::default(),
-            join: Mutex::default(),
-            followed: Mutex::default(),
-            stores: watch::Sender::new(None),
-            env: env.clone(),
-        });
+        let outside = LocalState { hostname: "vm".into(), ..LocalState::default() };
+        let control = Arc::new(Control::new(outside, &env));
         let logs = Arc::new(Logs::default());
         let deps = ApiDeps {
             env,

@@ -15,22 +15,7 @@ async fn with_data(bench: &Bench) {
         node
     };
     let (first, second) = (held(1, "db-data"), held(2, "db-data"));
-    let claim = Claim {
-        id: ClaimId::from_bytes(id(50)),
-        meta: Meta::default(),
-        service: "db".into(),
-        slot: Slot::Number(1),
-        source: "db-data".into(),
-        node: first.id,
-        host: "vm".into(),
-        engine: String::new(),
-        volume: "db-data".into(),
-        generation: 1,
-        since: Timestamp::default(),
-        detached: false,
-        standby: None,
-        switch: None,
-    };
+    let claim = Claim::new(ClaimId::from_bytes(id(50)), ("db", Slot::Number(1)), "db-data", &first);
     let objects = [Object::Node(Arc::new(first)), Object::Node(Arc::new(second))];
     put(&bench.store(), objects.into_iter().chain([Object::Claim(Arc::new(claim))]).collect())
         .await;

@@ -17,12 +17,12 @@ use super::context::{Ctx, json as answer};
 use super::error::Error;
 use super::filter::FilterMap;
 use super::schemas;
-use crate::app::volumes::claims::{self, named};
+use crate::app::volumes::choices::{self, named};
 use crate::app::volumes::space::{self, IdleVolume, Spaces, VolumeRemovalWish, spaces};
 use crate::domain::Timestamp;
 use crate::domain::volume::BackupState;
 use crate::health::name_of;
-use crate::health::volumes::{VolumeRow, volumes};
+use crate::health::volumes::{CopyStanding, VolumeRow, volumes};
 use crate::state::View;
 
 /// The volume that a request is about.
@@ -31,6 +31,9 @@ use crate::state::View;
 struct Named {
     /// `NAME` or `NODE/NAME`.
     volume: String,
+    /// Further copies on the same node, for `use`.
+    #[serde(default)]
+    with: Vec<String>,
 }
 
 /// The volume that goes.
@@ -77,7 +80,17 @@ fn shown(view: &View, row: &VolumeRow, spaces: Option<&Spaces>) -> Value {
         "Services": row.owners,
         "LastUse": row.last_use.map(|at| at.to_string()),
         "State": row.state.as_str(),
+        "Standing": row.standing.map(CopyStanding::as_str),
+        "Tied": row.tied,
     });
+    if let Some(CopyStanding::Other(_, Some(as_of))) = row.standing {
+        shown["AsOf"] = as_of.to_string().into();
+    }
+    let other = || view.data().other_copy(row.node, &row.name)?.data_set;
+    let current = view.data().claimed_copy(row.node, &row.name).and_then(|it| it.data_set());
+    if let Some(data_set) = current.or_else(other) {
+        shown["DataSet"] = data_set.to_string().into();
+    }
     let held =
         view.node(row.node).and_then(|it| it.volumes().iter().find(|it| it.name == row.name));
     if let Some(backup) = held.map(|it| &it.backup).filter(|it| **it != BackupState::default()) {
@@ -106,8 +119,8 @@ pub(super) async fn detach(
     body: Bytes,
 ) -> Result<Response, Error> {
     let wish: Named = ask::typed(ask::json(&body, schemas::VOLUME)?)?;
-    claims::detach(&ctx.app, &ask.by, &wish.volume).await?;
-    Ok(answer(StatusCode::OK, &json!({})))
+    let warnings = choices::detach(&ctx.app, &ask.by, &wish.volume).await?;
+    Ok(answer(StatusCode::OK, &json!({ "Warnings": warnings })))
 }
 
 /// `POST /x/v1/volumes/use`: the service goes on with the copy of its data on another node.
@@ -116,9 +129,8 @@ pub(super) async fn adopt(
     ask: Ask,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let wish: Named = ask::typed(ask::json(&body, schemas::VOLUME)?)?;
-    let read = ctx.read(&ask).await?;
-    claims::adopt(&ctx.app, &ask.by, &read, &wish.volume).await?;
+    let Named { volume, with } = ask::typed(ask::json(&body, schemas::VOLUME)?)?;
+    choices::adopt(&ctx.app, &ask.by, &[vec![volume], with].concat()).await?;
     Ok(answer(StatusCode::OK, &json!({})))
 }
 

@@ -21,6 +21,10 @@ pub(super) fn answer(told: ToldSteps) -> Response {
 
 fn shown(step: WorkStep) -> Value {
     match step {
+        WorkStep::Planned { host, volumes, services } => {
+            json!({ "Step": "planned", "Node": host, "Volumes": volumes, "Services": services })
+        }
+        WorkStep::Warning(text) => json!({ "Step": "warning", "Message": text }),
         WorkStep::Passing(kind, it) => {
             let step = if kind == PassKind::Live { "copying" } else { "finishing" };
             json!({ "Step": step, "Done": it.done, "Total": it.total, "Sent": it.sent })

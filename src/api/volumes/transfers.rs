@@ -18,18 +18,19 @@ pub(in crate::api) async fn copy(
     begin(&ctx, &name, &ask, Purpose::Copy).await
 }
 
-/// `POST /x/v1/volumes/{name}/move`.
+/// `POST /x/v1/volumes/{name}/move`; `to=*` lets the manager choose, and `dry-run` only checks.
 pub(in crate::api) async fn relocate(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,
     ask: Ask,
 ) -> Result<Response, Error> {
-    begin(&ctx, &name, &ask, Purpose::Move).await
+    let purpose = if ask.params.flag("dry-run") { Purpose::PlanMove } else { Purpose::Move };
+    begin(&ctx, &name, &ask, purpose).await
 }
 
 async fn begin(ctx: &Ctx, volume: &str, ask: &Ask, purpose: Purpose) -> Result<Response, Error> {
     let read = ctx.read(ask).await?;
     let [from, to, limit, every] = ["from", "to", "limit", "every"].map(|it| ask.params.given(it));
     let wish = TransferWish { volume, purpose, from, to, limit, every };
-    Ok(steps::answer(transfers::begin(&ctx.app, &ask.by.caller, &read.view, wish).await?))
+    Ok(steps::answer(transfers::begin(&ctx.app, &ask.by.caller, &read.view, wish)?))
 }

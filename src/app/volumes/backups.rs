@@ -1,12 +1,11 @@
 //! Backups and snapshots of volumes, and the way back. Nodes make them, at places that the policy permits.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 
+use super::replacement;
 use super::steps::{self, ToldSteps, WorkStep};
 use super::stored_backups::{BackupSource, backup_labels, choose};
-use super::users::{holder, lead, owners, restart};
+use super::users::holder;
 use crate::app::admit::policy;
 use crate::app::{App, Caller, Error, lookup};
 use crate::dispatcher::BackupWish;
@@ -18,11 +17,6 @@ use crate::domain::backup_plan::is_bucket;
 use crate::domain::data_set::DataSet;
 use crate::domain::retention::Keep;
 use crate::state::View;
-
-/// How long a service may take to stop: longer than any usual grace period.
-const STOP_LIMIT: Duration = Duration::from_secs(15 * 60);
-/// How long containers that nobody stops may keep a volume.
-const IDLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// The node that is meant: the one that the user names, else the one with the volume.
 pub(crate) fn place(view: &View, volume: &str, node: Option<&str>) -> Result<NodeId, Error> {
@@ -46,9 +40,7 @@ pub(crate) fn credentials(
 
 /// The data that a volume of a node holds; `None` if the cluster does not track it, or it is no current copy.
 pub(super) fn data_set_of(view: &View, node: NodeId, volume: &str) -> Option<DataSet> {
-    let tasks = view.tasks_on(node).filter(|task| task.is_live());
-    let mut volumes = tasks.flat_map(|task| &task.volumes);
-    volumes.find(|it| it.name == volume).map(|it| it.data_set)
+    view.data().claimed_copy(node, volume)?.data_set()
 }
 
 /// The service in whose container the commands for a volume run: the named one, else that of the volume's labels. Empty
@@ -86,6 +78,17 @@ pub(crate) fn back_up(
         return Err(Error::invalid(
             "--service and --timeout are for commands: add --dump, --pre or --post",
         ));
+    }
+    // The copy may not have its marker yet.
+    if let Some(other) = view
+        .data()
+        .other_copy(node, &wish.volume)
+        .filter(|_| view.data().current_copy(node, &wish.volume).is_none())
+    {
+        let (volume, kind) = (&wish.volume, other.kind.as_str());
+        return Err(Error::conflict(format!(
+            "this copy of volume {volume} is {kind}: back up the current one, which `swarm volume ls` shows"
+        )));
     }
     wish.data_set = data_set_of(view, node, &wish.volume);
     let lines = app.lines()?;
@@ -135,18 +138,13 @@ pub(crate) struct VolumeReturn {
 pub(crate) fn restore(app: &App, caller: &Caller, wish: VolumeReturn) -> Result<ToldSteps, Error> {
     caller.has(Right::Admin)?;
     let (volume, node) = (wish.volume.clone(), wish.node);
+    replacement::check(&app.store()?.view(), &volume, node)?;
     let (lines, own) = (app.lines()?, app.clone());
     Ok(steps::begin(app, |steps| async move {
         let wish = choose(&own, wish, (BackupKind::Files, " --exec COMMAND"), &steps).await?;
         steps.tell(WorkStep::Unpacking);
-        let mut unpacked = lines.unpack(node, wish).await?;
-        unpacked.close().await?;
-        let services = let_go(&own, &volume, node).await?;
-        let limit = if services.is_empty() { IDLE_LIMIT } else { STOP_LIMIT };
-        steps.tell(WorkStep::Switching(services));
-        let exchanged = own.env.clock.timeout(limit, unpacked.exchanged()).await;
-        let in_use = |_| Error::unavailable("containers still use the volume: stop them first");
-        let former = exchanged.map_err(in_use)??;
+        let unpacked = lines.unpack(node, wish).await?;
+        let former = replacement::replace(&own, &steps, (&volume, node), unpacked).await?;
         steps.tell(WorkStep::Restored(former));
         Ok(())
     }))
@@ -160,22 +158,4 @@ pub(super) fn judge(view: &View, path: &str, access: Access) -> Result<(), Error
         let text = format!("{violation} by the policy of this swarm{}", way.unwrap_or_default());
         Error::forbidden(text)
     })
-}
-
-/// Lets the tasks that use a volume stop: those on its node start again there, others come to it.
-/// Returns the names of their services.
-async fn let_go(app: &App, volume: &str, node: NodeId) -> Result<Vec<String>, Error> {
-    let mut services = Vec::new();
-    let view = app.read_to_change().await?.view;
-    let owners = owners(&view, volume);
-    for (service, home) in &owners {
-        if *home == node {
-            restart(app, service).await?;
-            services.push(service.clone());
-        } else if !owners.contains(&(service.clone(), node)) {
-            let led = lead(app, volume, (*home, node), None).await?;
-            services.extend(led.into_iter().map(|it| it.name));
-        }
-    }
-    Ok(services)
 }

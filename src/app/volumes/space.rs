@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 
-use super::users::users;
+use super::maintenance::busy;
+use super::put_claims;
+use super::users::tasks_using;
 use crate::app::{App, Error, Fault, Read, Requester, lookup};
 use crate::dispatcher::VolumeSpace;
 use crate::domain::access::Right;
+use crate::domain::claim::{MaintenanceWork, Presence};
 use crate::domain::node::Reachability;
-use crate::domain::{Claim, NodeId};
+use crate::domain::{Claim, NodeId, TaskState};
 use crate::health::name_of;
 use crate::health::volumes::{VolumeRow, find, volumes};
 use crate::state::{Change, Expect, ObjectKey, View};
@@ -41,16 +44,36 @@ pub(crate) async fn spaces(app: &App, view: &View, nodes: &[NodeId], volume: &st
     join_all(counts).await.into_iter().flatten().collect()
 }
 
-/// Whether a service that exists returns to the data.
-fn is_awaited(view: &View, claim: &Claim) -> bool {
-    !claim.detached && view.service_named(&claim.service).is_some()
+/// The service that exists and needs the volume of a node: it has its data there, or reads that.
+fn needed_by(view: &View, node: NodeId, name: &str) -> Option<String> {
+    let copy = view.data().claimed_copy(node, name)?;
+    let owner = copy.claims().iter().find(|it| view.service_named(&it.service).is_some());
+    owner.map(|it| it.service.clone()).or_else(|| {
+        let mut specs = view.services_of_users().filter_map(|it| view.current_spec(it));
+        Some(specs.find(|spec| spec.common_volumes().contains(name))?.name.clone())
+    })
 }
 
-/// The volume of a service whose second copy a volume is, as long as that is kept up to date.
+/// The claim whose standby copy a volume is, as long as that is kept up to date.
 fn original<'a>(view: &'a View, node: NodeId, name: &str) -> Option<&'a Arc<Claim>> {
-    view.claims.values().find(|claim| {
-        claim.volume == name && claim.standby.as_ref().is_some_and(|it| it.node == node)
+    let mut claims = view.claim_table.on_volume(name);
+    claims.find(|claim| claim.standby.as_ref().is_some_and(|it| it.node == node))
+}
+
+/// Whether a move needs the volume of a node.
+fn is_moving(view: &View, node: NodeId, name: &str) -> bool {
+    view.claim_table.on_volume(name).any(|claim| {
+        let work = claim.maintenance.map(|it| it.work);
+        claim.is_in_maintenance() && claim.node == node
+            || claim.switch.as_ref().is_some_and(|it| it.from == node)
+            || matches!(work, Some(MaintenanceWork::Move { to, .. }) if to == node)
     })
+}
+
+/// Whether the volume of a node may be the best that is left of some data, as the current copy cannot be used.
+fn is_last_resort(view: &View, node: NodeId, name: &str) -> bool {
+    let data = view.data();
+    data.current_copies(name).iter().any(|copy| copy.node() != node && !data.is_usable(copy))
 }
 
 /// A volume that no container refers to, and no service returns to.
@@ -76,8 +99,7 @@ pub(crate) async fn unused(
         let (node, name) = key;
         let is_anonymous = name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit());
         let claims: Vec<_> = view.claims_on(node, &name).collect();
-        let is_free = claims.iter().all(|claim| !is_awaited(view, claim))
-            && original(view, node, &name).is_none();
+        let is_free = check(view, node, &name).is_ok() && !is_last_resort(view, node, &name);
         let owners: Vec<_> =
             claims.iter().map(|it| format!("{}.{}", it.service, it.slot)).collect();
         is_free.then_some(IdleVolume { node, name, is_anonymous, owners, bytes: space.bytes })
@@ -108,17 +130,38 @@ pub(crate) async fn remove(
     };
     check(&read.view, node, &name)?;
     app.lines()?.discard(node, &name).await?;
-    // No service returns to what is gone.
-    app.change(by, |read| {
-        let claims =
-            read.view.claims_on(node, &name).filter(|claim| !is_awaited(&read.view, claim));
-        let void = claims.map(|claim| Change::Delete {
-            key: ObjectKey::Claim(claim.id),
-            expect: Expect::At(claim.meta.revision),
-        });
-        Ok(void.collect())
-    })
-    .await
+    app.change(by, |read| Ok(forget(&read.view, node, &name))).await
+}
+
+/// The changes of claims after a volume was removed from a node. No service returns to what is gone; and while other copies
+/// remain, a claim stays to say that none of them is current.
+fn forget(view: &View, node: NodeId, name: &str) -> Vec<Change> {
+    let data = view.data();
+    let is_left = |other: NodeId| {
+        let has_data = data.reported(other, name).is_some_and(|it| !it.empty)
+            || data.other_copy(other, name).is_some();
+        other != node && has_data && data.claimed_copy(other, name).is_none()
+    };
+    let has_other_copies = view.nodes.values().any(|it| is_left(it.id));
+    let (mut changes, mut changed) = (Vec::new(), Vec::new());
+    for claim in data.claims.on_volume(name) {
+        let is_void = claim.node == node || claim.detached;
+        // A service that was created meanwhile finds its volume missing, and says so.
+        let is_awaited = view.service_named(&claim.service).is_some();
+        let mut next = Claim::clone(claim);
+        if is_void && !is_awaited && !has_other_copies {
+            let expect = Expect::At(claim.meta.revision);
+            changes.push(Change::Delete { key: ObjectKey::Claim(claim.id), expect });
+            continue;
+        }
+        if claim.node == node && (claim.detached || !is_awaited) {
+            next = Claim { presence: Presence::Reserved, ..next }.given_up(view.clock);
+        }
+        next.superseded.retain(|it| it.node != node);
+        changed.extend(Some(next).filter(|next| *next != **claim));
+    }
+    changes.extend(put_claims(view, changed));
+    changes
 }
 
 /// The volume that a user names. Nodes do not report those without a name.
@@ -139,20 +182,25 @@ fn meant(read: &Read, text: &str) -> Result<(NodeId, String), Error> {
 fn check(view: &View, node: NodeId, name: &str) -> Result<(), Error> {
     let host = view.node(node).map(|it| name_of(it)).unwrap_or_default();
     let refused = |text| Err(Error::conflict(text));
-    if let Some((service, _)) = users(view, name).iter().find(|(_, home)| *home == node) {
+    if is_moving(view, node, name) {
+        return Err(busy(name));
+    }
+    if let Some((_, spec)) = tasks_using(view, node, name)
+        .find(|(task, _)| task.is_live() && task.status.state >= TaskState::Ready)
+    {
+        let service = &spec.name;
         return refused(format!(
             "volume {name} of {host} is in use by {service}: first `swarm service rm {service}`, or let it run without this volume"
         ));
     }
-    if let Some(claim) = view.claims_on(node, name).find(|claim| is_awaited(view, claim)) {
-        let service = &claim.service;
+    if let Some(service) = needed_by(view, node, name) {
         return refused(format!(
             "volume {name} of {host} has the data of {service}, which returns to it: first `swarm service rm {service}`; or, to begin empty elsewhere, `swarm volume detach {host}/{name}`"
         ));
     }
     if let Some(claim) = original(view, node, name) {
         return refused(format!(
-            "volume {name} of {host} is the second copy of {0}/{name}: first `swarm volume copy --every 0 {0}/{name} {host}`",
+            "volume {name} of {host} is the standby copy of {0}/{name}: first `swarm volume copy --every 0 {0}/{name} {host}`",
             claim.host
         ));
     }

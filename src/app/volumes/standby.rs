@@ -1,15 +1,15 @@
-//! Second copies of volumes that are kept up to date: a claim has the wish, and the leading manager copies what has changed,
-//! again and again.
+//! Standby copies of volumes: the claims have the wish, and the leading manager copies what has changed, again and again.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::transfers::renew;
+use super::put_claims;
+use super::steps::Steps;
+use super::transfers::Transfer;
 use crate::app::{App, Error, Read, Requester};
-use crate::dispatcher::VolumeRoute;
-use crate::domain::volume::Standby;
-use crate::domain::{Claim, Labels, NodeId, Timestamp};
-use crate::state::{Change, Expect, Object};
+use crate::domain::claim::Standby;
+use crate::domain::{Claim, NodeId, Timestamp};
+use crate::state::{Change, State};
 
 /// How often it is looked which copies are due.
 const LOOK: Duration = Duration::from_secs(20);
@@ -29,6 +29,15 @@ pub(super) fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
     }
 }
 
+/// Checks that a volume can have a standby copy.
+pub(super) fn check(state: &State, volume: &str, from: NodeId) -> Result<(), Error> {
+    state.data().claimed_copy(from, volume).map(drop).ok_or_else(|| {
+        Error::conflict(format!(
+            "no service has its data in volume {volume}: only such a volume has a copy that is kept up to date"
+        ))
+    })
+}
+
 /// Notes that a copy is kept up to date from now on, or with an interval of 0 no longer.
 pub(super) async fn keep(
     app: &App,
@@ -37,80 +46,74 @@ pub(super) async fn keep(
 ) -> Result<(), Error> {
     let standby = (wish.every > 0).then_some(wish);
     app.change(&Requester::daemon(), |read| {
-        let changes: Vec<_> = noted(read, volume, from, standby).collect();
-        if changes.is_empty() {
-            let text = format!(
-                "no service has its data in volume {volume}: only such a volume has a copy that is kept up to date"
-            );
-            return Err(Error::conflict(text));
-        }
-        Ok(changes)
+        check(&read.view, volume, from)?;
+        Ok(noted(read, (volume, from), standby))
     })
     .await
 }
 
-fn noted<'a>(
-    read: &'a Read,
-    volume: &'a str,
-    from: NodeId,
-    standby: Option<&'a Standby>,
-) -> impl Iterator<Item = Change> + use<'a> {
-    read.view.claims_on(from, volume).map(move |claim| Change::Put {
-        object: Object::Claim(Arc::new(Claim { standby: standby.cloned(), ..(**claim).clone() })),
-        expect: Expect::At(claim.meta.revision),
-    })
+fn noted(read: &Read, (volume, from): (&str, NodeId), standby: Option<&Standby>) -> Vec<Change> {
+    let claims = read.view.claims_on(from, volume).filter(|it| !it.detached);
+    put_claims(&read.view, claims.map(|it| Claim { standby: standby.cloned(), ..Claim::clone(it) }))
 }
 
 /// Makes copies when they are due, while this manager leads.
-pub(crate) async fn run(app: App) {
+pub(super) async fn run(app: App) {
     let clock = &app.env.clock;
-    let mut failed: Vec<(String, Timestamp)> = Vec::new();
+    let mut failed: BTreeMap<(String, NodeId), Timestamp> = BTreeMap::new();
     loop {
         clock.sleep(LOOK).await;
         let store = app.store.borrow().clone();
         let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
         let now = clock.now();
-        failed.retain(|(_, at)| now.since(*at).as_secs() < RETRY);
+        failed.retain(|_, at| now.since(*at).as_secs() < RETRY);
         let view = store.view();
-        let due = view.claims.values().filter(|claim| {
-            let waits = failed.iter().any(|(volume, _)| *volume == claim.volume);
-            !claim.detached && !waits && claim.standby.as_ref().is_some_and(|it| it.is_due(now))
-        });
-        // Several tasks of a node may share a volume.
-        let mut due: Vec<_> =
-            due.map(|it| (it.volume.clone(), it.node, it.standby.clone())).collect();
-        due.dedup_by(|a, b| (&a.0, a.1) == (&b.0, b.1));
-        for (volume, from, standby) in due {
-            let Some(standby) = standby else { continue };
-            let begun = clock.now();
-            let route = VolumeRoute {
-                volume: volume.clone(),
-                from,
-                to: standby.node,
-                labels: Labels::new(),
-                images: Vec::new(),
-            };
-            let (copied, error) = match renew(&app, route, standby.rate).await {
-                Ok(()) => (begun, String::new()),
-                Err(error) => {
-                    tracing::warn!(volume, %error, "the second copy of a volume gets older");
-                    failed.push((volume.clone(), clock.now()));
-                    (standby.copied, error.message)
-                }
-            };
-            if error.is_empty() || error != standby.error {
-                let told = Standby { copied, error, ..standby.clone() };
-                // The user may have changed the wish meanwhile.
-                let changes = |read: &Read| {
-                    let is_same = |it: &Arc<Claim>| it.standby.as_ref() == Some(&standby);
-                    let same = read.view.claims_on(from, &volume).any(is_same);
-                    Ok(noted(read, &volume, from, Some(&told)).filter(|_| same).collect())
-                };
-                let noted = app.change(&Requester::daemon(), changes).await;
-                if let Err(error) = noted {
-                    tracing::warn!(volume, %error, "the age of a second copy is not noted");
-                }
+        let claims = view.claims.values().filter(|it| !it.detached && !it.is_in_maintenance());
+        // Several slots may share a volume.
+        let due: BTreeMap<_, _> = claims
+            .filter_map(|it| Some(((it.volume.clone(), it.node), it.standby.as_ref()?)))
+            .filter(|(copy, standby)| standby.is_due(now) && !failed.contains_key(copy))
+            .collect();
+        for ((volume, from), standby) in due {
+            if !update(&app, (&volume, from), standby).await {
+                failed.insert((volume, from), clock.now());
             }
         }
     }
+}
+
+/// Brings a standby copy up to date, and notes how that went. Returns whether it succeeded.
+async fn update(app: &App, (volume, from): (&str, NodeId), standby: &Standby) -> bool {
+    let (begun, (steps, _unread)) = (app.env.clock.now(), Steps::new());
+    let Standby { node: to, rate, .. } = *standby;
+    let transfer = Transfer {
+        app: app.clone(),
+        volume: volume.to_owned(),
+        from,
+        to,
+        images: Vec::new(),
+        rate,
+        steps,
+    };
+    let told = match transfer.copy().await {
+        Ok(()) => Standby { copied: begun, error: String::new(), ..standby.clone() },
+        Err(error) => {
+            tracing::warn!(volume, %error, "the standby copy of a volume was not updated");
+            Standby { error: error.message, ..standby.clone() }
+        }
+    };
+    // The user may have changed the wish meanwhile.
+    let changes = |read: &Read| {
+        let is_same =
+            read.view.claims_on(from, volume).any(|it| it.standby.as_ref() == Some(standby));
+        Ok(if is_same && told != *standby {
+            noted(read, (volume, from), Some(&told))
+        } else {
+            Vec::new()
+        })
+    };
+    if let Err(error) = app.change(&Requester::daemon(), changes).await {
+        tracing::warn!(volume, %error, "the age of a standby copy was not recorded");
+    }
+    told.error.is_empty()
 }

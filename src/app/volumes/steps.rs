@@ -13,6 +13,10 @@ const STEPS: usize = 64;
 /// How far the work is.
 #[derive(Debug)]
 pub(crate) enum WorkStep {
+    /// A move has passed its checks: these volumes and services go to this node.
+    Planned { host: String, volumes: Vec<String>, services: Vec<String> },
+    /// The work goes on, and its user should know this.
+    Warning(String),
     /// A pass over the files goes on, or has ended.
     Passing(PassKind, PassProgress),
     /// The work goes on after this.

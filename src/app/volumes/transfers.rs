@@ -1,27 +1,23 @@
-//! A volume goes to another node, as a copy or with its service.
-//!
-//! ```text
-//!   passes while the service runs ─▶ its constraint changes, so its task stops ─▶ last pass ─▶ it starts there
-//! ```
+//! A volume goes to another node, as a copy or [with its services](super::moves).
 //!
 //! Who stops reading the steps ends a copy, but not a move whose tasks have been told to stop: that is carried to an end,
 //! here or there.
 
 use std::time::Duration;
 
+use super::choices::source_node;
+use super::maintenance::{busy, is_lost};
+use super::moves::{self, MovePlan, await_end, is_under_way};
 use super::standby;
 use super::steps::{self, Steps, ToldSteps, WorkStep};
-use super::switches::{await_end, is_switching};
-use super::users::{check, holder, images, owners};
+use super::users::{tasks_using, title};
 use crate::app::{App, Caller, Error, lookup};
-use crate::dispatcher::{
-    CopyFate, LineError, NodeLines, PassKind, PassProgress, VolumeFerry, VolumeRoute,
-};
+use crate::dispatcher::{CopyFate, LineError, PassKind, PassProgress, VolumeFerry, VolumeRoute};
 use crate::domain::access::Right;
-use crate::domain::volume::Standby;
-use crate::domain::{Labels, Node};
-use crate::health::name_of;
-use crate::state::View;
+use crate::domain::claim::Standby;
+use crate::domain::container::RegistryAuth;
+use crate::domain::{Node, NodeId};
+use crate::state::{State, View};
 
 /// The most passes while containers write.
 const LIVE_PASSES: u32 = 5;
@@ -38,7 +34,12 @@ pub(crate) enum Purpose {
     Copy,
     /// The service goes on with it.
     Move,
+    /// Nothing is copied: the user only asks whether and where a move would go.
+    PlanMove,
 }
+
+/// The node of a move that lets the manager choose. No node has such a name.
+const BEST_NODE: &str = "*";
 
 /// The copy or move that a user wants, in the user's words.
 #[derive(Clone, Copy, Debug)]
@@ -54,127 +55,226 @@ pub(crate) struct TransferWish<'a> {
     pub(crate) every: Option<&'a str>,
 }
 
-/// A volume on its way.
+/// One volume on its way.
 #[derive(Debug)]
 pub(super) struct Transfer {
     pub(super) app: App,
-    pub(super) route: VolumeRoute,
-    pub(super) purpose: Purpose,
+    pub(super) volume: String,
+    pub(super) from: NodeId,
+    pub(super) to: NodeId,
+    /// Images that the node pulls first, with their credentials.
+    pub(super) images: Vec<(String, Option<RegistryAuth>)>,
     /// The most bytes per second; 0 is no limit.
     pub(super) rate: u64,
     pub(super) steps: Steps,
 }
 
-/// Begins a copy or a move. A move that is on its way already is waited for.
-pub(crate) async fn begin(
+/// Begins a copy or a move.
+pub(crate) fn begin(
     app: &App,
     caller: &Caller,
     view: &View,
     wish: TransferWish<'_>,
 ) -> Result<ToldSteps, Error> {
     caller.has(Right::Admin)?;
-    let TransferWish { volume: name, purpose, from, to, limit, every } = wish;
-    let to = to.ok_or_else(|| Error::invalid("to: name the node that gets the volume"))?;
-    let to = lookup::node(view, to)?;
-    let is_plain = purpose == Purpose::Move && from.is_none();
-    if is_plain && is_switching(view, name, to.id) {
-        let (own, volume, to) = (app.clone(), name.to_owned(), to.id);
-        return Ok(steps::begin(app, |_| async move { await_end(&own, &volume, to).await }));
-    }
-    if is_plain && is_moved(app, view, name, to).await {
-        return Ok(steps::begin(app, |_| async { Ok(()) }));
-    }
-    let from = match from {
-        Some(from) => lookup::node(view, from)?.id,
-        None => holder(view, name, Some(to.id))?,
-    };
-    if from == to.id {
-        return Err(Error::invalid(format!("{name} is on {} already", name_of(to))));
-    }
-    if is_switching(view, name, from) {
-        return Err(Error::invalid(format!(
-            "{name} is still on its way, and its service waits for it: try again when that runs"
-        )));
-    }
-    if purpose == Purpose::Move {
-        check(view, name, from)?;
-    }
-    let rate = limit.unwrap_or("0").parse();
+    let rate = wish.limit.unwrap_or("0").parse();
     let rate = rate.map_err(|_| Error::invalid("limit: expected a number of bytes per second"))?;
-    let images = match purpose {
-        Purpose::Copy => Vec::new(),
-        Purpose::Move => images(view, name, from),
-    };
-    let (volume, labels) = (name.to_owned(), Labels::new());
-    let route = VolumeRoute { volume, from, to: to.id, labels, images };
-    let every = standby::interval(every)?.filter(|_| purpose == Purpose::Copy);
-    let copied = app.env.clock.now();
-    let wish =
-        every.map(|every| Standby { node: to.id, every, rate, copied, error: String::new() });
-    let own = app.clone();
-    Ok(steps::begin(app, |steps| async move {
-        // Who wants no further copies needs none now.
-        if every != Some(0) {
-            let transfer =
-                Transfer { app: own.clone(), route: route.clone(), purpose, rate, steps };
-            transfer.carry().await?;
+    let to = wish.to.ok_or_else(|| Error::invalid("to: name the node that gets the volume"))?;
+    match wish.purpose {
+        Purpose::Copy => begin_copy(app, view, (wish, lookup::node(view, to)?), rate),
+        Purpose::Move | Purpose::PlanMove => {
+            let to = (to != BEST_NODE).then(|| lookup::node(view, to)).transpose()?;
+            begin_move(app, view, (wish, to.map(AsRef::as_ref)), rate)
         }
-        match wish {
-            Some(wish) => standby::keep(&own, (&route.volume, route.from), &wish).await,
+    }
+}
+
+fn begin_copy(
+    app: &App,
+    view: &View,
+    (wish, to): (TransferWish<'_>, &Node),
+    rate: u64,
+) -> Result<ToldSteps, Error> {
+    let volume = wish.volume.to_owned();
+    let from = source_node(view, &volume, (wish.from, Some(to.id)))?;
+    let every = standby::interval(wish.every)?;
+    if every.is_some() {
+        standby::check(view, &volume, from)?;
+    }
+    // Who wants no further copies needs none now.
+    if every != Some(0) {
+        check_route(view, &volume, from, to)?;
+    }
+    let copied = app.env.clock.now();
+    let standby = every.map(|every| Standby { every, rate, copied, ..Standby::default() }.on(to));
+    let (own, to) = (app.clone(), to.id);
+    Ok(steps::begin(app, |steps| async move {
+        let transfer = Transfer { app: own, volume, from, to, images: Vec::new(), rate, steps };
+        if every != Some(0) {
+            transfer.copy().await?;
+        }
+        match standby {
+            Some(standby) => standby::keep(&transfer.app, (&transfer.volume, from), &standby).await,
             None => Ok(()),
         }
     }))
 }
 
-/// Whether a volume's services return to a node already, and its data there is whole: a command may
-/// be repeated.
-async fn is_moved(app: &App, view: &View, name: &str, to: &Node) -> bool {
-    let owners = owners(view, name);
-    let Ok(lines) = app.lines() else { return false };
-    !owners.is_empty()
-        && owners.iter().all(|(_, home)| *home == to.id)
-        && lines.adopt(to.id, name, CopyFate::Spare).await.is_ok()
+/// A move that is on its way already is waited for, and one that has ended is a success: a command may be repeated.
+fn begin_move(
+    app: &App,
+    view: &View,
+    (wish, to): (TransferWish<'_>, Option<&Node>),
+    rate: u64,
+) -> Result<ToldSteps, Error> {
+    let (own, volume, data) = (app.clone(), wish.volume.to_owned(), view.data());
+    let is_real = wish.purpose == Purpose::Move;
+    if let Some(to) = to.map(|it| it.id).filter(|to| is_real && is_under_way(view, &volume, *to)) {
+        return Ok(steps::begin(app, |_| async move { await_end(&own, &volume, to).await }));
+    }
+    let from = source_node(view, &volume, (wish.from, to.map(|it| it.id)))?;
+    let has_arrived = |to: &Node| {
+        let is_usable = data.current_copy(to.id, &volume).is_some_and(|it| data.is_usable(&it));
+        let has_left =
+            data.superseded(from, &volume).is_some() && data.claimed_copy(from, &volume).is_none();
+        is_usable && (has_left || from == to.id && wish.from.is_none())
+    };
+    if to.is_some_and(has_arrived) {
+        return Ok(steps::begin(app, |_| async { Ok(()) }));
+    }
+    let plan = match to {
+        Some(to) => MovePlan::new(view, &volume, from, to)?,
+        None => MovePlan::to_best_node(view, &volume, from)?,
+    };
+    let is_busy =
+        |it: &&String| data.claimed_copy(from, it).is_some_and(|it| it.is_in_maintenance());
+    if let Some(volume) = plan.volumes.iter().find(is_busy) {
+        return Err(busy(volume));
+    }
+    let host = view.node(plan.to).map(|it| it.title()).unwrap_or_default();
+    Ok(steps::begin(app, |steps| async move {
+        steps.tell(WorkStep::Planned {
+            host,
+            volumes: plan.volumes.clone(),
+            services: plan.services.clone(),
+        });
+        if is_real { moves::run(own, plan, rate, steps).await } else { Ok(()) }
+    }))
 }
 
-/// Brings a copy up to date while nobody waits for it.
-pub(super) async fn renew(app: &App, route: VolumeRoute, rate: u64) -> Result<(), Error> {
-    let (steps, mut told) = Steps::new();
-    let (app, purpose) = (app.clone(), Purpose::Copy);
-    let transfer = Transfer { app, route, purpose, rate, steps };
-    let reading = async {
-        while told.recv().await.is_some() {}
-        std::future::pending::<()>().await;
-    };
-    tokio::select! {
-        biased;
-        carried = transfer.carry() => carried,
-        () = reading => Ok(()),
+/// Checks that a volume of a node is the one to copy, and that the copy replaces no data of a service.
+pub(super) fn check_route(
+    state: &State,
+    volume: &str,
+    from: NodeId,
+    to: &Node,
+) -> Result<(), Error> {
+    let data = state.data();
+    let source = state.node(from).ok_or_else(|| {
+        Error::conflict(format!(
+            "the node with volume {volume} was removed: `swarm status` names the ways out"
+        ))
+    })?;
+    let (here, there) = (title(source, volume), title(to, volume));
+    let refused = |text: String| Err(Error::conflict(text));
+    if from == to.id {
+        return Err(Error::invalid(format!("{volume} is on {} already", to.title())));
     }
+    if data.claimed_copy(from, volume).is_some_and(|it| data.is_missing(&it)) {
+        return refused(format!(
+            "{here} is missing from its node: `swarm status` names the ways out"
+        ));
+    }
+    let has_current = !data.current_copies(volume).is_empty();
+    match data.other_copy(from, volume) {
+        // The report of a copy that has just become the current one may still have its marker; the node knows better.
+        _ if data.current_copy(from, volume).is_some() => {}
+        None if !has_current => {}
+        other => {
+            let kind = other.map(|it| format!(" (it is {})", it.kind.as_str())).unwrap_or_default();
+            return refused(format!(
+                "{here} is not the current copy{kind}: `swarm volume ls` shows which is"
+            ));
+        }
+    }
+    if let Some(copy) = data.claimed_copy(to.id, volume) {
+        let claim = &copy.claims()[0];
+        return refused(format!(
+            "{there} has the data of {}.{}: choose another node",
+            claim.service, claim.slot
+        ));
+    }
+    if let Some((_, spec)) = tasks_using(state, to.id, volume).find(|(task, _)| task.is_live()) {
+        return refused(format!("{} uses {there}: choose another node", spec.name));
+    }
+    Ok(())
+}
+
+/// Whether another attempt may succeed.
+pub(super) const fn is_transient(error: &LineError) -> bool {
+    matches!(error, LineError::Broken(_) | LineError::Away(_))
 }
 
 impl Transfer {
-    async fn carry(&self) -> Result<(), Error> {
-        let mut ferry = self.bring_over().await?;
-        match self.purpose {
-            Purpose::Copy => {
-                self.pass(&mut ferry, PassKind::Frozen).await?;
-                Ok(ferry.end(CopyFate::Spare).await?)
-            }
-            Purpose::Move => self.switch(ferry).await,
-        }
+    /// Makes a complete copy, while the volume's containers pause for its last pass only.
+    pub(super) async fn copy(&self) -> Result<(), Error> {
+        let ferry = self.live_passes().await?;
+        Ok(self.complete(Some(ferry), PassKind::Frozen).await?)
+    }
+
+    /// Joins the two nodes, if the copy still replaces no data: a retry may come minutes after the command.
+    async fn connect(&self) -> Result<VolumeFerry, LineError> {
+        let broken = |error: Error| LineError::Broken(error.message);
+        let view = self.app.read_to_change().await.map_err(broken)?.view;
+        let Self { volume, from, to, images, .. } = self;
+        let lost = [from, to].into_iter().find(|node| is_lost(&view, **node));
+        let Some(target) = view.node(*to).filter(|_| lost.is_none()) else {
+            let host = lost.and_then(|node| view.node(*node)).map(|it| it.title());
+            return Err(match host {
+                Some(host) => LineError::Refused(format!("node {host} is down")),
+                None => {
+                    LineError::Refused("one of the two nodes was removed from the swarm".to_owned())
+                }
+            });
+        };
+        check_route(&view, volume, *from, target).map_err(|it| LineError::Refused(it.message))?;
+        let route = VolumeRoute {
+            volume: volume.clone(),
+            from: *from,
+            to: *to,
+            images: images.clone(),
+            data_set: view.data().claimed_copy(*from, volume).and_then(|it| it.data_set()),
+            is_target_superseded: view.data().other_copy(*to, volume).is_some_and(|_| {
+                view.data().reported(*to, volume).is_some_and(|it| it.marker.is_none())
+            }),
+        };
+        self.app.lines().map_err(broken)?.ferry(&route).await
+    }
+
+    /// Makes the last pass, after which the node has a complete copy on which no container starts.
+    pub(super) async fn complete(
+        &self,
+        ferry: Option<VolumeFerry>,
+        kind: PassKind,
+    ) -> Result<(), LineError> {
+        let mut ferry = match ferry {
+            Some(ferry) => ferry,
+            None => self.connect().await?,
+        };
+        self.pass(&mut ferry, kind).await?;
+        ferry.end(CopyFate::Spare).await
     }
 
     /// Copies while containers write, until little is left. Goes on after a broken connection.
-    async fn bring_over(&self) -> Result<VolumeFerry, Error> {
+    pub(super) async fn live_passes(&self) -> Result<VolumeFerry, Error> {
         let mut tries = 0;
         loop {
-            let error = match self.live_passes().await {
+            let error = match self.try_live_passes().await {
                 Ok(ferry) => return Ok(ferry),
                 Err(error) => error,
             };
             tries += 1;
-            let is_passing = matches!(error, LineError::Broken(_) | LineError::Away(_));
-            if !is_passing || tries >= TRIES || self.steps.0.is_closed() {
+            if !is_transient(&error) || tries >= TRIES || self.steps.0.is_closed() {
                 return Err(error.into());
             }
             self.steps.tell(WorkStep::Interrupted(error.into()));
@@ -182,9 +282,16 @@ impl Transfer {
         }
     }
 
-    async fn live_passes(&self) -> Result<VolumeFerry, LineError> {
+    async fn try_live_passes(&self) -> Result<VolumeFerry, LineError> {
         let clock = &self.app.env.clock;
-        let mut ferry = self.lines()?.ferry(&self.route).await?;
+        let mut ferry = self.connect().await?;
+        if let Some(kept) = ferry.kept() {
+            let text = format!(
+                "the node had other data in a volume {}; that is kept as the volume {kept}",
+                self.volume
+            );
+            self.steps.tell(WorkStep::Warning(text));
+        }
         let mut before = Duration::MAX;
         for _ in 0..LIVE_PASSES {
             let began = clock.instant();
@@ -204,13 +311,8 @@ impl Transfer {
         Ok(ferry)
     }
 
-    pub(super) fn lines(&self) -> Result<NodeLines, LineError> {
-        let broken = |error: Error| LineError::Broken(error.message);
-        self.app.lines().map_err(broken)
-    }
-
     /// Makes a pass. The last one is repeated if the target's disk gives back something else.
-    pub(super) async fn pass(
+    async fn pass(
         &self,
         ferry: &mut VolumeFerry,
         kind: PassKind,

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::named;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
+use crate::client::{ApiPath, reply};
 
 /// What `detach` takes.
 #[derive(Args, Clone, Debug)]
@@ -26,7 +26,7 @@ pub(super) async fn run(shell: &mut Shell, args: &DetachArgs) -> anyhow::Result<
     let services = volume.services.join(", ");
     if !args.yes && !volume.services.is_empty() {
         shell.out.text(format!(
-            "{services} will begin with an empty volume on another node; {name} on {host} is kept.\n\
+            "{services} will begin with an empty volume; what {name} on {host} holds is kept.\n\
              If {host} still runs without a network, its task goes on writing there until it is back.\n\
              Give the data on {host} up? [y/N] "
         ))?;
@@ -35,6 +35,8 @@ pub(super) async fn run(shell: &mut Shell, args: &DetachArgs) -> anyhow::Result<
         }
     }
     let body = json!({ "Volume": format!("{}/{name}", volume.node) });
-    shell.client.post(&ApiPath::new(["x", "v1", "volumes", "detach"]), &body).await?;
+    let route = ApiPath::new(["x", "v1", "volumes", "detach"]);
+    let detached: reply::Updated = shell.client.post_for(&route, &body, None).await?;
+    detached.warnings.iter().flatten().try_for_each(|warning| shell.out.note(warning))?;
     Ok(shell.out.line(format!("{host}/{name}"))?)
 }

@@ -21,13 +21,14 @@ const HEADINGS: &[(&str, &str)] = &[
     ("Service", "SERVICE"),
     ("LastUse", "LAST USE"),
     ("State", "STATE"),
+    ("Copy", "COPY"),
 ];
 const VOLUMES: Listing = Listing {
-    template: "{{.Node}}\t{{.Name}}\t{{.Service}}\t{{.LastUse}}\t{{.State}}",
+    template: "{{.Node}}\t{{.Name}}\t{{.Service}}\t{{.LastUse}}\t{{.State}}\t{{.Copy}}",
     headings: HEADINGS,
 };
 const SIZES: Listing = Listing {
-    template: "{{.Node}}\t{{.Name}}\t{{.Size}}\t{{.Service}}\t{{.LastUse}}\t{{.State}}",
+    template: "{{.Node}}\t{{.Name}}\t{{.Size}}\t{{.Service}}\t{{.LastUse}}\t{{.State}}\t{{.Copy}}",
     headings: HEADINGS,
 };
 
@@ -46,6 +47,15 @@ fn last_use(at: &str, now: Timestamp) -> String {
     match units::parse_time(at) {
         Some(then) if now.since(then) < HOUR => "less than an hour ago".to_owned(),
         _ => units::ago(at, now),
+    }
+}
+
+/// Whether a copy is the current one, and if not, how old its data is: `standby, of 5 minutes ago`.
+pub(super) fn standing(volume: &ApiVolume) -> String {
+    let word = volume.standing.clone().unwrap_or_default();
+    match &volume.as_of {
+        Some(at) => format!("{word}, of {}", units::ago(at, os::now()).to_lowercase()),
+        None => word,
     }
 }
 
@@ -74,6 +84,7 @@ pub(super) async fn run(shell: &mut Shell, args: &VolumeListArgs) -> anyhow::Res
             .with("Service", volume.services.join(", "))
             .with("LastUse", last_use)
             .with("State", volume.state.as_str())
+            .with("Copy", standing(volume))
     });
     let listing = if *size { SIZES } else { VOLUMES };
     listing.print(&mut shell.out, args.format.as_deref(), rows.collect())

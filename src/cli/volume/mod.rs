@@ -4,6 +4,7 @@ mod adopt;
 mod backup;
 mod backups;
 mod detach;
+pub(crate) mod drain;
 mod dump;
 mod inspect;
 mod ls;
@@ -19,7 +20,6 @@ use self::backup::{VolumeBackupFlags, VolumeRestoreFlags};
 use self::transfer::{CopyFlags, TransferFlags};
 use super::shell::Shell;
 use crate::client::ApiPath;
-use crate::client::filters::FilterArgs;
 
 /// `swarm volume`.
 #[derive(Clone, Debug, Subcommand)]
@@ -52,7 +52,7 @@ pub(crate) enum VolumeCommand {
   swarm volume prune                 # says what would go, and asks
   swarm volume prune --all           # also what removed services and `volume move` have left")]
     Prune(rm::PruneArgs),
-    /// Give up the data of a service on a node that is lost: it begins with an empty volume elsewhere
+    /// Give up the data of a volume that is lost or missing: its services begin with an empty one
     #[command(after_help = "Examples:
   swarm volume detach host-2/shop_db-data
 
@@ -61,7 +61,10 @@ The volume itself is kept. When its node is back, the old task is stopped there,
     Detach(detach::DetachArgs),
     /// Let a service go on with the copy of its data on another node
     #[command(after_help = "Examples:
-  swarm volume use host-3/shop_db-data")]
+  swarm volume use host-3/shop_db-data
+  swarm volume use host-3/shop_db-data host-3/shop_db-wal     # all volumes of a service together
+
+Writes that came after the copy was made stay in the former copy, which is kept.")]
     Use(adopt::UseArgs),
     /// Make a second copy of a volume on another node, while its service runs
     #[command(after_help = "Examples:
@@ -69,7 +72,7 @@ The volume itself is kept. When its node is back, the old task is stopped there,
   swarm volume copy host-2/db-data host-3 --limit 20MB
   swarm volume copy --every 15m db-data host-3        # and keep it up to date")]
     Copy(CopyFlags),
-    /// Move a volume to another node, and its service with it, which stops for moments only
+    /// Move a volume to another node, with its services and their other volumes; they stop for moments only
     #[command(after_help = "Examples:
   swarm volume move db-data host-3
   swarm volume move host-2/db-data host-3")]
@@ -130,24 +133,18 @@ pub(crate) struct ApiVolume {
     pub(crate) services: Vec<String>,
     pub(crate) last_use: Option<String>,
     pub(crate) state: String,
+    /// `current`, `standby`, `superseded` or `incomplete`; `None` if the cluster does not track the data.
+    #[serde(default)]
+    pub(crate) standing: Option<String>,
+    /// The time whose data a copy has that is not the current one.
+    #[serde(default)]
+    pub(crate) as_of: Option<String>,
+    /// The slots of services that run only where the volume is.
+    #[serde(default)]
+    pub(crate) tied: Vec<String>,
     /// Bytes on the disk, if that was asked for and is known.
     #[serde(default)]
     pub(crate) size: Option<u64>,
-}
-
-/// Tells which tasks wait for a drained node, as their data is there.
-pub(crate) async fn tell_waiting(shell: &mut Shell, node: &str, name: &str) -> anyhow::Result<()> {
-    let filters = FilterArgs::default().with("node", node).with("state", "drained");
-    let route = ApiPath::new(["x", "v1", "volumes"]).filters(&filters);
-    // A daemon of an earlier release knows no claims.
-    let found: Vec<ApiVolume> = shell.client.get(&route).await.unwrap_or_default();
-    for volume in found {
-        let services = volume.services.join(", ");
-        let text =
-            format!("{services} waits for {name}, where its data is (volume {})", volume.name);
-        shell.out.note(text)?;
-    }
-    Ok(())
 }
 
 /// The volume that a user names: `NAME`, or `NODE/NAME`.

@@ -19,6 +19,9 @@ pub(super) struct VolumeStep {
     total: u64,
     sent: u64,
     services: Vec<String>,
+    /// The node to which a move goes, and the volumes that go.
+    pub(super) node: String,
+    pub(super) volumes: Vec<String>,
     /// For how long nobody could use the volume, in milliseconds.
     pause: u64,
     /// The path of a backup.
@@ -42,6 +45,12 @@ impl fmt::Display for BrokenOff {
     }
 }
 
+/// The first step, which says what a move would do.
+pub(super) async fn planned(mut steps: Stream) -> anyhow::Result<VolumeStep> {
+    let step = steps.next_object::<VolumeStep>().await?.filter(|it| it.step == "planned");
+    step.context("the daemon did not say where the volume would go: upgrade it")
+}
+
 /// Shows the steps until the daemon is done. Returns the step before the last, which has the result.
 pub(super) async fn follow(shell: &mut Shell, mut steps: Stream) -> anyhow::Result<VolumeStep> {
     let (mut said, mut last) = (String::new(), VolumeStep::default());
@@ -55,6 +64,14 @@ pub(super) async fn follow(shell: &mut Shell, mut steps: Stream) -> anyhow::Resu
             }
             return Ok(last);
         }
+        if let Some(note) = noted(&step) {
+            if !std::mem::take(&mut said).is_empty()
+                && matches!(shell.out.screen(), Screen::Terminal(_))
+            {
+                shell.out.line("")?;
+            }
+            shell.out.note(note)?;
+        }
         let line = told(&step);
         if !line.is_empty() && line != said {
             match shell.out.screen() {
@@ -66,6 +83,19 @@ pub(super) async fn follow(shell: &mut Shell, mut steps: Stream) -> anyhow::Resu
         last = step;
     }
     Err(anyhow::Error::msg(BrokenOff))
+}
+
+/// What stays on the screen of a step.
+fn noted(step: &VolumeStep) -> Option<String> {
+    match (step.step.as_str(), step.volumes.split_first()) {
+        ("warning", _) => Some(step.message.clone()),
+        ("planned", Some((first, others @ [_, ..]))) => Some(format!(
+            "{first} moves together with {}, for {}",
+            others.join(", "),
+            step.services.join(", ")
+        )),
+        _ => None,
+    }
 }
 
 /// A step for people. Whole percents, so that files and pipes get few lines.

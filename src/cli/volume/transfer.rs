@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 
-use super::steps::{BrokenOff, follow};
+use super::steps::{BrokenOff, VolumeStep, follow, planned};
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
+use crate::client::{ApiPath, ApiRefusal};
 use crate::domain::Nanos;
 use crate::domain::volume::brief;
 use crate::values::number;
@@ -60,6 +60,34 @@ impl CopyFlags {
     }
 }
 
+/// Whether the daemon has refused a request, and would again.
+fn is_final(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<ApiRefusal>().is_some_and(|refusal| (400..500).contains(&refusal.status))
+}
+
+/// Asks whether a volume of a node can move, and where it would go.
+pub(super) async fn plan_move(
+    shell: &Shell,
+    (from, volume): (&str, &str),
+    to: &str,
+) -> anyhow::Result<VolumeStep> {
+    let route = ApiPath::new(["x", "v1", "volumes", volume, "move"]);
+    let route = route.query("from", from).query("to", to).query("dry-run", "1");
+    planned(shell.client.post_stream(&route, None).await?).await
+}
+
+/// Moves a volume of a node, and says so beside the output of another command.
+pub(super) async fn relocate(
+    shell: &mut Shell,
+    (from, volume): (&str, &str),
+    to: &str,
+) -> anyhow::Result<()> {
+    let flags =
+        TransferFlags { volume: format!("{from}/{volume}"), node: to.to_owned(), limit: None };
+    flags.transfer(shell, "move", None).await?;
+    Ok(shell.out.note(format!("{volume} is on {to} now"))?)
+}
+
 impl TransferFlags {
     /// Moves a volume with its service.
     pub(super) async fn relocate(self, shell: &mut Shell) -> anyhow::Result<()> {
@@ -84,7 +112,7 @@ impl TransferFlags {
         loop {
             let followed = match shell.client.post_stream(&route, None).await {
                 Ok(steps) => follow(shell, steps).await.map(drop),
-                Err(error) if tries > 0 => Err(error.context(BrokenOff)),
+                Err(error) if tries > 0 && !is_final(&error) => Err(error.context(BrokenOff)),
                 Err(error) => return Err(error),
             };
             match followed {

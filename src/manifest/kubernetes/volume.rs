@@ -9,6 +9,7 @@ use super::pod::PodScope;
 use super::{known, quantity};
 use crate::domain::container::{FileTarget, Mount, MountKind};
 use crate::domain::volume::{LABEL_DATA, LABEL_WRITABLE};
+use crate::domain::volume_mount::is_replaceable_path;
 use crate::manifest::NAMESPACE;
 use crate::manifest::fields::Fields;
 use crate::manifest::source::SourcePosition;
@@ -300,6 +301,10 @@ impl MountRequest<'_> {
                     let path = self.sub_path.trim_matches('/').to_owned();
                     let parts = &mut pod.shelf.made.borrow_mut().parts;
                     parts.insert(part(name), (name.clone(), path));
+                }
+                // A claim declares lasting data, whatever its path suggests.
+                if is_replaceable_path(&self.target) && !self.read_only {
+                    own["Labels"][LABEL_DATA] = "bind".into();
                 }
                 options(mount(MountKind::Volume, part(name)), "VolumeOptions", own)
             }

@@ -78,7 +78,7 @@ impl Counts {
     ) -> Rc<VersionFacts> {
         let facts = plan.facts(pass, group.version);
         self.shut = gateways::shut(pass, &facts.demand.networks);
-        self.barred = group.home.barred(pass);
+        self.barred = group.home.barred(pass, group.pinned);
         self.zones = self.spread(pass, plan, &facts, group.bound);
         // The tree of a spread counts the tasks on all nodes.
         let is_free = group.pinned.is_none() && facts.demand.spread().next().is_none();

@@ -6,28 +6,28 @@
 
 mod candidates;
 mod counts;
+mod data_home;
 mod evict;
 mod filter;
-mod home;
 mod ports;
 mod score;
 mod spread;
 mod usage;
-mod volumes;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use counts::Counts;
+use data_home::DataHome;
 use filter::spot;
-use home::{DataHome, HomeSearch};
 use score::{BEFORE_ROOM, Prospect, scores};
 use spread::{Rank, Tree};
 pub(super) use usage::ReservedResources;
 
+use super::claims;
 use super::facts::VersionFacts;
-use super::fence;
 use super::pass::Pass;
 use super::service_plan::{Footing, ServicePlan, TaskOutline};
 use super::turns::starts_first;
@@ -125,16 +125,18 @@ fn place_all(
     let default = pass.cluster().map(|it| Filling::of_cluster(&it.spec)).unwrap_or_default();
     let mut turns: Vec<usize> = (0..plans.len()).collect();
     turns.sort_by_key(|index| Reverse(plans[*index].priority()));
-    let mut homes = HomeSearch::default();
     for index in turns {
         let plan = &mut plans[index];
-        homes.turn();
-        let groups = groups(pass, plan, index, &mut homes);
+        let groups = groups(pass, plan, index);
         if groups.is_empty() {
             continue;
         }
         counts.count(pass, plan);
         for mut group in groups {
+            if !group.home.is_independent() && plan.has_volumes {
+                // The tasks that were placed before it may have claimed its volumes.
+                (group.pinned, group.home) = whereabouts(pass, plan, group.members[0]);
+            }
             let facts = counts.look(pass, plan, &group);
             counts.filling = facts.demand.labels.filling.unwrap_or(default);
             let waiting = group.members.len();
@@ -151,16 +153,13 @@ fn place_all(
 }
 
 /// The tasks of a service that wait for a node, grouped by similarity.
-fn groups(
-    pass: &Pass<'_>,
-    plan: &mut ServicePlan,
-    index: usize,
-    homes: &mut HomeSearch,
-) -> Vec<AlikeTasks> {
+fn groups(pass: &mut Pass<'_>, plan: &mut ServicePlan, index: usize) -> Vec<AlikeTasks> {
     let mut groups: Vec<AlikeTasks> = Vec::new();
     let starts_first = starts_first(plan);
     let is_tied =
         plan.spec.is_attachment() || !plan.service.places.is_empty() || !plan.fences.is_empty();
+    // The home of the last slot without claims: the next one of its version has the same.
+    let mut of_new_slots: Option<(VersionNumber, DataHome)> = None;
     for place in 0..plan.members.len() {
         let TaskOutline { version, state, footing, is_added, .. } = plan.members[place].outline;
         if !plan.members[place].waits() || state != TaskState::Pending {
@@ -168,15 +167,21 @@ fn groups(
         }
         let is_tied =
             is_tied || footing == Footing::Named || !plan.facts(pass, version).ties.is_empty();
-        let (pinned, home) = match is_tied {
-            true => whereabouts(pass, plan, place, homes),
-            false => (None, DataHome::Anywhere),
+        let is_new_slot =
+            plan.has_volumes && footing == Footing::Loose && is_new_slot(pass, plan, place);
+        let (pinned, home) = match &of_new_slots {
+            Some((known, home)) if is_new_slot && *known == version => (None, home.clone()),
+            _ if is_tied => whereabouts(pass, plan, place),
+            _ => (None, DataHome::default()),
         };
-        let is_free = pinned.is_none() && home == DataHome::Anywhere;
+        let is_free = pinned.is_none() && home.is_independent();
+        if is_free && is_new_slot {
+            of_new_slots = Some((version, home.clone()));
+        }
         let bound = if starts_first && !is_added { Bound::Alike } else { Bound::All };
         let alike = |it: &&mut AlikeTasks| {
             let is_alike = it.version == version && it.bound == bound;
-            is_alike && it.pinned.is_none() && it.home == DataHome::Anywhere
+            is_alike && it.pinned.is_none() && it.home == home
         };
         match is_free.then(|| groups.iter_mut().find(alike)).flatten() {
             Some(group) => group.members.push(place),
@@ -197,24 +202,28 @@ fn groups(
     groups
 }
 
+/// Whether nothing sets the slot of a waiting task apart from other new slots: no claim, order, fence or volume of its own.
+fn is_new_slot(pass: &Pass<'_>, plan: &mut ServicePlan, member: usize) -> bool {
+    let (version, slot) = (plan.members[member].task.spec, plan.members[member].task.slot);
+    let (facts, name) = (plan.facts(pass, version), &plan.service.name);
+    plan.service.places.is_empty()
+        && plan.fences.is_empty()
+        && facts.ties.iter().all(|it| it.common_name(name).is_some())
+        && pass.claims.table.of_slot(name, slot).next().is_none()
+}
+
 /// The only node on which a waiting task may run, if it is fixed, and where its data lets it run.
 fn whereabouts(
-    pass: &Pass<'_>,
+    pass: &mut Pass<'_>,
     plan: &mut ServicePlan,
     member: usize,
-    homes: &mut HomeSearch,
 ) -> (Option<NodeId>, DataHome) {
-    let task = &plan.members[member].task;
-    let (version, slot) = (task.spec, task.slot);
-    let pinned = match slot {
+    let task = Arc::clone(&plan.members[member].task);
+    let pinned = match task.slot {
         Slot::Node(node) => Some(node),
-        Slot::Number(_) => plan.spec.attached_on().or_else(|| plan.service.moves_to(slot)),
+        Slot::Number(_) => plan.spec.attached_on().or_else(|| plan.service.moves_to(task.slot)),
     };
-    let home = match (pinned, fence::explain(pass, plan, task)) {
-        (Some(_), _) => DataHome::Anywhere,
-        (None, Some(reason)) => DataHome::Nowhere(reason),
-        (None, None) => home::of(pass, plan, (version, slot), homes),
-    };
+    let home = DataHome::of(pass, plan, &task);
     (pinned.or_else(|| home.only()), home)
 }
 
@@ -306,18 +315,17 @@ fn tree(
     tree
 }
 
-/// Places tasks on the node that they prefer, as far as it has room.
+/// Places tasks on the nodes that they prefer, as far as these have room.
 fn prefer(
     pass: &mut Pass<'_>,
     plan: &mut ServicePlan,
     group: &mut AlikeTasks,
     (facts, usage, counts): (&VersionFacts, &mut ReservedResources, &mut Counts),
 ) {
-    let DataHome::Rather(id) = group.home else { return };
-    let Some(place) = pass.roster.place(id) else { return };
-    while let Some(member) = group.members.last().copied()
-        && open(pass, plan, (facts, usage, counts), place, group.bound).is_some()
-    {
+    let preferred = if group.pinned.is_none() { group.home.preferred(pass) } else { Vec::new() };
+    while let Some(member) = group.members.last().copied() {
+        let rank = |place: &usize| open(pass, plan, (facts, usage, counts), *place, group.bound);
+        let Some(Rank { place, .. }) = preferred.iter().filter_map(rank).min() else { return };
         group.members.pop();
         take(pass, plan, (facts, usage, counts), place);
         assign(pass, plan, member, place);
@@ -412,4 +420,7 @@ fn assign(pass: &mut Pass<'_>, plan: &mut ServicePlan, member: usize, place: usi
         message.clone_into(&mut task.status.message);
         task.status.error.clear();
     });
+    if plan.has_volumes {
+        claims::reserve(pass, plan, member);
+    }
 }

@@ -353,7 +353,7 @@ pub struct LineCall {
 pub struct LineRequest {
     #[prost(
         oneof = "line_request::Kind",
-        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10"
+        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10, 30"
     )]
     pub kind: ::core::option::Option<line_request::Kind>,
 }
@@ -388,6 +388,8 @@ pub mod line_request {
         TaskPort(super::TaskPort),
         #[prost(message, tag = "10")]
         VolumeSnapshot(super::VolumeSnapshot),
+        #[prost(message, tag = "30")]
+        VolumeSupersession(super::VolumeSupersession),
     }
 }
 /// The bytes of a connection to the engine's socket.
@@ -467,6 +469,12 @@ pub struct VolumeTarget {
     /// the node gets them before it takes the copy
     #[prost(message, repeated, tag = "5")]
     pub images: ::prost::alloc::vec::Vec<NeededImage>,
+    /// of the original; empty: not known
+    #[prost(string, tag = "30")]
+    pub data_set: ::prost::alloc::string::String,
+    /// data that the node has under this name without a marker is a superseded copy
+    #[prost(bool, tag = "31")]
+    pub superseded: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NeededImage {
@@ -484,7 +492,7 @@ pub struct VolumeFrame {
     pub key: ::prost::bytes::Bytes,
     #[prost(
         oneof = "volume_frame::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 30"
     )]
     pub kind: ::core::option::Option<volume_frame::Kind>,
 }
@@ -540,6 +548,9 @@ pub mod volume_frame {
         /// S to T: whether it is there
         #[prost(bool, tag = "16")]
         Joined(bool),
+        /// T to M, first: the volume that has the data which was there under the name
+        #[prost(string, tag = "30")]
+        Kept(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -599,6 +610,9 @@ pub struct VolumePass {
     /// pause the containers that use the volume
     #[prost(bool, tag = "3")]
     pub freeze: bool,
+    /// with `last`: the tasks have stopped, so containers that are left will not; fail instead of waiting
+    #[prost(bool, tag = "30")]
+    pub stopped: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeSize {
@@ -774,6 +788,18 @@ pub struct VolumeAdoption {
 pub struct VolumeRemoval {
     #[prost(string, tag = "1")]
     pub volume: ::prost::alloc::string::String,
+}
+/// The node marks its volume as a superseded copy, unless it has a marker, and ends the line.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeSupersession {
+    #[prost(string, tag = "1")]
+    pub volume: ::prost::alloc::string::String,
+    /// of the copy; empty: not known
+    #[prost(string, tag = "2")]
+    pub data_set: ::prost::alloc::string::String,
+    /// when it ceased to be the current one
+    #[prost(uint64, tag = "3")]
+    pub until: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -512,7 +512,7 @@ pub struct Payload {
     pub data: ::prost::bytes::Bytes,
 }
 /// The data of a place in a service lies in a volume of a node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Claim {
     #[prost(bytes = "bytes", tag = "1")]
     pub id: ::prost::bytes::Bytes,
@@ -548,9 +548,45 @@ pub struct Claim {
     /// a second copy that is kept up to date
     #[prost(message, optional, tag = "14")]
     pub standby: ::core::option::Option<VolumeStandby>,
-    /// its service stands still until the last changes have come
+    /// the move that has brought the data, until containers may start on it
     #[prost(message, optional, tag = "15")]
     pub switch: ::core::option::Option<VolumeSwitch>,
+    /// 0 not recorded, 1 replaceable, 2 reader, 3 writer
+    #[prost(uint32, tag = "16")]
+    pub role: u32,
+    /// empty: none
+    #[prost(string, tag = "17")]
+    pub data_set: ::prost::alloc::string::String,
+    /// 0 used, 1 reserved, 2 reported
+    #[prost(uint32, tag = "18")]
+    pub presence: u32,
+    #[prost(message, repeated, tag = "19")]
+    pub superseded: ::prost::alloc::vec::Vec<SupersededCopy>,
+    #[prost(message, optional, tag = "20")]
+    pub maintenance: ::core::option::Option<VolumeMaintenance>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SupersededCopy {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub node: ::prost::bytes::Bytes,
+    /// empty: not known
+    #[prost(string, tag = "2")]
+    pub data_set: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub until: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeMaintenance {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub by: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub began: u64,
+    /// of a move; empty: a restore
+    #[prost(bytes = "bytes", tag = "3")]
+    pub to: ::prost::bytes::Bytes,
+    /// of a move, in bytes per second; 0: no limit
+    #[prost(uint64, tag = "4")]
+    pub rate: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeSwitch {
@@ -583,6 +619,12 @@ pub struct VolumeStandby {
     /// why the last attempt failed
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
+    /// name of the node
+    #[prost(string, tag = "6")]
+    pub host: ::prost::alloc::string::String,
+    /// id of its engine
+    #[prost(string, tag = "7")]
+    pub engine: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EndpointSet {

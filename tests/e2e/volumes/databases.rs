@@ -7,11 +7,12 @@ use std::process::{Command, Stdio};
 
 use crate::lab::{Lab, disk, state};
 
-const IMAGE: &str = "swarm/databases";
+pub(super) const IMAGE: &str = "swarm/databases";
 const DATABASES: [&str; 2] = ["postgres", "sqlite"];
-const PACKAGES: [&str; 3] = ["postgresql-15", "postgresql-client-15", "sqlite3"];
+const PACKAGES: [&str; 5] =
+    ["postgresql-15", "postgresql-client-15", "sqlite3", "redis-server", "redis-tools"];
 
-const POSTGRES: &str = "
+pub(super) const POSTGRES: &str = "
     cd /data && chown nobody . && export PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
     [ -e PG_VERSION ] || su -ps /bin/sh nobody -c 'initdb -N --no-locale -A trust -U postgres -D . &&
         echo host all all all trust >>pg_hba.conf' || exit
@@ -36,7 +37,7 @@ const WRITER: &str = "
     while :; do rows sqlite '\\n.once /dev/stdout' | timeout 5 nc sqlite 5432 >>/acked/sqlite; sleep 0.2; done";
 
 /// The image with the databases, on all hosts of a lab.
-fn load_image(lab: &Lab) {
+pub(super) fn load_image(lab: &Lab) {
     let (tar, copy) = (state().join("databases.tar"), state().join("databases-copy.tar"));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh");
     let file = std::fs::File::create(&tar).unwrap();
@@ -120,6 +121,9 @@ fn databases_keep_every_row_that_they_acknowledged() {
     create("writer", WRITER, &[&here[..], &["--mount", &mount]].concat());
     nothing_is_missing(&lab, "their start");
 
+    for database in DATABASES {
+        lab.swarm(1, &["service", "update", "--constraint-rm", there[1], database]);
+    }
     lab.swarm(1, &["node", "drain", "host-2"]);
     lab.swarm(1, &["volume", "move", "pg", "host-3"]);
     lab.swarm(1, &["volume", "move", "lite", "host-3"]);
@@ -135,9 +139,6 @@ fn databases_keep_every_row_that_they_acknowledged() {
     let mut to = 2;
     for word in ["copying", "stops and starts"] {
         for victim in [2, 3, 1] {
-            lab.until("the former copy is removed", || {
-                lab.try_swarm(1, &["volume", "rm", &format!("host-{to}/pg")]).ok
-            });
             move_with_a_death(&lab, ("pg", &format!("host-{to}")), (word, victim));
             nothing_is_missing(&lab, &format!("the death of agent {victim} while {word}"));
             to = 5 - to;

@@ -437,6 +437,11 @@ fn a_claim_on_a_volume_is_written_and_read_as_ever() {
         since: swarm::domain::Timestamp(5),
         detached: true,
         standby: None,
+        role: None,
+        data_set: None,
+        presence: swarm::domain::claim::Presence::Used,
+        superseded: Vec::new(),
+        maintenance: None,
     };
     let object = Object::Claim(std::sync::Arc::new(claim));
     let bytes = encode_object(&object);

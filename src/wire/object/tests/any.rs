@@ -9,6 +9,9 @@ use proptest::prelude::*;
 use crate::domain::admission::Leads;
 use crate::domain::assignment::{AssignmentDiff, Item, ItemKey, OverlayPeer};
 use crate::domain::autoscale::{Autoscale, Scaled};
+use crate::domain::claim::{
+    ClaimRole, Maintenance, MaintenanceWork, Presence, Standby, SupersededCopy, VolumeSwitch,
+};
 use crate::domain::cluster::{AddressPool, Authority, ClusterSpec, RootRotation, Trust};
 use crate::domain::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::endpoint::{Balance, Endpoint, EndpointSet, EndpointsChange};
@@ -29,7 +32,6 @@ use crate::domain::service::{
 use crate::domain::task::{ContainerStatus, Restarts, Slot, TaskAddress};
 use crate::domain::tunnel::TunnelKey;
 use crate::domain::versions::Trial;
-use crate::domain::volume::{Standby, VolumeSwitch};
 use crate::domain::{
     Claim, ClaimId, Cluster, ClusterId, Config, Extra, Labels, Meta, Nanos, Network, NetworkNode,
     Node, Position, RaftId, Secret, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus,
@@ -493,6 +495,8 @@ fn claim() -> impl Strategy<Value = Claim> {
         every,
         rate,
         copied: Timestamp(copied),
+        host: error.to_uppercase(),
+        engine: error.to_lowercase(),
         error,
     });
     let switch = (node_id(), node_id(), any::<u64>(), vec(text(), 0..3))
@@ -501,7 +505,22 @@ fn claim() -> impl Strategy<Value = Claim> {
     (ids, [text(), text(), text(), text(), text()], rest).prop_map(
         |((id, meta, slot, node), names, ([generation, since], detached, standby, switch))| {
             let ([service, source, volume, host, engine], since) = (names, Timestamp(since));
+            let data_set = detached.then(|| DataSet::new(DataOrigin::Restore, id.to_bytes()));
+            let work = [MaintenanceWork::Restore, MaintenanceWork::Move { to: node, rate: 7 }];
+            let choice = usize::from(id.to_bytes()[0]);
+            let maintenance = work.get(choice % 3).map(|work| Maintenance {
+                by: node,
+                began: since,
+                work: *work,
+            });
             Claim {
+                role: [ClaimRole::Replaceable, ClaimRole::Reader, ClaimRole::Writer]
+                    .get(choice % 4)
+                    .copied(),
+                data_set,
+                presence: [Presence::Reserved, Presence::Used, Presence::Reported][choice % 3],
+                superseded: vec![SupersededCopy { node, data_set, until: since }; choice % 3],
+                maintenance,
                 id,
                 meta,
                 service,

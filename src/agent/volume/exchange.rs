@@ -1,0 +1,100 @@
+//! Puts other files in the place of a volume's data, which is kept as a volume of its own.
+
+use std::io;
+use std::path::Path;
+
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use prost::Message as _;
+
+use super::tree::{Failure, MARK};
+use super::{VolumeCopier, encoded, marker};
+use crate::domain::volume_copy::{CopyKind, CopyMarker};
+use crate::domain::{Labels, Timestamp};
+use crate::env::files;
+use crate::transport::{LineError, LineReceiver, LineSender};
+use crate::wire::node::VolumeFrame;
+use crate::wire::node::volume_frame::Kind as Frame;
+
+/// Exchanges two directories in one step, which outlasts a power cut.
+fn swap(one: &Path, other: &Path) -> Result<(), Failure> {
+    let swap = || -> io::Result<()> {
+        renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE)?;
+        [one, other].iter().filter_map(|it| it.parent()).try_for_each(files::sync_dir)
+    };
+    swap().map_err(|error| format!("{}: {error}", one.display()))
+}
+
+impl VolumeCopier {
+    /// Waits for the manager's word and until no container uses the volume, and puts the restored files in its place. The former
+    /// data is then where these were.
+    pub(super) async fn exchange(
+        &self,
+        volume: &str,
+        (root, beside): (&Path, &Path),
+        to: &LineSender,
+        from: &mut LineReceiver,
+    ) -> Result<(), LineError> {
+        let given_up = || LineError::Refused("the restore was given up".to_owned());
+        loop {
+            let data = from.next().await?.ok_or_else(given_up)?;
+            if matches!(VolumeFrame::decode(data).ok().and_then(|it| it.kind), Some(Frame::End(_)))
+            {
+                break;
+            }
+        }
+        // Managers of format 4 do not keep tasks from starting meanwhile.
+        let was_unmarked = marker::read(root).is_none();
+        if was_unmarked {
+            let marker = CopyMarker {
+                kind: CopyKind::Superseded,
+                as_of: Timestamp::default(),
+                data_set: None,
+            };
+            marker::write(root, marker).map_err(LineError::Refused)?;
+        }
+        let idle = async {
+            to.send(encoded(Frame::Settled(true))).await?;
+            self.await_idle(volume, None).await
+        };
+        let idle = tokio::select! {
+            biased;
+            idle = idle => idle,
+            // The manager's timeout has passed, or it has gone.
+            _ = from.next() => Err(given_up()),
+        };
+        let exchanged = idle.and_then(|()| swap(root, beside).map_err(LineError::Refused));
+        if exchanged.is_err() && was_unmarked {
+            marker::remove(root).map_err(LineError::Refused)?;
+        }
+        exchanged
+    }
+
+    /// Moves the data in a directory into a new volume, and leaves the directory empty. Returns the volume's name; `None` if there
+    /// was no data.
+    pub(super) async fn keep_aside(
+        &self,
+        volume: &str,
+        directory: &Path,
+    ) -> Result<Option<String>, Failure> {
+        let entries = std::fs::read_dir(directory)
+            .map_err(|error| format!("{}: {error}", directory.display()))?;
+        if entries.flatten().all(|entry| entry.file_name() == MARK) {
+            return Ok(None);
+        }
+        let now = self.env.clock.now().to_string();
+        let time: String = now.chars().take(19).filter(|it| *it != ':').collect();
+        let (mut name, mut number) = (format!("{volume}-before-{time}Z"), 1);
+        while self.runtime.volume_dir(&name).await.map_err(|error| error.to_string())?.is_some() {
+            number += 1;
+            name = format!("{volume}-before-{time}Z-{number}");
+        }
+        let root = self.runtime.create_volume(&name, &Labels::new()).await;
+        let root = root.map_err(|error| error.to_string())?;
+        swap(directory, &root)?;
+        // Under its own name it is no copy of anything.
+        if marker::read(&root).is_some_and(|it| it.kind != CopyKind::Incomplete) {
+            marker::remove(&root)?;
+        }
+        Ok(Some(name))
+    }
+}

@@ -1,0 +1,143 @@
+//! The marker file of copies that are not the current one, and the node's own check of a task's volumes before it creates a
+//! container.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+
+use super::tree::{Failure, MARK};
+use super::{VolumeCopier, refused};
+use crate::domain::Timestamp;
+use crate::domain::data_set::DataSet;
+use crate::domain::volume_copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
+use crate::env::files;
+use crate::runtime::{ContainerPlan, Error, Runtime, spec};
+use crate::transport::{Line, LineError};
+use crate::wire::node::{VolumeAdoption, VolumeSupersession};
+
+/// The most bytes of a marker that are read: a container may have put any file there.
+const MARKER_MAX: u64 = 4 << 10;
+
+fn failed(root: &Path) -> impl Fn(io::Error) -> Failure {
+    move |error| format!("{}: {error}", root.join(MARK).display())
+}
+
+/// The marker of a volume. One that cannot be read marks an incomplete copy.
+pub(in crate::agent) fn read(root: &Path) -> Option<CopyMarker> {
+    let path = root.join(MARK);
+    let found = std::fs::symlink_metadata(&path).ok()?;
+    let is_plain = found.is_file() && found.len() <= MARKER_MAX;
+    let text = is_plain.then(|| std::fs::read_to_string(&path).ok()).flatten().unwrap_or_default();
+    let seconds = u64::try_from(found.mtime()).unwrap_or_default();
+    Some(CopyMarker::parse(&text, Timestamp::default().after(Duration::from_secs(seconds))))
+}
+
+/// Writes the marker of a volume to the disk. Without a time, the copy's data is of now.
+pub(super) fn write(root: &Path, marker: CopyMarker) -> Result<(), Failure> {
+    let write = |file: &mut File| {
+        io::Write::write_all(file, marker.text().as_bytes())?;
+        match marker.as_of.0 {
+            0 => Ok(()),
+            nanos => file.set_modified(UNIX_EPOCH + Duration::from_nanos(nanos)),
+        }
+    };
+    files::replace_with(&root.join(MARK), write).map_err(failed(root))
+}
+
+/// Removes the marker of a volume for good.
+pub(super) fn remove(root: &Path) -> Result<(), Failure> {
+    files::remove(&root.join(MARK)).and_then(|()| files::sync_dir(root)).map_err(failed(root))
+}
+
+/// What becomes of the data in a volume when a copy arrives. `unmarked` is what data without a marker is.
+pub(super) fn action(
+    root: &Path,
+    incoming: Option<DataSet>,
+    unmarked: ExistingCopy,
+) -> Result<ExistingCopyAction, Failure> {
+    let existing = match read(root) {
+        Some(marker) => ExistingCopy::Marked(marker),
+        None if std::fs::read_dir(root).map_err(failed(root))?.next().is_none() => {
+            ExistingCopy::Nothing
+        }
+        None => unmarked,
+    };
+    Ok(existing.action(incoming))
+}
+
+impl VolumeCopier {
+    /// Lets containers start on a copy, or only says whether they could.
+    pub(in crate::agent) async fn adopt(
+        &self,
+        wanted: VolumeAdoption,
+        line: Line,
+    ) -> Result<(), LineError> {
+        let VolumeAdoption { volume, begin } = wanted;
+        let root = self.runtime.volume_dir(&volume).await.map_err(refused)?;
+        let root =
+            root.ok_or_else(|| LineError::Refused(format!("there is no volume {volume}")))?;
+        match read(&root) {
+            Some(CopyMarker { kind: CopyKind::Incomplete, .. }) => {
+                return Err(LineError::Refused(format!(
+                    "its volume {volume} is an incomplete copy, as writing it was interrupted or goes on"
+                )));
+            }
+            Some(_) if begin => {
+                remove(&root).map_err(LineError::Refused)?;
+                self.board.copies.send_modify(|count| *count += 1);
+            }
+            Some(_) | None => {}
+        }
+        line.to.send(Bytes::new()).await?;
+        line.to.end().await
+    }
+
+    /// Marks a volume as a superseded copy, unless it has a marker.
+    pub(in crate::agent) async fn supersede(
+        &self,
+        wanted: VolumeSupersession,
+        line: Line,
+    ) -> Result<(), LineError> {
+        let root = self.runtime.volume_dir(&wanted.volume).await.map_err(refused)?;
+        if let Some(root) = root.filter(|root| read(root).is_none()) {
+            let (as_of, data_set) = (Timestamp(wanted.until), wanted.data_set.parse().ok());
+            write(&root, CopyMarker { kind: CopyKind::Superseded, as_of, data_set })
+                .map_err(LineError::Refused)?;
+            tracing::info!(volume = wanted.volume, "marked a superseded copy of a volume");
+        }
+        self.board.copies.send_modify(|count| *count += 1);
+        line.to.send(Bytes::new()).await?;
+        line.to.end().await
+    }
+}
+
+/// Why no container of a task may be created now: a volume is not the current copy, or is missing, so that the engine would
+/// create an empty one.
+pub(in crate::agent) async fn unusable_volume(
+    runtime: &dyn Runtime,
+    plan: &ContainerPlan,
+) -> Result<Option<String>, Error> {
+    for name in spec::volume_names(plan)? {
+        let root = match runtime.volume_dir(&name).await {
+            Ok(root) => root,
+            // The data lies elsewhere.
+            Err(Error::Permanent(_)) => continue,
+            Err(error) => return Err(error),
+        };
+        let must_exist = plan.task.volumes.iter().any(|it| it.name == name && it.must_exist);
+        let state = match root {
+            Some(root) => read(&root).map(|marker| marker.kind.as_str()),
+            None => must_exist.then_some("missing"),
+        };
+        if let Some(state) = state {
+            return Ok(Some(format!(
+                "volume {name} is {state} here: `swarm status` names the ways out"
+            )));
+        }
+    }
+    Ok(None)
+}

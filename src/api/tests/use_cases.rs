@@ -1,0 +1,61 @@
+//! The use cases without a socket, for tests of other folders.
+
+use super::*;
+use crate::api::access::ProviderWeb;
+use crate::app::images::ImageStores;
+use crate::app::{self, App, LocalEngine};
+use crate::dispatcher::Dispatcher;
+use crate::domain::stored_image::StoredImage;
+
+/// An engine without networks and images.
+#[derive(Debug)]
+struct EmptyEngine;
+
+impl LocalEngine for EmptyEngine {
+    fn network_name<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async { None })
+    }
+
+    fn image_id<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async { None })
+    }
+}
+
+impl ImageStores for EmptyEngine {
+    fn images(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, app::Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn in_use(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<String>, app::Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn remove<'a>(&'a self, _: NodeId, name: &'a str) -> BoxFuture<'a, Result<(), app::Error>> {
+        Box::pin(async move { Err(app::Error::not_found("image", name)) })
+    }
+}
+
+/// The use cases of the manager on a node.
+pub(crate) fn app_without_engine(
+    env: &Env,
+    (store, dispatcher): (&Store, Dispatcher),
+    node: NodeId,
+    scope: &Scope,
+) -> App {
+    let control = Arc::new(Control::new(LocalState { node: Some(node), ..active() }, env));
+    control.stores.send_replace(Some(store.clone()));
+    App {
+        env: env.clone(),
+        store: control.stores.subscribe(),
+        dispatcher: watch::channel(Some(dispatcher)).1,
+        engine: Arc::new(EmptyEngine),
+        images: Arc::new(EmptyEngine),
+        unknown_images: Default::default(),
+        providers: Arc::new(ProviderWeb(Arc::<Control>::clone(&control))),
+        issuers: Default::default(),
+        recent: Default::default(),
+        volume_locks: Default::default(),
+        scope: scope.clone(),
+        control,
+    }
+}

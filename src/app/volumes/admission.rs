@@ -1,0 +1,110 @@
+//! What the volumes of a service's spec mean when it is created or changed: what is refused, and what its user should know.
+
+use crate::app::Error;
+use crate::app::error::Code;
+use crate::domain::ServiceSpec;
+use crate::domain::route::canary::{CANARY, Canary};
+use crate::domain::task::Slot;
+use crate::domain::volume::LABEL_DATA;
+use crate::domain::volume_mount::Tie;
+use crate::health::data::waiting_reasons;
+use crate::state::State;
+use crate::state::data::placement::DataPlacer;
+
+/// The most slots whose data is looked at for a warning.
+const SLOTS_MAX: u32 = 16;
+
+/// Refuses labels that mean nothing, and a second writer. What the `current` spec has already does not block its updates.
+pub(in crate::app) fn check(
+    state: &State,
+    spec: &ServiceSpec,
+    current: Option<&ServiceSpec>,
+) -> Result<(), Error> {
+    let known = current.map(ServiceSpec::unknown_data_labels).unwrap_or_default();
+    if let Some(value) = spec.unknown_data_labels().difference(&known).next() {
+        let text = format!("the label {LABEL_DATA} is bind, shared, prefer or free, not {value:?}");
+        return Err(Error::control(Code::InvalidArgument, text));
+    }
+    match second_writer(state, spec) {
+        Some(text) if current.is_none_or(|it| second_writer(state, it).is_none()) => {
+            Err(Error::control(Code::FailedPrecondition, text))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn original_of(canary: &ServiceSpec) -> Option<String> {
+    Some(canary.labels.get(CANARY)?.parse::<Canary>().ok()?.of)
+}
+
+/// Why a spec cannot be a canary of its service, or have the canary that it has.
+fn second_writer(state: &State, spec: &ServiceSpec) -> Option<String> {
+    if let Some(original) = original_of(spec) {
+        let service = state.service_named(&original).filter(|it| !it.removing)?;
+        return rivalry(state.current_spec(service)?, spec);
+    }
+    if !spec.is_once() && spec.tied_sources(&spec.labels).is_empty() {
+        return None;
+    }
+    let specs = state.services_of_users().filter_map(|it| state.current_spec(it));
+    let mut canaries = specs.filter(|it| original_of(it).is_some_and(|of| of == spec.name));
+    let text = canaries.find_map(|canary| rivalry(spec, canary))?;
+    Some(format!(
+        "{text}; end the canary first: `swarm service update --canary back {}`",
+        spec.name
+    ))
+}
+
+fn rivalry(original: &ServiceSpec, canary: &ServiceSpec) -> Option<String> {
+    let name = &original.name;
+    if original.is_once() || canary.is_once() {
+        return Some(format!(
+            "{name} runs at most once, so no canary may run beside it: update it without --canary"
+        ));
+    }
+    let own = original.tied_sources(&original.labels);
+    let is_exclusive = |source: &str, tie: Tie| {
+        let other = own.iter().find(|it| it.source == source).map(|it| it.tie);
+        other.is_some_and(|other| {
+            tie.is_writer() && other.is_writer() && tie.max(other) == Tie::Binds
+        })
+    };
+    let sources = canary.tied_sources(&canary.labels);
+    let volume = &sources.iter().find(|it| is_exclusive(&it.source, it.tie))?.source;
+    Some(format!(
+        "a canary of {name} would write to its volume {volume} beside it: update it without --canary; or, if two versions may write at a time, give it the label {LABEL_DATA}=shared"
+    ))
+}
+
+/// What the user of a spec should know about its volumes, by a state that has the spec.
+pub(in crate::app) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let sources = spec.tied_sources(&spec.labels);
+    if sources.is_empty() {
+        return Vec::new();
+    }
+    let (data, placer, service) = (state.data(), DataPlacer::default(), &spec.name);
+    let count = spec.mode.slots().map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+    let mut found = Vec::new();
+    for source in &sources {
+        let volume = source.common_name(service).unwrap_or_else(|| source.source.clone());
+        let is_written = data.is_written(&volume);
+        let is_shared = || placer.is_shared(state, spec, &volume);
+        let has_several = count.is_some_and(|count| count > 1);
+        found.extend(match source.tie {
+            Tie::Guessed if !is_written => Some(format!(
+                "volume {volume} counts as replaceable because of its path, so {service} may start with an empty one on another node; to keep its data, give it the label {LABEL_DATA}=bind"
+            )),
+            Tie::Guessed | Tie::Reads if count.is_none() && is_written && state.data_nodes(spec).is_some() => Some(format!(
+                "{service} runs only on nodes with a current copy of volume {volume}; to run it on all, give it the label {LABEL_DATA}=prefer"
+            )),
+            Tie::Shared | Tie::Binds if has_several && !spec.separates_slots() && state.nodes.len() > 1 && is_shared() => Some(format!(
+                "new tasks of {service} run on one node, as it shares volume {volume} with other services"
+            )),
+            _ => None,
+        });
+    }
+    let slots = (1..=count.unwrap_or(0).min(SLOTS_MAX))
+        .map(|number| (service.clone(), Slot::Number(number)));
+    found.extend(waiting_reasons(state, slots.collect()));
+    found
+}

@@ -1,0 +1,162 @@
+//! A person chooses on which data a service goes on: an empty volume, or another copy than the current one.
+
+use std::sync::Arc;
+
+use super::put_claims;
+use super::relocation::{self, SplitPolicy, claims_to_replace, with_new_data};
+use super::users::{holder, title};
+use crate::app::{App, Error, Requester, lookup};
+use crate::dispatcher::CopyFate;
+use crate::domain::access::Right;
+use crate::domain::claim::Presence;
+use crate::domain::data_set::{DataOrigin, DataSet};
+use crate::domain::task::Slot;
+use crate::domain::volume_copy::CopyKind;
+use crate::domain::{Claim, Format, Node, NodeId};
+use crate::health::data::waiting_reasons;
+use crate::health::volumes::{VolumeRow, VolumeState, find, volumes};
+use crate::state::State;
+
+/// The volume that a user names, as `NAME` or `NODE/NAME`.
+pub(crate) fn named<'a>(rows: &'a [VolumeRow], text: &str) -> Result<&'a VolumeRow, Error> {
+    find(rows, text).map_err(Error::missing)
+}
+
+fn row(state: &State, text: &str) -> Result<VolumeRow, Error> {
+    if !state.format().has(Format::CLAIMS) {
+        let text = "all managers must be upgraded first: `swarm status` says which are not";
+        return Err(Error::conflict(text));
+    }
+    named(&volumes(state), text).cloned()
+}
+
+/// Lets the services of a volume begin with an empty one. Returns what they still wait for.
+pub(crate) async fn detach(app: &App, by: &Requester, volume: &str) -> Result<Vec<String>, Error> {
+    let mut slots = Vec::new();
+    app.change(by, |read| {
+        let (state, data) = (&read.view, read.view.data());
+        let row = row(state, volume)?;
+        slots = data
+            .claims
+            .on_copy(row.node, &row.name)
+            .map(|it| (it.service.clone(), it.slot))
+            .collect();
+        if slots.is_empty() {
+            let text = format!("no service has its data in volume {} of {}", row.name, row.host);
+            return Err(Error::conflict(text));
+        }
+        let Some(copy) = data.claimed_copy(row.node, &row.name) else { return Ok(Vec::new()) };
+        // A volume that is gone leaves no copy behind.
+        let presence = if data.is_missing(&copy) { Presence::Reserved } else { copy.presence() };
+        let give_up =
+            |claim: &Arc<Claim>| Claim { presence, ..Claim::clone(claim) }.given_up(state.clock);
+        Ok(put_claims(state, copy.claims().iter().map(give_up)))
+    })
+    .await?;
+    Ok(waiting_reasons(&app.store()?.view(), slots))
+}
+
+/// Lets services go on with the copies of their volumes on a node.
+pub(crate) async fn adopt(app: &App, by: &Requester, copies: &[String]) -> Result<(), Error> {
+    by.caller.has(Right::Admin)?;
+    let view = app.read_to_change().await?.view;
+    let rows = copies.iter().map(|text| row(&view, text)).collect::<Result<Vec<_>, _>>()?;
+    let Some(first) = rows.first() else { return Err(Error::invalid("Volume: name a copy")) };
+    if let Some(other) = rows.iter().find(|it| it.node != first.node) {
+        let (one, other) = (&first.host, &other.host);
+        return Err(Error::invalid(format!(
+            "the copies are on {one} and {other}: name those of one node"
+        )));
+    }
+    let data_sets: Vec<_> =
+        rows.iter().map(|_| DataSet::new(DataOrigin::Copy, app.env.entropy.id())).collect();
+    let decide = |state: &State| {
+        let node = state.node(first.node).ok_or_else(|| Error::not_found("node", &first.host))?;
+        let (mut changed, mut all) = (Vec::new(), Vec::new());
+        for (row, data_set) in rows.iter().zip(&data_sets) {
+            let claims = adopted_claims(state, (node, row), *data_set)?;
+            let present = state.claims_on(node.id, &row.name).filter(|it| !it.detached);
+            all.extend(present.map(|it| Claim::clone(it)).chain(claims.iter().cloned()));
+            changed.extend(claims);
+        }
+        relocation::check(state, node, &all, SplitPolicy::Refuse)?;
+        Ok(put_claims(state, changed))
+    };
+    decide(&view)?;
+    // The node's own word counts: its report may be old.
+    ask_node(app, first.node, &rows, CopyFate::Spare).await?;
+    app.change(by, |read| decide(&read.view)).await?;
+    ask_node(app, first.node, &rows, CopyFate::Used).await
+}
+
+async fn ask_node(
+    app: &App,
+    node: NodeId,
+    rows: &[VolumeRow],
+    fate: CopyFate,
+) -> Result<(), Error> {
+    let Ok(lines) = app.lines() else { return Ok(()) };
+    for row in rows {
+        lines.adopt(node, &row.name, fate).await?;
+    }
+    Ok(())
+}
+
+/// The claims that change if the volume of a node becomes the current copy.
+fn adopted_claims(
+    state: &State,
+    (node, row): (&Node, &VolumeRow),
+    data_set: DataSet,
+) -> Result<Vec<Claim>, Error> {
+    let (data, volume) = (state.data(), &row.name);
+    let current = data.current_copy(node.id, volume);
+    let marker = data.reported(node.id, volume).and_then(|it| it.marker);
+    let is_empty = row.state == VolumeState::Empty && current.is_none();
+    if is_empty || matches!(row.state, VolumeState::Missing | VolumeState::Removed) {
+        let (host, state) = (&row.host, row.state.as_str());
+        return Err(Error::conflict(format!(
+            "volume {volume} of {host} is {state}: no data is there"
+        )));
+    }
+    if marker.is_some_and(|it| it.kind == CopyKind::Incomplete) {
+        return Err(Error::conflict(format!(
+            "{} is an incomplete copy, as writing it was interrupted: use another copy, or restore a backup",
+            title(node, volume)
+        )));
+    }
+    let Some(current) = current else {
+        let claims = claims_to_replace(state, node, volume)?;
+        if claims.is_empty() && marker.is_none() {
+            return Err(Error::conflict(format!("no service has its data in a volume {volume}")));
+        }
+        return Ok(with_new_data(state, &claims, node, data_set));
+    };
+    if marker.is_some() {
+        return Ok(with_new_data(state, current.claims(), node, data_set));
+    }
+    // Services of an earlier release may each have a copy of one volume: they come to this one.
+    let is_here =
+        |claim: &Arc<Claim>| current.claims().iter().any(|it| it.service == claim.service);
+    let mut others = data.current_copies(volume);
+    others.retain(|copy| {
+        !copy.claims().iter().any(|it| is_here(it) || matches!(it.slot, Slot::Node(_)))
+    });
+    let joined = others.iter().flat_map(|it| it.claims()).map(|claim| Claim {
+        data_set: current.data_set(),
+        standby: current.standby().cloned(),
+        ..claim.moved(node, state.clock)
+    });
+    Ok(joined.collect())
+}
+
+/// The node with the volume that a user means.
+pub(super) fn source_node(
+    state: &State,
+    volume: &str,
+    (from, but): (Option<&str>, Option<NodeId>),
+) -> Result<NodeId, Error> {
+    match from {
+        Some(from) => Ok(lookup::node(state, from)?.id),
+        None => holder(state, volume, but),
+    }
+}

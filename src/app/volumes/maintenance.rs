@@ -1,0 +1,293 @@
+//! Stops the tasks of volumes for a move or a restore, and ends such work if its manager is lost.
+//!
+//! The claims say that a volume is in maintenance and which manager works on it. The planner stops its tasks and starts none.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::users::{tasks_using, yields_to_maintenance};
+use super::{moves, put_claims};
+use crate::app::{App, Error, Requester};
+use crate::domain::claim::{Maintenance, MaintenanceWork, SupersededCopy};
+use crate::domain::node::{Reachability, Role};
+use crate::domain::{Claim, NodeId};
+use crate::state::{State, View};
+
+/// How long tasks may take to stop: longer than any usual grace period.
+const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// How long the work waits for the end of jobs that use the volumes.
+const JOB_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a manager looks for work that nobody does.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after work that could not be brought to an end.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The pause after a node has not marked a superseded copy, as nodes of earlier releases never do.
+const MARK_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// The copies of volumes that this manager works on.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct VolumeLocks(Arc<Mutex<BTreeSet<(NodeId, String)>>>);
+
+/// Copies that this manager works on until the value is dropped.
+#[derive(Debug)]
+pub(super) struct VolumeLock {
+    all: VolumeLocks,
+    copies: Vec<(NodeId, String)>,
+}
+
+impl VolumeLocks {
+    /// Locks some volumes of a node; `None` if one of them is locked.
+    pub(super) fn lock(&self, node: NodeId, volumes: &[String]) -> Option<VolumeLock> {
+        let copies: Vec<_> = volumes.iter().map(|it| (node, it.clone())).collect();
+        let mut locked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if copies.iter().any(|it| locked.contains(it)) {
+            return None;
+        }
+        locked.extend(copies.iter().cloned());
+        Some(VolumeLock { all: self.clone(), copies })
+    }
+}
+
+impl Drop for VolumeLock {
+    fn drop(&mut self) {
+        let mut locked = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
+        locked.retain(|it| !self.copies.contains(it));
+    }
+}
+
+/// The error for a volume on which other work goes on.
+pub(super) fn busy(volume: &str) -> Error {
+    Error::conflict(format!(
+        "volume {volume} is being moved or restored: try again when its service runs"
+    ))
+}
+
+/// The mark of work that this manager begins now.
+pub(super) fn begin(app: &App, work: MaintenanceWork) -> Result<Maintenance, Error> {
+    let by = app.control.state().node.ok_or_else(Error::no_leader)?;
+    Ok(Maintenance { by, began: app.env.clock.now(), work })
+}
+
+/// Refuses work on a copy that a task uses which the planner would not stop, or must not.
+pub(super) fn check_users(state: &State, node: NodeId, volume: &str) -> Result<(), Error> {
+    let is_claimed = state.data().claimed_copy(node, volume).is_some();
+    let mut users = tasks_using(state, node, volume).filter(|(task, _)| task.is_live());
+    let stays = users
+        .find(|(task, spec)| !is_claimed || !yields_to_maintenance(state, (task, spec), volume));
+    stays.map_or(Ok(()), |(_, spec)| {
+        let (service, host) = (&spec.name, state.node(node).map(|it| it.title()).unwrap_or_default());
+        Err(Error::conflict(format!(
+            "{service} uses the volume {volume} on {host} without keeping its data there: stop it first, as by `swarm service scale {service}=0`"
+        )))
+    })
+}
+
+/// A job that uses one of some volumes. It is not interrupted, as it might not be run again.
+pub(super) fn check_jobs(state: &State, node: NodeId, volumes: &[String]) -> Result<(), Error> {
+    let mut users = volumes.iter().flat_map(|volume| tasks_using(state, node, volume));
+    users
+        .find(|(task, spec)| task.is_live() && spec.mode.is_job() && task.status.error.is_empty())
+        .map_or(Ok(()), |(_, spec)| {
+            let text =
+                format!("the job {} uses the volume now: try again when it has ended", spec.name);
+            Err(Error::conflict(text))
+        })
+}
+
+async fn wait_until(
+    app: &App,
+    timeout: Duration,
+    is_reached: impl FnMut(&View) -> bool + Send,
+) -> Result<Option<View>, Error> {
+    let mut views = app.store()?.watch();
+    let reached = async { views.wait_for(is_reached).await.map(|view| view.clone()) };
+    match app.env.clock.timeout(timeout, reached).await {
+        Ok(Ok(view)) => Ok(Some(view)),
+        Ok(Err(_)) => Err(Error::no_leader()),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Gives jobs that use some volumes the time to end.
+pub(super) async fn await_jobs(app: &App, node: NodeId, volumes: &[String]) -> Result<(), Error> {
+    wait_until(app, JOB_TIMEOUT, |view| check_jobs(view, node, volumes).is_ok()).await.map(drop)
+}
+
+/// Whether a task may still run that the planner stops for work on some volumes.
+pub(super) fn has_tasks(state: &State, node: NodeId, volumes: &[String]) -> bool {
+    volumes.iter().any(|volume| {
+        tasks_using(state, node, volume)
+            .any(|(task, spec)| yields_to_maintenance(state, (task, spec), volume))
+    })
+}
+
+/// Waits until the tasks of volumes in maintenance have stopped.
+pub(super) async fn await_stop(app: &App, node: NodeId, volumes: &[String]) -> Result<(), Error> {
+    let is_held = |view: &View| {
+        volumes.iter().all(|volume| view.claims_on(node, volume).any(|it| it.maintenance.is_some()))
+    };
+    // This manager's own copy of the state may be behind.
+    app.read_to_change().await?;
+    let is_over =
+        |view: &View| !has_tasks(view, node, volumes) || is_lost(view, node) || !is_held(view);
+    match wait_until(app, STOP_TIMEOUT, is_over).await? {
+        Some(view) if !has_tasks(&view, node, volumes) => Ok(()),
+        Some(view) if is_lost(&view, node) => {
+            Err(Error::unavailable("the node with the volume is down"))
+        }
+        Some(_) => {
+            Err(Error::conflict("another command has changed which copy of the volume is current"))
+        }
+        None => Err(Error::unavailable(
+            "the tasks that use the volume do not stop: see `swarm service ps`",
+        )),
+    }
+}
+
+pub(super) fn is_lost(state: &State, node: NodeId) -> bool {
+    state.node(node).is_none_or(|it| it.status.reachability == Reachability::Unreachable)
+}
+
+/// Changes the claims that carry the mark of some work.
+pub(super) async fn edit(
+    app: &App,
+    mark: Maintenance,
+    edit: impl Fn(Claim) -> Claim + Send + Sync,
+) -> Result<(), Error> {
+    app.change(&Requester::daemon(), |read| {
+        let claims = read.view.claims.values().filter(|it| it.maintenance == Some(mark));
+        Ok(put_claims(&read.view, claims.map(|it| edit(Claim::clone(it)))))
+    })
+    .await
+}
+
+/// Lets the tasks of some work start again where they were.
+pub(super) async fn end(app: &App, mark: Maintenance) -> Result<(), Error> {
+    edit(app, mark, |claim| Claim { maintenance: None, ..claim }).await
+}
+
+/// Whether a manager is to end some work: its own after a restart, and as the leader that of managers which are lost.
+fn falls_to(state: &State, by: NodeId, (own, leads): (NodeId, bool)) -> bool {
+    let is_manager = state.node(by).is_some_and(|node| node.spec.role == Role::Manager);
+    by == own || leads && (!is_manager || is_lost(state, by))
+}
+
+/// Ends work that nobody does any more, and has nodes mark their superseded copies.
+pub(super) async fn run(app: App) {
+    loop {
+        app.env.clock.sleep(POLL_INTERVAL).await;
+        let (Some(store), Some(own)) = (app.store.borrow().clone(), app.control.state().node)
+        else {
+            continue;
+        };
+        let (view, leads) = (store.view(), store.leadership().borrow().is_self);
+        for claim in view.claims.values() {
+            let by = claim.maintenance.map(|it| it.by).or_else(|| Some(claim.switch.as_ref()?.by));
+            if by.is_some_and(|by| falls_to(&view, by, (own, leads))) {
+                resume(&app, &view, claim, own);
+            }
+            for copy in claim.superseded.iter().filter(|it| leads && lacks_marker(&view, claim, it))
+            {
+                let Some(lock) =
+                    app.volume_locks.lock(copy.node, &[format!("{}/marker", claim.volume)])
+                else {
+                    continue;
+                };
+                let (own, volume, copy) = (app.clone(), claim.volume.clone(), *copy);
+                app.scope.spawn("superseded-copy", async move {
+                    if !mark_superseded(&own, &volume, copy).await {
+                        own.env.clock.sleep(MARK_RETRY_DELAY).await;
+                    }
+                    drop(lock);
+                });
+            }
+        }
+    }
+}
+
+/// Goes on with the work on a claim, by itself: work whose nodes do not answer must not let other services wait.
+fn resume(app: &App, view: &View, claim: &Arc<Claim>, own: NodeId) {
+    let is_alike = |it: &&Arc<Claim>| {
+        let source = |claim: &Claim| claim.switch.as_ref().map(|it| it.from);
+        (it.node, it.maintenance, source(it)) == (claim.node, claim.maintenance, source(claim))
+    };
+    let volumes: BTreeSet<String> =
+        view.claims.values().filter(is_alike).map(|it| it.volume.clone()).collect();
+    let volumes: Vec<String> = volumes.into_iter().collect();
+    let source = claim.switch.as_ref().map_or(claim.node, |it| it.from);
+    let Some(lock) = app.volume_locks.lock(source, &volumes) else { return };
+    let (work, claim) = (app.clone(), Arc::clone(claim));
+    app.scope.spawn("volume-work", async move {
+        tracing::info!(volume = claim.volume, host = claim.host, "resuming interrupted work on a volume");
+        let ended = match claim.maintenance {
+            // The node gives a restore up when its manager is gone.
+            Some(mark @ Maintenance { work: MaintenanceWork::Restore, .. }) => end(&work, mark).await,
+            Some(_) | None => moves::resume(&work, &claim, volumes, own).await,
+        };
+        if let Err(error) = ended {
+            tracing::warn!(volume = claim.volume, %error, "interrupted work on a volume has failed");
+            work.env.clock.sleep(RETRY_DELAY).await;
+        }
+        drop(lock);
+    });
+}
+
+fn lacks_marker(state: &State, claim: &Claim, copy: &SupersededCopy) -> bool {
+    let data = state.data();
+    // A move that cannot end returns to the copy.
+    claim.switch.is_none()
+        && !is_lost(state, copy.node)
+        && data
+            .reported(copy.node, &claim.volume)
+            .is_some_and(|it| it.marker.is_none() && !it.empty)
+        && data.claimed_copy(copy.node, &claim.volume).is_none()
+}
+
+/// Has a node put a marker into a superseded copy. Returns whether it has.
+pub(super) async fn mark_superseded(app: &App, volume: &str, copy: SupersededCopy) -> bool {
+    let marked = async { Ok::<_, Error>(app.lines()?.supersede(volume, copy).await?) }.await;
+    marked
+        .inspect_err(|error| tracing::debug!(volume, %error, "a superseded copy is not marked yet"))
+        .is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::Node;
+    use crate::state::fixtures::{commit, create, node, node_id};
+
+    #[test]
+    fn work_falls_to_its_own_manager_and_to_the_leader_if_that_is_lost() {
+        let mut state = State::default();
+        let manager = |number, reachability| {
+            let mut node: Node = node(number);
+            node.spec.role = Role::Manager;
+            node.status.reachability = reachability;
+            create(node)
+        };
+        let nodes = vec![
+            manager(1, Reachability::Reachable),
+            manager(2, Reachability::Unreachable),
+            create(node(3)),
+        ];
+        commit(&mut state, nodes).0.unwrap();
+        let falls = |by, own, leads| falls_to(&state, node_id(by), (node_id(own), leads));
+        assert!(falls(1, 1, false), "after a restart");
+        assert!(!falls(1, 4, true), "the manager lives");
+        assert!(falls(2, 4, true) && !falls(2, 4, false), "a lost one's");
+        assert!(falls(3, 4, true), "a worker's, which was a manager");
+        assert!(falls(9, 4, true), "a removed one's");
+    }
+
+    #[test]
+    fn a_copy_is_locked_once() {
+        let (all, volumes) = (VolumeLocks::default(), ["a".to_owned(), "b".to_owned()]);
+        let first = all.lock(node_id(1), &volumes);
+        assert!(first.is_some() && all.lock(node_id(1), &volumes[1..]).is_none());
+        assert!(all.lock(node_id(2), &volumes).is_some());
+        drop(first);
+        assert!(all.lock(node_id(1), &volumes).is_some());
+    }
+}

@@ -1,0 +1,387 @@
+//! Volumes move to another node, and their services with them.
+//!
+//! ```text
+//!   check ─▶ passes while the services run ─▶ maintenance: tasks stop ─▶ last pass ─▶ the claims change node
+//!     ─▶ the new copies lose their markers ─▶ tasks start ─▶ the old copies get markers
+//! ```
+//!
+//! Until the claims change node, the data is where it was, and a failure only lets the tasks start there again. No task starts
+//! before all volumes of the move are released. Each step is in the claims, so that another manager can go on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+use super::maintenance::{self, busy, check_jobs, check_users, has_tasks};
+use super::put_claims;
+use super::relocation::{self, SplitPolicy};
+use super::steps::{Steps, WorkStep};
+use super::transfers::{Transfer, check_route, is_transient};
+use super::users::tasks_using;
+use crate::app::admit::needs;
+use crate::app::{App, Error, Requester};
+use crate::dispatcher::{CopyFate, LineError, PassKind, VolumeFerry};
+use crate::domain::claim::{Maintenance, MaintenanceWork, SupersededCopy, VolumeSwitch};
+use crate::domain::container::RegistryAuth;
+use crate::domain::{Claim, Format, Node, NodeId, TaskState};
+use crate::state::data::group::VolumeGroup;
+use crate::state::{Change, State};
+
+/// How long a command waits for the end of a move that another manager works on.
+const END_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// How often a step is tried again while the services are stopped, and the pause before: agents find another manager within
+/// seconds.
+const RETRIES: u32 = 12;
+const RETRY_DELAY: Duration = Duration::from_millis(700);
+
+/// A move that has passed its checks.
+#[derive(Clone, Debug)]
+pub(super) struct MovePlan {
+    pub(super) from: NodeId,
+    pub(super) to: NodeId,
+    /// The volumes that go together; the one that was asked for comes first.
+    pub(super) volumes: Vec<String>,
+    pub(super) services: Vec<String>,
+    /// The images of the services, with the credentials to pull them.
+    images: Vec<(String, Option<RegistryAuth>)>,
+    /// The claims on the volumes; none for a volume that no service has used.
+    claims: Vec<Arc<Claim>>,
+}
+
+impl MovePlan {
+    /// Plans the move of a volume with all that belongs to it.
+    ///
+    /// # Errors
+    /// What is in the way, and the next step.
+    pub(super) fn new(state: &State, volume: &str, from: NodeId, to: &Node) -> Result<Self, Error> {
+        let data = state.data();
+        let group = VolumeGroup::of(data, data.claimed_copy(from, volume).into_iter().collect());
+        let mut volumes: Vec<String> =
+            group.copies.iter().map(|it| it.volume().to_owned()).collect();
+        if volumes.is_empty() {
+            volumes.push(volume.to_owned());
+        } else {
+            needs(state, Format::DATA_SETS, "moves of volumes")?;
+        }
+        for volume in &volumes {
+            check_route(state, volume, from, to)?;
+            check_users(state, from, volume)?;
+        }
+        let claims: Vec<_> = group.copies.iter().flat_map(|it| it.claims()).cloned().collect();
+        let moved: Vec<_> = claims.iter().map(|it| it.moved(to, state.clock)).collect();
+        relocation::check(state, to, &moved, SplitPolicy::AcceptIfStopped)?;
+        let mut images = Vec::new();
+        for (image, auth) in group.members.iter().flat_map(|it| it.spec.task_template.images()) {
+            if images.iter().all(|(known, _)| known != image) {
+                images.push((image.to_owned(), auth));
+            }
+        }
+        Ok(Self { from, to: to.id, volumes, services: group.services(), images, claims })
+    }
+
+    /// Plans a move to the best node: one that has an earlier copy to update, else the one with the fewest tasks.
+    ///
+    /// # Errors
+    /// Why the best node cannot take the volume, if none can.
+    pub(super) fn to_best_node(state: &State, volume: &str, from: NodeId) -> Result<Self, Error> {
+        let mut nodes: Vec<_> =
+            state.nodes.values().filter(|it| it.id != from && it.takes_tasks()).collect();
+        nodes.sort_by_cached_key(|node| {
+            let tasks = state.tasks_on(node.id).filter(|it| it.is_live()).count();
+            (state.data().other_copy(node.id, volume).is_none(), tasks)
+        });
+        let mut refusal = None;
+        for node in nodes {
+            match Self::new(state, volume, from, node) {
+                Ok(plan) => return Ok(plan),
+                Err(error) => refusal = refusal.or(Some(error)),
+            }
+        }
+        Err(refusal.unwrap_or_else(|| {
+            Error::conflict(format!("no other node takes tasks, so volume {volume} cannot move"))
+        }))
+    }
+}
+
+/// A move on its way.
+#[derive(Debug)]
+pub(super) struct Move {
+    app: App,
+    from: NodeId,
+    to: NodeId,
+    volumes: Vec<String>,
+    /// The most bytes per second; 0 is no limit.
+    rate: u64,
+    steps: Steps,
+}
+
+/// Carries a plan out.
+pub(super) async fn run(app: App, plan: MovePlan, rate: u64, steps: Steps) -> Result<(), Error> {
+    let MovePlan { from, to, volumes, images, .. } = plan.clone();
+    let work = Move { app, from, to, volumes, rate, steps };
+    let (mut ferries, mut images) = (Vec::new(), Some(images));
+    for volume in &work.volumes {
+        let transfer =
+            Transfer { images: images.take().unwrap_or_default(), ..work.transfer(volume) };
+        ferries.push(Some(transfer.live_passes().await?));
+    }
+    maintenance::await_jobs(&work.app, from, &work.volumes).await?;
+    let lock =
+        work.app.volume_locks.lock(from, &work.volumes).ok_or_else(|| busy(&work.volumes[0]))?;
+    let (clock, steps) = (&work.app.env.clock, &work.steps);
+    let began = clock.instant();
+    if plan.claims.is_empty() {
+        steps.tell(WorkStep::Switching(Vec::new()));
+        work.move_unclaimed(ferries).await?;
+    } else {
+        let (mark, services) = work.stop_services().await?;
+        steps.tell(WorkStep::Switching(services));
+        let finished = work.finish(mark, ferries).await;
+        drop(lock);
+        match finished {
+            // Perhaps the leader was lost: then a manager goes on by itself.
+            Err(error) if is_under_way(&work.app.store()?.view(), &work.volumes[0], to) => {
+                steps.tell(WorkStep::Interrupted(error));
+                await_end(&work.app, &work.volumes[0], to).await?;
+            }
+            other => other?,
+        }
+    }
+    steps.tell(WorkStep::Moved(clock.instant().since(began)));
+    work.mark_sources().await;
+    Ok(())
+}
+
+/// Goes on with the move that a claim is part of, in the place of the manager that began it.
+pub(super) async fn resume(
+    app: &App,
+    claim: &Claim,
+    volumes: Vec<String>,
+    own: NodeId,
+) -> Result<(), Error> {
+    let (steps, _unread) = Steps::new();
+    let work = |from, to, rate| Move { app: app.clone(), from, to, volumes, rate, steps };
+    match (claim.maintenance, &claim.switch) {
+        (Some(lost @ Maintenance { work: MaintenanceWork::Move { to, rate }, .. }), _) => {
+            // The manager that was lost may return, and then finds that the move is not its own any more.
+            let mark = Maintenance { by: own, ..lost };
+            maintenance::edit(app, lost, |it| Claim { maintenance: Some(mark), ..it }).await?;
+            let work = work(claim.node, to, rate);
+            work.finish(mark, work.volumes.iter().map(|_| None).collect()).await
+        }
+        (_, Some(switch)) => work(switch.from, claim.node, switch.rate).release().await,
+        (_, None) => Ok(()),
+    }
+}
+
+impl Move {
+    fn transfer(&self, volume: &str) -> Transfer {
+        let Self { app, from, to, rate, steps, .. } = self;
+        let (volume, images) = (volume.to_owned(), Vec::new());
+        Transfer {
+            app: app.clone(),
+            volume,
+            from: *from,
+            to: *to,
+            images,
+            rate: *rate,
+            steps: steps.clone(),
+        }
+    }
+
+    fn target<'a>(&self, state: &'a State) -> Result<&'a Arc<Node>, Error> {
+        state.node(self.to).ok_or_else(|| Error::not_found("node", &self.to.to_string()))
+    }
+
+    /// Checks the move once more, as the passes may have taken hours, and puts its volumes in maintenance.
+    async fn stop_services(&self) -> Result<(Maintenance, Vec<String>), Error> {
+        let mark =
+            maintenance::begin(&self.app, MaintenanceWork::Move { to: self.to, rate: self.rate })?;
+        let mut services = Vec::new();
+        self.app.change(&Requester::daemon(), |read| {
+            let state = &read.view;
+            let plan = MovePlan::new(state, &self.volumes[0], self.from, self.target(state)?)?;
+            let has_all = plan.volumes.len() == self.volumes.len() && plan.volumes.iter().all(|it| self.volumes.contains(it));
+            if !has_all || plan.claims.is_empty() {
+                return Err(Error::conflict("the volumes of the services have changed meanwhile: give the command again"));
+            }
+            if let Some(claim) = plan.claims.iter().find(|it| it.is_in_maintenance()) {
+                return Err(busy(&claim.volume));
+            }
+            check_jobs(state, self.from, &self.volumes)?;
+            services = plan.services;
+            Ok(put_claims(state, plan.claims.iter().map(|it| Claim { maintenance: Some(mark), ..Claim::clone(it) })))
+        })
+        .await?;
+        Ok((mark, services))
+    }
+
+    /// Brings the last changes over once the tasks have stopped, and lets them start on the new node.
+    async fn finish(
+        &self,
+        mark: Maintenance,
+        ferries: Vec<Option<VolumeFerry>>,
+    ) -> Result<(), Error> {
+        let switched = async {
+            maintenance::await_stop(&self.app, self.from, &self.volumes).await?;
+            self.last_passes(ferries).await?;
+            self.app.change(&Requester::daemon(), |read| self.switch(&read.view, mark)).await
+        };
+        if let Err(error) = switched.await {
+            maintenance::end(&self.app, mark).await?;
+            let text = format!(
+                "{error}; the data stays where it was, and the same command goes on with the copy"
+            );
+            return Err(Error::unavailable(text));
+        }
+        self.release().await
+    }
+
+    async fn last_passes(&self, ferries: Vec<Option<VolumeFerry>>) -> Result<(), Error> {
+        let last_pass = async |(volume, mut ferry): (&String, Option<VolumeFerry>)| {
+            let (transfer, mut retries) = (self.transfer(volume), 0);
+            loop {
+                match transfer.complete(ferry.take(), PassKind::Last).await {
+                    Err(error) if is_transient(&error) && retries < RETRIES => retries += 1,
+                    ended => return ended,
+                }
+                self.app.env.clock.sleep(RETRY_DELAY).await;
+            }
+        };
+        let passes: Vec<_> = self.volumes.iter().zip(ferries).map(last_pass).collect();
+        Ok(try_join_all(passes).await.map(drop)?)
+    }
+
+    /// The changes by which the copies on the new node become the current ones.
+    fn switch(&self, state: &State, mark: Maintenance) -> Result<Vec<Change>, Error> {
+        let claims = |volume| state.claims_on(self.from, volume).filter(|it| !it.detached);
+        let is_held = |volume| {
+            claims(volume).next().is_some() && claims(volume).all(|it| it.maintenance == Some(mark))
+        };
+        let is_taken = |volume: &String| state.data().current_copy(self.to, volume).is_some();
+        let volumes = || self.volumes.iter().map(String::as_str);
+        if !volumes().all(is_held)
+            || self.volumes.iter().any(is_taken)
+            || has_tasks(state, self.from, &self.volumes)
+        {
+            return Err(Error::conflict(
+                "another command or manager has changed the volume meanwhile",
+            ));
+        }
+        let to = self.target(state)?;
+        let switch =
+            VolumeSwitch { from: self.from, by: mark.by, rate: 0, constraints: Vec::new() };
+        let moved =
+            |it: &Arc<Claim>| Claim { switch: Some(switch.clone()), ..it.moved(to, state.clock) };
+        Ok(put_claims(state, volumes().flat_map(claims).map(moved)))
+    }
+
+    /// Has the new node remove its markers, and lets the tasks start. If the node lacks a complete copy, they start on the old
+    /// one, which nothing has changed.
+    async fn release(&self) -> Result<(), Error> {
+        let lines = self.app.lines()?;
+        let released: Vec<_> =
+            self.volumes.iter().map(|it| lines.adopt(self.to, it, CopyFate::Used)).collect();
+        let refusal = match try_join_all(released).await {
+            Ok(_) => None,
+            Err(LineError::Refused(text)) => Some(text),
+            Err(error) => {
+                return Err(Error::unavailable(format!(
+                    "{error}; the move goes on when the node answers"
+                )));
+            }
+        };
+        self.app
+            .change(&Requester::daemon(), |read| {
+                let state = &read.view;
+                let claims =
+                    self.volumes.iter().flat_map(|volume| state.claims_on(self.to, volume));
+                let claims =
+                    claims.filter(|it| it.switch.as_ref().is_some_and(|it| it.from == self.from));
+                // In a move that an earlier release began, tasks do not wait for this step.
+                let has_started = |volume: &String| {
+                    tasks_using(state, self.to, volume)
+                        .any(|(it, _)| it.status.state >= TaskState::Starting)
+                };
+                let source = state
+                    .node(self.from)
+                    .filter(|_| refusal.is_some() && !self.volumes.iter().any(has_started));
+                Ok(put_claims(
+                    state,
+                    claims.map(|claim| match source {
+                        Some(source) => claim.moved(source, state.clock),
+                        None => Claim { switch: None, ..Claim::clone(claim) },
+                    }),
+                ))
+            })
+            .await?;
+        refusal.map_or(Ok(()), |text| {
+            Err(Error::unavailable(format!("{text}; the data stays where it was")))
+        })
+    }
+
+    /// Moves a volume that no service has claimed, so that the first one finds it on the new node.
+    async fn move_unclaimed(&self, ferries: Vec<Option<VolumeFerry>>) -> Result<(), Error> {
+        let (volume, lines) = (&self.volumes[0], self.app.lines()?);
+        self.last_passes(ferries).await?;
+        let copy =
+            SupersededCopy { node: self.from, data_set: None, until: self.app.env.clock.now() };
+        let view = self.app.read_to_change().await?.view;
+        if view.data().claimed_copy(self.from, volume).is_some() {
+            return Err(Error::conflict(
+                "a service has begun to use the volume meanwhile: give the command again",
+            ));
+        }
+        maintenance::mark_superseded(&self.app, volume, copy).await;
+        Ok(lines.adopt(self.to, volume, CopyFate::Used).await?)
+    }
+
+    /// Has the old node mark its copies at once, so that a move back only updates them.
+    async fn mark_sources(&self) {
+        let Ok(read) = self.app.read_to_change().await else { return };
+        for volume in &self.volumes {
+            if let Some(copy) = read.view.data().superseded(self.from, volume) {
+                maintenance::mark_superseded(&self.app, volume, copy).await;
+            }
+        }
+    }
+}
+
+/// Whether services are stopped because their volume moves to a node.
+pub(super) fn is_under_way(state: &State, volume: &str, to: NodeId) -> bool {
+    state.claim_table.on_volume(volume).any(|claim| {
+        let work = claim.maintenance.map(|it| it.work);
+        matches!(work, Some(MaintenanceWork::Move { to: node, .. }) if node == to)
+            || claim.node == to && claim.switch.is_some()
+    })
+}
+
+/// Waits until a move that another manager works on is at its end.
+pub(super) async fn await_end(app: &App, volume: &str, to: NodeId) -> Result<(), Error> {
+    let clock = &app.env.clock;
+    let ended = async {
+        loop {
+            clock.sleep(RETRY_DELAY).await;
+            let Ok(store) = app.store() else { continue };
+            let view = store.view();
+            if !is_under_way(&view, volume, to) {
+                return Some(view.data().claimed_copy(to, volume).is_some());
+            }
+            if view.claims_on(to, volume).any(|it| it.switch.is_some())
+                && maintenance::is_lost(&view, to)
+            {
+                return None;
+            }
+        }
+    };
+    match clock.timeout(END_TIMEOUT, ended).await {
+        Ok(Some(true)) => Ok(()),
+        Ok(Some(false)) => Err(Error::unavailable(
+            "the move was given up, and the data stays where it was: `swarm status` says more",
+        )),
+        Ok(None) | Err(_) => Err(Error::unavailable(
+            "the move goes on when its nodes answer: `swarm status` names the ways out",
+        )),
+    }
+}

@@ -1,0 +1,213 @@
+//! What `move`, `use` and `restore` have in common: claims go to another node, and that is checked before anything stops.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::users::title;
+use crate::app::Error;
+use crate::domain::claim::ClaimRole;
+use crate::domain::data_set::DataSet;
+use crate::domain::service::UpdateState;
+use crate::domain::task::Slot;
+use crate::domain::volume_copy::CopyKind;
+use crate::domain::{Claim, Node, NodeId, Task};
+use crate::state::State;
+use crate::state::data::copies::{CurrentCopy, DataView};
+use crate::state::data::group::{GroupMember, VolumeGroup, refusal_to_run};
+use crate::state::data::placement::{DataObstacle, DataPlacer};
+
+/// Whether a service may be left with volumes on several nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SplitPolicy {
+    /// No: afterwards it runs.
+    Refuse,
+    /// If it cannot run now either, so that its volumes can come one after the other.
+    AcceptIfStopped,
+}
+
+/// Checks that the services of some volumes can run on a node once the claims are as given.
+///
+/// # Errors
+/// What is in the way, and the command that helps.
+pub(super) fn check(
+    state: &State,
+    node: &Node,
+    claims: &[Claim],
+    splits: SplitPolicy,
+) -> Result<(), Error> {
+    let mut table = state.claim_table.clone();
+    claims.iter().for_each(|claim| table.insert(Arc::new(claim.clone())));
+    let after = DataView { state, claims: &table };
+    let volumes: BTreeSet<&str> = claims.iter().map(|it| it.volume.as_str()).collect();
+    let copies: Vec<_> = volumes.iter().filter_map(|it| after.claimed_copy(node.id, it)).collect();
+    let mut members = VolumeGroup::of(after, copies).members;
+    members.retain(|member| member.volumes.iter().any(|it| volumes.contains(it.name.as_str())));
+    let is_elsewhere = |claim: &&Claim| matches!(claim.slot, Slot::Node(own) if own != node.id && state.node(own).is_some());
+    if let Some(claim) = claims.iter().filter(is_elsewhere).find(|it| is_mounted(state, it)) {
+        let (service, volume) = (&claim.service, &claim.volume);
+        return Err(Error::conflict(format!(
+            "{service} is a global service and keeps its own data in {volume} on each node, so that data cannot go to another one"
+        )));
+    }
+    let is_paused = |member: &&GroupMember| {
+        let update =
+            member.service.update.as_ref().filter(|it| it.target == member.service.current);
+        let is_old = |task: &Arc<Task>| {
+            task.is_live() && task.status.serves() && state.is_outdated(&member.service, task)
+        };
+        update
+            .is_some_and(|it| matches!(it.state, UpdateState::Paused | UpdateState::RollbackPaused))
+            && state
+                .tasks_of(member.service.id)
+                .any(|it| it.slot == member.slot && is_old(it) && !state.is_out_of_sight(it))
+    };
+    if let Some(GroupMember { service, .. }) = members.iter().find(is_paused) {
+        let name = &service.name;
+        return Err(Error::conflict(format!(
+            "{name} would start again with the version whose update has failed: correct it first, or `swarm service rollback {name}`"
+        )));
+    }
+    let placer = DataPlacer::default();
+    for member in members.iter().filter(|it| it.is_wanted()) {
+        let is_stopped = || {
+            let before = placer.place(state.data(), member.request());
+            before.obstacle.is_some() || before.away(state.data()).is_some()
+        };
+        let obstacle = placer.place(after, member.request()).obstacle;
+        if let Some(text) = obstacle.and_then(|it| explain(after, (node, &volumes), member, &it))
+            && (splits == SplitPolicy::Refuse || !is_stopped())
+        {
+            return Err(Error::conflict(text));
+        }
+    }
+    refusal_to_run(state, node, &members).map_or(Ok(()), |text| Err(Error::conflict(text)))
+}
+
+fn is_mounted(state: &State, claim: &Claim) -> bool {
+    let service = state.service_named(&claim.service).filter(|it| !it.removing);
+    let spec = service.and_then(|it| state.current_spec(it));
+    spec.is_some_and(|it| {
+        it.tied_volumes(claim.slot).iter().any(|it| it.name == claim.volume && it.tie.is_writer())
+    })
+}
+
+/// Why a slot could not run on a node that gets some volumes; `None` if the obstacle passes by itself.
+fn explain(
+    data: DataView<'_>,
+    (node, volumes): (&Node, &BTreeSet<&str>),
+    member: &GroupMember,
+    obstacle: &DataObstacle,
+) -> Option<String> {
+    let (service, host) = (&member.service.name, node.title());
+    let other = match obstacle {
+        DataObstacle::Maintenance(_) | DataObstacle::Stopping(_) => return None,
+        DataObstacle::Missing(copy)
+            if copy.node() == node.id && volumes.contains(copy.volume()) =>
+        {
+            return None;
+        }
+        DataObstacle::OtherCopy(volume, copy) => {
+            let (name, kind) = (title(node, volume), copy.kind.as_str());
+            return Some(format!(
+                "{service} also needs a volume {volume}, whose copy on {host} is {kind}: take it, too, or first `swarm volume rm {name}`"
+            ));
+        }
+        DataObstacle::Missing(copy) => copy,
+        DataObstacle::Split(one, other) => {
+            if one.node() == node.id {
+                other
+            } else {
+                one
+            }
+        }
+    };
+    let (name, there) = (data.title(other), title(node, other.volume()));
+    let has_copy =
+        data.other_copy(node.id, other.volume()).is_some_and(|it| it.kind != CopyKind::Incomplete);
+    Some(if has_copy {
+        let all: Vec<_> = volumes.iter().map(|it| title(node, it)).chain([there]).collect();
+        format!(
+            "{service} also needs {name}; to go on with its copy on {host}, too: `swarm volume use {}`",
+            all.join(" ")
+        )
+    } else if data.away(other).is_none() && !data.is_missing(other) {
+        format!(
+            "{service} also needs {name}, and its volumes must be on one node: `swarm volume move {name} {host}` takes them there"
+        )
+    } else {
+        format!(
+            "{service} also needs {name}, of which {host} has no complete copy: first `swarm volume restore {there} --from BACKUP`, or give its data up with `swarm volume detach {name}`"
+        )
+    })
+}
+
+/// The claims that go to a node if a person chooses the volume there; none if no service has its data in a volume of the name.
+///
+/// # Errors
+/// When slots have copies of their own, and nothing says which of them is meant.
+pub(super) fn claims_to_replace(
+    state: &State,
+    node: &Node,
+    volume: &str,
+) -> Result<Vec<Arc<Claim>>, Error> {
+    let data = state.data();
+    let counts = |claim: &&Arc<Claim>| data.role(claim) > ClaimRole::Replaceable;
+    let has_data = data.claims.on_volume(volume).any(|it| counts(&it));
+    let mut by_node: BTreeMap<NodeId, Vec<Arc<Claim>>> = BTreeMap::new();
+    for claim in data.claims.on_volume(volume).filter(|it| !has_data || counts(it)) {
+        by_node.entry(claim.node).or_default().push(Arc::clone(claim));
+    }
+    let marked = data.other_copy(node.id, volume).and_then(|it| it.data_set);
+    let has_its_data = |claim: &Arc<Claim>| marked.is_some() && claim.data_set == marked;
+    let was_there = |claim: &Arc<Claim>| {
+        claim.node == node.id
+            || claim.standby.as_ref().is_some_and(|it| it.node == node.id)
+            || claim.superseded.iter().any(|it| it.node == node.id)
+    };
+    let is_unusable = |claim: &Arc<Claim>| {
+        CurrentCopy::of([claim].into_iter())
+            .is_none_or(|it| data.away(&it).is_some() || data.is_missing(&it))
+    };
+    let criteria: [&dyn Fn(&Arc<Claim>) -> bool; 4] =
+        [&|it| has_its_data(it) || was_there(it), &has_its_data, &is_unusable, &|_| true];
+    for is_meant in criteria {
+        let meant: Vec<_> = by_node.values().filter(|claims| claims.iter().any(is_meant)).collect();
+        if !meant.is_empty() && !has_service_twice(&meant) {
+            return Ok(meant.into_iter().flatten().cloned().collect());
+        }
+    }
+    if by_node.is_empty() {
+        return Ok(Vec::new());
+    }
+    let hosts: Vec<_> = by_node.values().map(|claims| claims[0].host.as_str()).collect();
+    Err(Error::conflict(format!(
+        "the tasks of a service have their own volumes {volume}, on {}: say whose data is replaced with `swarm volume detach NODE/{volume}` first",
+        hosts.join(" and ")
+    )))
+}
+
+/// Whether a service has claims on two of some copies: its slots have their own data.
+fn has_service_twice(copies: &[&Vec<Arc<Claim>>]) -> bool {
+    let mut nodes: BTreeMap<&str, NodeId> = BTreeMap::new();
+    copies
+        .iter()
+        .copied()
+        .flatten()
+        .any(|it| *nodes.entry(&it.service).or_insert(it.node) != it.node)
+}
+
+/// The claims after the volume of a node has become their current copy, with a new history of writes.
+pub(super) fn with_new_data(
+    state: &State,
+    claims: &[Arc<Claim>],
+    node: &Node,
+    data_set: DataSet,
+) -> Vec<Claim> {
+    let standby = claims.iter().find_map(|it| it.standby.clone()).filter(|it| it.node != node.id);
+    let moved = |claim: &Arc<Claim>| Claim {
+        data_set: Some(data_set),
+        standby: standby.clone(),
+        ..claim.moved(node, state.clock)
+    };
+    claims.iter().map(moved).collect()
+}

@@ -1,0 +1,130 @@
+//! Restored files take the place of a volume's data, on the node of its current copy or on another one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::maintenance::{self, busy, check_jobs, check_users, has_tasks};
+use super::put_claims;
+use super::relocation::{self, SplitPolicy, claims_to_replace, with_new_data};
+use super::steps::{Steps, WorkStep};
+use crate::app::admit::needs;
+use crate::app::{App, Error, Requester};
+use crate::dispatcher::UnpackedVolume;
+use crate::domain::claim::{MaintenanceWork, Presence};
+use crate::domain::data_set::{DataOrigin, DataSet};
+use crate::domain::{Claim, Format, NodeId};
+use crate::health::data::waiting_reasons;
+use crate::state::State;
+use crate::state::data::group::VolumeGroup;
+
+/// How long containers that nobody stops may keep a volume.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Checks that a backup can take the place of a volume on a node, and that its services can then run.
+pub(super) fn check(state: &State, volume: &str, node: NodeId) -> Result<(), Error> {
+    check_users(state, node, volume)?;
+    match state.data().current_copy(node, volume) {
+        Some(copy) if copy.is_in_maintenance() => Err(busy(volume)),
+        Some(copy)
+            if has_tasks(state, node, &[volume.to_owned()]) && !state.data().is_missing(&copy) =>
+        {
+            needs(state, Format::DATA_SETS, "restores of volumes whose services run")?;
+            // The tasks that stop must be able to start again.
+            let node =
+                state.node(node).ok_or_else(|| Error::not_found("node", &node.to_string()))?;
+            let claims: Vec<_> = copy.claims().iter().map(|it| Claim::clone(it)).collect();
+            relocation::check(state, node, &claims, SplitPolicy::Refuse)
+        }
+        Some(_) => Ok(()),
+        None => {
+            // The id matters only when the claims are stored.
+            let data_set = DataSet::new(DataOrigin::Restore, [0; 16]);
+            arriving_claims(state, (volume, node), data_set).map(drop)
+        }
+    }
+}
+
+/// The claims that come to a node when the volume is restored there.
+fn arriving_claims(
+    state: &State,
+    (volume, node): (&str, NodeId),
+    data_set: DataSet,
+) -> Result<Vec<Claim>, Error> {
+    let node = state.node(node).ok_or_else(|| Error::not_found("node", &node.to_string()))?;
+    let claims = with_new_data(state, &claims_to_replace(state, node, volume)?, node, data_set);
+    relocation::check(state, node, &claims, SplitPolicy::AcceptIfStopped)?;
+    Ok(claims)
+}
+
+/// Puts an unpacked backup in the place of a volume, and lets its services go on with it. Returns the name of the volume that
+/// has the former data; empty if there was none.
+pub(super) async fn replace(
+    app: &App,
+    steps: &Steps,
+    (volume, node): (&str, NodeId),
+    unpacked: UnpackedVolume,
+) -> Result<String, Error> {
+    let volumes = [volume.to_owned()];
+    maintenance::await_jobs(app, node, &volumes).await?;
+    let _lock = app.volume_locks.lock(node, &volumes).ok_or_else(|| busy(volume))?;
+    let data_set = DataSet::new(DataOrigin::Restore, app.env.entropy.id());
+    let mark = maintenance::begin(app, MaintenanceWork::Restore)?;
+    let mut in_place = None;
+    app.change(&Requester::daemon(), |read| {
+        let (state, data) = (&read.view, read.view.data());
+        check(state, volume, node)?;
+        check_jobs(state, node, &volumes)?;
+        let Some(copy) = data.current_copy(node, volume) else { return Ok(Vec::new()) };
+        in_place = Some(VolumeGroup::of(data, vec![copy.clone()]).users_of(volume));
+        // The data set changes first: whatever interrupts the restore, backups of restored data displace no earlier ones.
+        let held = |it: &Arc<Claim>| Claim {
+            maintenance: Some(mark),
+            data_set: Some(data_set),
+            ..Claim::clone(it)
+        };
+        Ok(put_claims(state, copy.claims().iter().map(held)))
+    })
+    .await?;
+    let former = if let Some(services) = in_place {
+        steps.tell(WorkStep::Switching(services));
+        let exchanged = async {
+            maintenance::await_stop(app, node, &volumes).await?;
+            exchange(app, unpacked).await
+        };
+        let exchanged = exchanged.await;
+        let least = if exchanged.is_ok() { Presence::Used } else { Presence::Reserved };
+        maintenance::edit(app, mark, |it| Claim {
+            maintenance: None,
+            presence: it.presence.max(least),
+            ..it
+        })
+        .await?;
+        exchanged?
+    } else {
+        let former = exchange(app, unpacked).await?;
+        let decide = |state: &State| {
+            Ok(put_claims(state, arriving_claims(state, (volume, node), data_set)?))
+        };
+        app.change(&Requester::daemon(), |read| decide(&read.view)).await?;
+        former
+    };
+    let view = app.read_to_change().await?.view;
+    // The node may not have reported the restored volume yet.
+    let has_others =
+        |it: &&Arc<Claim>| view.claim_table.of_slot(&it.service, it.slot).any(|it| it.node != node);
+    let slots =
+        view.claims_on(node, volume).filter(has_others).map(|it| (it.service.clone(), it.slot));
+    waiting_reasons(&view, slots.collect())
+        .into_iter()
+        .for_each(|it| steps.tell(WorkStep::Warning(it)));
+    Ok(former)
+}
+
+async fn exchange(app: &App, mut unpacked: UnpackedVolume) -> Result<String, Error> {
+    unpacked.close().await?;
+    let exchanged = app.env.clock.timeout(IDLE_TIMEOUT, unpacked.exchanged()).await;
+    let in_use = |_| {
+        Error::unavailable("containers that no service owns still use the volume: stop them first")
+    };
+    Ok(exchanged.map_err(in_use)??)
+}

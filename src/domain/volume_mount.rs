@@ -1,0 +1,242 @@
+//! How firmly the mounts of a service tie its tasks to the nodes of their volumes.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::backup_plan::BackupPlan;
+use super::container::{Mount, MountKind};
+use super::task::Slot;
+use super::volume::{LABEL_DATA, volume_name};
+use super::{Labels, ServiceSpec};
+
+/// The label of a service with the names of volumes, separated by commas, that it shares with other services or that must lie
+/// on the same node as its own. It tells the scheduler of services that a deploy creates later.
+pub const LABEL_DATA_GROUP: &str = "swarm.data.group";
+
+/// Paths whose content programs can make again.
+const REPLACEABLE_PATHS: [&str; 4] = ["/tmp", "/var/tmp", "/var/log", "/var/cache"];
+/// Names of directories whose content programs can make again.
+const REPLACEABLE_DIRECTORIES: [&str; 2] = ["cache", ".cache"];
+
+/// How firmly a mount ties a task to the node on which its volume lies; the loosest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tie {
+    /// Not at all: the data is reached from every node, or there is none.
+    Free,
+    /// The task returns if it can: a label says that the data can be made again.
+    Prefers,
+    /// The same by a guess from the path. The guess does not count for a volume that a service keeps data in.
+    Guessed,
+    /// The task only reads, and runs where the current copy is.
+    Reads,
+    /// The task runs only there, and tasks of two versions may write at a time.
+    Shared,
+    /// The task runs only there, and never beside another task of its slot.
+    Binds,
+}
+
+impl Tie {
+    /// Judges a mount by its label, else by the label of its service, else by what it is.
+    #[must_use]
+    pub fn of(mount: &Mount, service: &Labels) -> Self {
+        if mount.kind != MountKind::Volume || mount.source.is_empty() {
+            return Self::Free;
+        }
+        if let Some(declared) = label_of(mount, service).and_then(Self::named) {
+            return if mount.read_only { declared.min(Self::Reads) } else { declared };
+        }
+        let driver = mount.extra.get("VolumeOptions").and_then(|it| it.get("DriverConfig"));
+        let name = driver.and_then(|it| it.get("Name")?.as_str()).unwrap_or_default();
+        let device = driver.and_then(|it| it.get("Options")?.get("device").and_then(Value::as_str));
+        // Who backs data up, or keeps it from a second writer, cares for it.
+        let is_valued = || BackupPlan::of(mount).is_some() || super::once::is_declared(service);
+        if !matches!(name, "" | "local") || device.is_some_and(|device| !device.is_empty()) {
+            Self::Free
+        } else if mount.read_only {
+            Self::Reads
+        } else if is_replaceable_path(&mount.target) && !is_valued() {
+            Self::Guessed
+        } else {
+            Self::Binds
+        }
+    }
+
+    /// The tie that a label names.
+    #[must_use]
+    pub fn named(label: &str) -> Option<Self> {
+        match label {
+            "bind" => Some(Self::Binds),
+            "prefer" => Some(Self::Prefers),
+            "free" => Some(Self::Free),
+            "shared" => Some(Self::Shared),
+            _ => None,
+        }
+    }
+
+    /// Whether the task keeps data in the volume that must not be lost.
+    #[must_use]
+    pub fn is_writer(self) -> bool {
+        self >= Self::Shared
+    }
+
+    /// Whether the task runs only where the current copy is, if the volume has one.
+    #[must_use]
+    pub fn needs_current_copy(self) -> bool {
+        self >= Self::Guessed
+    }
+}
+
+fn label_of<'a>(mount: &'a Mount, service: &'a Labels) -> Option<&'a str> {
+    let options = mount.extra.get("VolumeOptions");
+    let own = options.and_then(|it| it.get("Labels")?.get(LABEL_DATA)?.as_str());
+    own.or_else(|| service.get(LABEL_DATA).map(String::as_str))
+}
+
+/// Whether a path says that its content can be made again: `/var/log` and `/app/.cache`, but not `/kafka/logs`.
+#[must_use]
+pub fn is_replaceable_path(path: &str) -> bool {
+    let path = path.trim_end_matches('/');
+    let directory = path.rsplit('/').next().unwrap_or_default();
+    REPLACEABLE_PATHS.contains(&path) || REPLACEABLE_DIRECTORIES.contains(&directory)
+}
+
+/// A named volume of a spec that is not [free](Tie::Free).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TiedSource {
+    /// The volume's name, possibly with templates.
+    pub source: String,
+    /// The firmest tie among the mounts of the volume.
+    pub tie: Tie,
+}
+
+/// A volume that the tasks of one slot mount, and on whose node they depend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TiedVolume {
+    /// The volume's name as the spec has it.
+    pub source: String,
+    /// The volume's name on its node.
+    pub name: String,
+    /// The firmest tie among the mounts of the volume.
+    pub tie: Tie,
+}
+
+impl TiedSource {
+    /// The volume of a slot; `None` if each task or node has another one.
+    #[must_use]
+    pub fn of_slot(&self, service: &str, slot: Slot) -> Option<TiedVolume> {
+        let name = volume_name(&self.source, service, slot)?;
+        Some(TiedVolume { source: self.source.clone(), name, tie: self.tie })
+    }
+
+    /// The volume's name, if all slots have the same one.
+    #[must_use]
+    pub fn common_name(&self, service: &str) -> Option<String> {
+        let name = |number| volume_name(&self.source, service, Slot::Number(number));
+        name(1).filter(|first| Some(first) == name(2).as_ref())
+    }
+}
+
+impl ServiceSpec {
+    /// The named volumes of all containers of a task. `labels` are those of the service's current spec: a change of labels
+    /// replaces no task.
+    #[must_use]
+    pub fn tied_sources(&self, labels: &Labels) -> Vec<TiedSource> {
+        let mut all: Vec<TiedSource> = Vec::new();
+        let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
+        for mount in mounts.filter(|_| !self.is_attachment()) {
+            let tie = Tie::of(mount, labels);
+            match all.iter_mut().find(|it| it.source == mount.source) {
+                _ if tie == Tie::Free => {}
+                Some(known) => known.tie = known.tie.max(tie),
+                None => all.push(TiedSource { source: mount.source.clone(), tie }),
+            }
+        }
+        all
+    }
+
+    /// The volumes of a slot by the spec's own labels.
+    #[must_use]
+    pub fn tied_volumes(&self, slot: Slot) -> Vec<TiedVolume> {
+        let sources = self.tied_sources(&self.labels);
+        sources.iter().filter_map(|it| it.of_slot(&self.name, slot)).collect()
+    }
+
+    /// The volumes that all slots have in common, and of which they need the current copy.
+    #[must_use]
+    pub fn common_volumes(&self) -> BTreeSet<String> {
+        let sources = self.tied_sources(&self.labels);
+        let needed = sources.iter().filter(|it| it.tie.needs_current_copy());
+        needed.filter_map(|it| it.common_name(&self.name)).collect()
+    }
+
+    /// The volumes that [`LABEL_DATA_GROUP`] names.
+    pub fn volume_group(&self) -> impl Iterator<Item = &str> {
+        let names = self.labels.get(LABEL_DATA_GROUP).into_iter().flat_map(|it| it.split(','));
+        names.map(str::trim).filter(|name| !name.is_empty())
+    }
+
+    /// Whether the spec asks that its slots do not share one copy of a volume, even if other services mount it, too.
+    #[must_use]
+    pub fn separates_slots(&self) -> bool {
+        let placement = self.task_template.placement.as_ref();
+        self.is_once() || placement.is_some_and(|it| it.max_replicas > 0)
+    }
+
+    /// The values of `swarm.data` that mean nothing.
+    #[must_use]
+    pub fn unknown_data_labels(&self) -> BTreeSet<&str> {
+        let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
+        let labels = mounts.filter_map(|mount| label_of(mount, &self.labels));
+        labels.filter(|label| Tie::named(label).is_none()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn mount(members: &Value) -> Mount {
+        let mut all = json!({"Type": "volume", "Source": "db", "Target": "/data"});
+        all.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
+        serde_json::from_value(all).unwrap()
+    }
+
+    fn tie(members: &Value) -> Tie {
+        Tie::of(&mount(members), &Labels::new())
+    }
+
+    #[test]
+    fn a_mount_ties_as_its_kind_and_label_say() {
+        assert_eq!(tie(&json!({})), Tie::Binds);
+        assert_eq!(tie(&json!({"Type": "bind", "Source": "/srv"})), Tie::Free);
+        assert_eq!(tie(&json!({"Source": ""})), Tie::Free);
+        assert_eq!(tie(&json!({"ReadOnly": true})), Tie::Reads);
+        let options = |options| tie(&json!({"VolumeOptions": options}));
+        let share = json!({"type": "nfs", "o": "addr=10.0.0.9", "device": ":/srv"});
+        assert_eq!(options(json!({"DriverConfig": {"Options": share}})), Tie::Free);
+        assert_eq!(options(json!({"DriverConfig": {"Name": "rexray"}})), Tie::Free);
+        assert_eq!(options(json!({"DriverConfig": {"Name": "local"}})), Tie::Binds);
+        assert_eq!(options(json!({"Labels": {LABEL_DATA: "free"}})), Tie::Free);
+        assert_eq!(options(json!({"Labels": {LABEL_DATA: "shared"}})), Tie::Shared);
+        assert_eq!(options(json!({"Labels": {LABEL_DATA: "?"}})), Tie::Binds);
+        let service = [(LABEL_DATA.to_owned(), "prefer".to_owned())].into();
+        assert_eq!(Tie::of(&mount(&json!({})), &service), Tie::Prefers);
+    }
+
+    #[test]
+    fn the_guess_is_narrow_and_yields_to_what_is_declared() {
+        for path in ["/var/log", "/tmp/", "/app/.cache", "/srv/cache"] {
+            assert_eq!(tie(&json!({"Target": path})), Tie::Guessed, "{path}");
+        }
+        for path in ["/tmp/kafka-logs", "/data/commit-log", "/kafka/logs", "/var/cache/bind"] {
+            assert_eq!(tie(&json!({"Target": path})), Tie::Binds, "{path}");
+        }
+        let backup = json!({"Labels": {"swarm.backup.schedule": "0 3 * * *"}});
+        assert_eq!(tie(&json!({"Target": "/var/log", "VolumeOptions": backup})), Tie::Binds);
+        let once = [("swarm.once".to_owned(), "true".to_owned())].into();
+        assert_eq!(Tie::of(&mount(&json!({"Target": "/var/log"})), &once), Tie::Binds);
+    }
+}

@@ -1,0 +1,59 @@
+//! Tells the scheduler which volumes of a stack belong on one node, where it cannot see that in time.
+//!
+//! A deploy that waits for one service before it creates the next lets the first one start before the cluster knows who shares
+//! its volumes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::StackService;
+use crate::domain::volume_mount::LABEL_DATA_GROUP;
+
+/// Gives the label [`LABEL_DATA_GROUP`] to the services whose first placement depends on others.
+pub(super) fn label(services: &mut BTreeMap<String, StackService>) {
+    if !services.values().flat_map(|it| it.depends_on.values()).any(|it| it.is_awaited()) {
+        return;
+    }
+    let replicated = services.iter().filter(|(_, it)| !it.spec.mode.is_per_node());
+    let mounted: BTreeMap<String, BTreeSet<String>> =
+        replicated.map(|(name, it)| (name.clone(), it.spec.common_volumes())).collect();
+    for (name, own) in &mounted {
+        let of_others = volumes_of_others(&mounted, name);
+        let Some(spec) = services.get_mut(name).map(|it| &mut it.spec) else { continue };
+        let has_several_slots = spec.mode.slots().is_some_and(|count| count > 1);
+        if !of_others.is_empty() && (has_several_slots || !of_others.is_subset(own)) {
+            let names: Vec<_> = of_others.into_iter().collect();
+            spec.labels.entry(LABEL_DATA_GROUP.to_owned()).or_insert_with(|| names.join(","));
+        }
+    }
+}
+
+/// The volumes of all services that share one with a service, directly or through others.
+fn volumes_of_others(
+    mounted: &BTreeMap<String, BTreeSet<String>>,
+    service: &str,
+) -> BTreeSet<String> {
+    let mut others: Vec<_> =
+        mounted.iter().filter(|(name, _)| *name != service).map(|(_, it)| it).collect();
+    let mut found = BTreeSet::new();
+    while let Some(index) =
+        others.iter().position(|it| !it.is_disjoint(&mounted[service]) || !it.is_disjoint(&found))
+    {
+        found.extend(others.swap_remove(index).iter().cloned());
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_reaches_through_services_with_several_volumes() {
+        let services = [("db", "a"), ("backup", "a b"), ("web", "b"), ("redis", "c")];
+        let volumes = |names: &str| names.split(' ').map(str::to_owned).collect::<BTreeSet<_>>();
+        let mounted =
+            services.into_iter().map(|(name, it)| (name.to_owned(), volumes(it))).collect();
+        assert_eq!(volumes_of_others(&mounted, "db"), volumes("a b"));
+        assert_eq!(volumes_of_others(&mounted, "redis"), BTreeSet::new());
+    }
+}

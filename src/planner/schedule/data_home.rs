@@ -1,0 +1,108 @@
+//! Applies to a waiting task where its data lets it run (`state/data/placement`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::domain::access::stack_of;
+use crate::domain::task::Slot;
+use crate::domain::volume::Away;
+use crate::domain::{NodeId, Task};
+use crate::planner::data::tied_volumes;
+use crate::planner::fence;
+use crate::planner::pass::Pass;
+use crate::planner::service_plan::ServicePlan;
+use crate::state::data::placement::{DataPlacement, SlotRequest};
+use crate::state::filter::UnfitCause;
+
+/// For how long after the newest service of a stack no new volume of the stack gets a node. Clients create one service after
+/// the other, and the node must suit all that share the volume.
+const STACK_SETTLE_TIME: Duration = Duration::from_secs(1);
+
+/// Where a waiting task may run, as far as its data and its predecessors decide.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct DataHome {
+    placement: DataPlacement,
+    /// Another reason than its data why the task gets no node now.
+    delay: Option<String>,
+}
+
+impl DataHome {
+    pub(super) fn of(pass: &mut Pass<'_>, plan: &mut ServicePlan, task: &Task) -> Self {
+        let volumes = tied_volumes(pass, plan, task);
+        let request = SlotRequest { spec: &plan.spec, slot: task.slot, volumes: &volumes };
+        let placement = pass.placer.place(pass.data(), request);
+        let is_pinned =
+            matches!(task.slot, Slot::Node(_)) || plan.service.moves_to(task.slot).is_some();
+        let mut delay = fence::explain(pass, plan, task).filter(|_| !is_pinned);
+        let stack = stack_of(&plan.spec.labels);
+        if placement.begins_volume && !stack.is_empty() {
+            let newest = pass.newest_service_of(stack);
+            if !pass.is_over(newest, STACK_SETTLE_TIME, plan.key()) {
+                delay = Some("waits for the other services of its stack".to_owned());
+            }
+        }
+        Self { placement, delay }
+    }
+
+    /// Whether tasks with this home can be placed as a group: where one goes does not change where the next one may.
+    pub(super) fn is_independent(&self) -> bool {
+        let DataPlacement { only, preferred, obstacle, begins_shared_volume, .. } = &self.placement;
+        only.is_none()
+            && preferred.is_empty()
+            && obstacle.is_none()
+            && !begins_shared_volume
+            && self.delay.is_none()
+    }
+
+    /// The only node on which the task may run.
+    pub(super) fn only(&self) -> Option<NodeId> {
+        self.placement.only.as_ref().filter(|nodes| nodes.len() == 1)?.first().copied()
+    }
+
+    /// The positions of the nodes that the task takes if they have room.
+    pub(super) fn preferred(&self, pass: &Pass<'_>) -> Vec<usize> {
+        self.placement.preferred.iter().filter_map(|id| pass.roster.place(*id)).collect()
+    }
+
+    /// The positions of nodes that the task may not use. `pinned` is the only one that it would.
+    pub(super) fn barred(&self, pass: &Pass<'_>, pinned: Option<NodeId>) -> BTreeSet<usize> {
+        let is_barred = |id: &NodeId| self.delay.is_some() || !self.placement.allows(*id);
+        let is_open = self.delay.is_none()
+            && self.placement.only.is_none()
+            && self.placement.obstacle.is_none();
+        let nodes: Vec<NodeId> = match pinned {
+            Some(id) => vec![id],
+            None if is_open => self.placement.barred.iter().copied().collect(),
+            None => pass.roster.ids().collect(),
+        };
+        nodes.into_iter().filter(is_barred).filter_map(|id| pass.roster.place(id)).collect()
+    }
+
+    /// Why the task does not run where its data is; `None` if the data does not decide.
+    pub(super) fn explain(&self, pass: &Pass<'_>, cause: Option<UnfitCause>) -> Option<String> {
+        if self.delay.is_some() {
+            return self.delay.clone();
+        }
+        let data = pass.data();
+        let host = match (self.placement.copies.first(), self.only()) {
+            (Some(copy), _) => Some(data.host(copy)),
+            (None, only) => only.and_then(|id| pass.roster.get(id)).map(|node| node.title()),
+        };
+        // The roster knows of a node that this pass has found down.
+        let away = self.only().and_then(|id| Away::of(pass.roster.get(id).map(Arc::as_ref)));
+        match (away, &self.placement.obstacle, host) {
+            (Some(away), _, Some(host)) => Some(away.text(&host, None)),
+            (_, Some(obstacle), _) => Some(obstacle.text(data)),
+            (_, None, None) => None,
+            (_, None, Some(host)) => Some(match cause.filter(|_| self.only().is_some()) {
+                Some(UnfitCause::Resources) => format!("no room on {host}, where its data is"),
+                Some(UnfitCause::Constraints) => {
+                    format!("data on {host}, which its constraints exclude")
+                }
+                Some(UnfitCause::Data) | None => format!("data on {host}"),
+                Some(cause) => format!("data on {host}: {}", cause.text(1)),
+            }),
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Which copies of a volume are current, and what the others are.
+
+use std::sync::Arc;
+
+use super::ClaimTable;
+use crate::domain::claim::{ClaimRole, Presence, Standby, SupersededCopy};
+use crate::domain::data_set::DataSet;
+use crate::domain::task::Slot;
+use crate::domain::volume::{Away, HeldVolume, VOLUMES_MAX};
+use crate::domain::volume_copy::CopyKind;
+use crate::domain::volume_mount::{Tie, TiedSource};
+use crate::domain::{Claim, NodeId, Task, TaskState, Timestamp};
+use crate::state::State;
+
+/// The copy of a volume on which tasks run, with all claims that say so.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CurrentCopy {
+    /// The claims; there is at least one.
+    claims: Vec<Arc<Claim>>,
+}
+
+impl CurrentCopy {
+    /// The copy that some claims on one volume of one node describe; `None` without claims.
+    pub fn of<'a>(claims: impl Iterator<Item = &'a Arc<Claim>>) -> Option<Self> {
+        let claims: Vec<_> = claims.filter(|it| !it.detached).cloned().collect();
+        (!claims.is_empty()).then_some(Self { claims })
+    }
+
+    /// The claims on the copy.
+    #[must_use]
+    pub fn claims(&self) -> &[Arc<Claim>] {
+        &self.claims
+    }
+
+    /// The node that has the copy.
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.claims[0].node
+    }
+
+    /// The volume's name.
+    #[must_use]
+    pub fn volume(&self) -> &str {
+        &self.claims[0].volume
+    }
+
+    /// The data that the copy holds.
+    #[must_use]
+    pub fn data_set(&self) -> Option<DataSet> {
+        self.claims.iter().find_map(|it| it.data_set)
+    }
+
+    /// How sure it is that the node has the copy.
+    #[must_use]
+    pub fn presence(&self) -> Presence {
+        self.claims.iter().map(|it| it.presence).max().unwrap_or_default()
+    }
+
+    /// The standby copy that is kept up to date.
+    #[must_use]
+    pub fn standby(&self) -> Option<&Standby> {
+        self.claims.iter().find_map(|it| it.standby.as_ref())
+    }
+
+    /// Whether a move or a restore keeps tasks from using the copy now.
+    #[must_use]
+    pub fn is_in_maintenance(&self) -> bool {
+        self.claims.iter().any(|it| it.is_in_maintenance())
+    }
+}
+
+/// A copy of a volume on which no task may start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OtherCopy {
+    /// The node that has it.
+    pub node: NodeId,
+    /// What it is.
+    pub kind: CopyKind,
+    /// The time whose data it has, if that is known.
+    pub as_of: Option<Timestamp>,
+    /// The data that it holds, if that is known.
+    pub data_set: Option<DataSet>,
+}
+
+/// A state, with its own claims or with those that a plan or a command is about to make.
+#[derive(Clone, Copy, Debug)]
+pub struct DataView<'a> {
+    /// Nodes, services and tasks.
+    pub state: &'a State,
+    /// The claims.
+    pub claims: &'a ClaimTable,
+}
+
+impl State {
+    /// The view of the volumes and their copies.
+    #[must_use]
+    pub const fn data(&self) -> DataView<'_> {
+        DataView { state: self, claims: &self.claim_table }
+    }
+}
+
+impl<'a> DataView<'a> {
+    /// What a slot does with its volume. Claims of format 4 do not say; then the spec does, and without one, data counts.
+    #[must_use]
+    pub fn role(self, claim: &Claim) -> ClaimRole {
+        claim.role.unwrap_or_else(|| {
+            let service = self.state.service_named(&claim.service);
+            let spec = service.and_then(|it| self.state.current_spec(it));
+            let volumes = spec.map(|spec| spec.tied_volumes(claim.slot)).unwrap_or_default();
+            match volumes.iter().find(|it| it.name == claim.volume).map(|it| it.tie) {
+                Some(Tie::Free | Tie::Prefers | Tie::Guessed) => ClaimRole::Replaceable,
+                Some(Tie::Reads) if self.has_data(claim.node, &claim.volume) => ClaimRole::Reader,
+                Some(Tie::Reads) => ClaimRole::Replaceable,
+                Some(Tie::Shared | Tie::Binds) | None => ClaimRole::Writer,
+            }
+        })
+    }
+
+    /// The copies of a volume on which there is a claim in a role.
+    #[must_use]
+    pub fn copies_in_role(self, volume: &str, role: ClaimRole) -> Vec<CurrentCopy> {
+        let claims: Vec<_> = self.claims.on_volume(volume).collect();
+        let copies = claims.chunk_by(|a, b| a.node == b.node);
+        let copies = copies.filter_map(|claims| CurrentCopy::of(claims.iter().copied()));
+        copies.filter(|copy| copy.claims.iter().any(|it| self.role(it) == role)).collect()
+    }
+
+    fn is_writer(self, claim: &Claim) -> bool {
+        !claim.detached && self.role(claim) == ClaimRole::Writer
+    }
+
+    /// Whether a slot keeps its data in a volume of a name.
+    #[must_use]
+    pub fn is_written(self, volume: &str) -> bool {
+        self.claims.on_volume(volume).any(|it| self.is_writer(it))
+    }
+
+    /// Whether a slot keeps its data in a volume of a node.
+    #[must_use]
+    pub fn is_written_on(self, node: NodeId, volume: &str) -> bool {
+        self.claims.on_copy(node, volume).any(|it| self.is_writer(it))
+    }
+
+    /// Whether a global service with some volumes has no task on a node, as it reads one whose current copy is elsewhere.
+    #[must_use]
+    pub fn excludes(self, service: &str, sources: &[TiedSource], node: NodeId) -> bool {
+        let followed = sources.iter().filter(|it| matches!(it.tie, Tie::Guessed | Tie::Reads));
+        let mut followed = followed.filter_map(|it| it.of_slot(service, Slot::Node(node)));
+        followed.any(|it| self.is_written(&it.name) && !self.is_written_on(node, &it.name))
+    }
+
+    /// The current copies of a volume: one, unless slots have their own.
+    #[must_use]
+    pub fn current_copies(self, volume: &str) -> Vec<CurrentCopy> {
+        let written = self.copies_in_role(volume, ClaimRole::Writer);
+        if written.is_empty() { self.copies_in_role(volume, ClaimRole::Reader) } else { written }
+    }
+
+    /// The copy of a node on which slots have claims, whatever their roles.
+    #[must_use]
+    pub fn claimed_copy(self, node: NodeId, volume: &str) -> Option<CurrentCopy> {
+        CurrentCopy::of(self.claims.on_copy(node, volume))
+    }
+
+    /// The copy of a node, if it is a current one, or holds replaceable data of a volume without any.
+    #[must_use]
+    pub fn current_copy(self, node: NodeId, volume: &str) -> Option<CurrentCopy> {
+        let copy = self.claimed_copy(node, volume)?;
+        let is_current = || {
+            let all = self.current_copies(volume);
+            all.is_empty() || all.iter().any(|it| it.node() == node)
+        };
+        let is_written = copy.claims.iter().any(|it| self.role(it) == ClaimRole::Writer);
+        (is_written || is_current()).then_some(copy)
+    }
+
+    /// What a node reports of a volume that it has.
+    #[must_use]
+    pub fn reported(self, node: NodeId, volume: &str) -> Option<&'a HeldVolume> {
+        self.state.node(node)?.volumes().iter().find(|it| it.name == volume && !it.missing)
+    }
+
+    fn has_data(self, node: NodeId, volume: &str) -> bool {
+        self.reported(node, volume).is_some_and(|it| !it.empty && !it.share)
+    }
+
+    /// The name of the node of a copy, also if the node was removed.
+    #[must_use]
+    pub fn host(self, copy: &CurrentCopy) -> String {
+        let node = self.state.node(copy.node());
+        node.map_or_else(|| copy.claims[0].host.clone(), |node| node.title())
+    }
+
+    /// A copy as users name it: `NODE/VOLUME`.
+    #[must_use]
+    pub fn title(self, copy: &CurrentCopy) -> String {
+        format!("{}/{}", self.host(copy), copy.volume())
+    }
+
+    /// Why the node of a copy takes no tasks.
+    #[must_use]
+    pub fn away(self, copy: &CurrentCopy) -> Option<Away> {
+        Away::of(self.state.node(copy.node()).map(Arc::as_ref))
+    }
+
+    /// Whether a node says that it lacks a volume which it has had.
+    #[must_use]
+    pub fn is_missing(self, copy: &CurrentCopy) -> bool {
+        let Some(node) = self.state.node(copy.node()) else { return false };
+        // A task that waits on its node has made the node look.
+        let waits = |task: &Arc<Task>| {
+            let is_needed = task.volumes.iter().any(|it| it.name == copy.volume() && it.must_exist);
+            is_needed
+                && task.is_live()
+                && task.status.state < TaskState::Ready
+                && !task.status.error.is_empty()
+        };
+        match (node.volumes().iter().find(|it| it.name == copy.volume()), copy.presence()) {
+            (_, Presence::Reserved) => false,
+            (Some(held), _) => held.missing,
+            (None, _) if node.volumes().len() >= VOLUMES_MAX => false,
+            (None, Presence::Reported) => true,
+            (None, Presence::Used) => self.state.tasks_on(node.id).any(waits),
+        }
+    }
+
+    /// Whether data of a volume on a node without a claim can be anything but an earlier state of the claimed data: nothing
+    /// was ever moved or given up.
+    #[must_use]
+    pub fn is_unmoved(self, volume: &str) -> bool {
+        let mut claims = self.claims.on_volume(volume);
+        claims
+            .all(|it| it.generation == 1 && !it.detached || self.role(it) == ClaimRole::Replaceable)
+    }
+
+    /// The record of a copy that was the current one.
+    #[must_use]
+    pub fn superseded(self, node: NodeId, volume: &str) -> Option<SupersededCopy> {
+        let all = self.claims.on_volume(volume).flat_map(|it| &it.superseded);
+        all.filter(|it| it.node == node).max_by_key(|it| it.until).copied()
+    }
+
+    /// What the volume of a node is if no task may start on it; `None` if it is current, empty, or no data of services.
+    #[must_use]
+    pub fn other_copy(self, node: NodeId, volume: &str) -> Option<OtherCopy> {
+        let held = self.reported(node, volume).filter(|it| !it.share)?;
+        let known = |at: Timestamp| (at.0 > 0).then_some(at);
+        if let Some(marker) = held.marker {
+            let (kind, data_set) = (marker.kind, marker.data_set);
+            return Some(OtherCopy { node, kind, as_of: known(marker.as_of), data_set });
+        }
+        if self.current_copy(node, volume).is_some() {
+            return None;
+        }
+        let kind = CopyKind::Superseded;
+        // A report of an empty volume may be a minute old.
+        if let Some(SupersededCopy { data_set, until, .. }) = self.superseded(node, volume) {
+            return Some(OtherCopy { node, kind, as_of: Some(until), data_set });
+        }
+        let is_given_up = self
+            .claims
+            .on_copy(node, volume)
+            .any(|it| it.detached && it.presence != Presence::Reserved);
+        let is_other = is_given_up || !held.empty && !self.is_unmoved(volume);
+        is_other.then(|| OtherCopy { node, kind, as_of: known(held.last_use), data_set: None })
+    }
+
+    /// The copies of a volume that are not current, the newest first.
+    #[must_use]
+    pub fn other_copies(self, volume: &str) -> Vec<OtherCopy> {
+        let nodes = self.state.nodes.values();
+        let mut all: Vec<_> = nodes.filter_map(|node| self.other_copy(node.id, volume)).collect();
+        all.sort_by_key(|it| std::cmp::Reverse(it.as_of));
+        all
+    }
+}

@@ -1,0 +1,223 @@
+//! The volumes and services that must change their node together, and whether another node can run them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::copies::{CurrentCopy, DataView};
+use super::placement::{DataPlacer, SlotRequest};
+use crate::domain::task::Slot;
+use crate::domain::volume_mount::TiedVolume;
+use crate::domain::{Node, NodeId, Service, ServiceSpec};
+use crate::state::State;
+use crate::state::company::ServiceCompany;
+use crate::state::explain::remedy;
+use crate::state::filter::{Demand, TaskSpot};
+use crate::state::fit::{Needs, Taken};
+
+/// The most slots of a service that are looked at without having a claim or a task.
+const SLOTS_MAX: u32 = 1_000;
+
+/// Copies on one node that services tie to each other, by mounting several or by sharing one.
+#[derive(Clone, Debug)]
+pub struct VolumeGroup {
+    /// The copies; the one that was asked for comes first.
+    pub copies: Vec<CurrentCopy>,
+    /// The slots that run where the copies are.
+    pub members: Vec<GroupMember>,
+}
+
+/// A slot of a service that needs a copy of a group.
+#[derive(Clone, Debug)]
+pub struct GroupMember {
+    /// The service.
+    pub service: Arc<Service>,
+    /// Its current spec.
+    pub spec: Arc<ServiceSpec>,
+    /// The slot.
+    pub slot: Slot,
+    /// All volumes of the slot.
+    pub volumes: Vec<TiedVolume>,
+    /// The names of the volumes that the slot has on the group's node.
+    on_node: BTreeSet<String>,
+}
+
+impl GroupMember {
+    /// The question where the slot may run.
+    #[must_use]
+    pub fn request(&self) -> SlotRequest<'_> {
+        SlotRequest { spec: &self.spec, slot: self.slot, volumes: &self.volumes }
+    }
+
+    /// Whether the slot has a task at all times, or with each run of a job.
+    #[must_use]
+    pub fn is_wanted(&self) -> bool {
+        let count = self.service.replicas(&self.spec).or_else(|| self.spec.mode.slots());
+        // The first slot is judged even if the service is scaled to zero.
+        match (self.slot, count) {
+            (Slot::Number(number), Some(count)) => u64::from(number) <= count.max(1),
+            (Slot::Node(_), _) | (_, None) => true,
+        }
+    }
+}
+
+impl VolumeGroup {
+    /// The group of some copies of one node.
+    #[must_use]
+    pub fn of(data: DataView<'_>, copies: Vec<CurrentCopy>) -> Self {
+        let mut group = Self { copies, members: Vec::new() };
+        let Some(node) = group.copies.first().map(CurrentCopy::node) else { return group };
+        let mut others = slots_on(data, node);
+        let mut visited = 0;
+        while let Some(volume) = group.copies.get(visited).map(|it| it.volume().to_owned()) {
+            visited += 1;
+            for member in others.extract_if(.., |it| it.on_node.contains(&volume)) {
+                for name in &member.on_node {
+                    if !group.has(name) {
+                        group.copies.extend(data.claimed_copy(node, name));
+                    }
+                }
+                group.members.push(member);
+            }
+        }
+        group
+    }
+
+    /// Whether the group has a copy of a volume.
+    fn has(&self, volume: &str) -> bool {
+        self.copies.iter().any(|it| it.volume() == volume)
+    }
+
+    /// The names of the services that mount one of the volumes.
+    #[must_use]
+    pub fn users_of(mut self, volume: &str) -> Vec<String> {
+        self.members.retain(|member| member.volumes.iter().any(|it| it.name == volume));
+        self.services()
+    }
+
+    /// The names of the services.
+    #[must_use]
+    pub fn services(&self) -> Vec<String> {
+        let names: BTreeSet<_> = self.members.iter().map(|it| it.service.name.clone()).collect();
+        names.into_iter().collect()
+    }
+}
+
+/// The slots that need a copy on a node.
+fn slots_on(data: DataView<'_>, node: NodeId) -> Vec<GroupMember> {
+    let (state, placer, mut found) = (data.state, DataPlacer::default(), Vec::new());
+    for service in state.services_of_users() {
+        let Some(spec) = state.current_spec(service) else { continue };
+        if spec.tied_sources(&spec.labels).is_empty() {
+            continue;
+        }
+        for slot in slots_of(data, (service, spec), node) {
+            let volumes = spec.tied_volumes(slot);
+            let mut on_node = BTreeSet::new();
+            for volume in &volumes {
+                let volumes = std::slice::from_ref(volume);
+                let copies = placer.place(data, SlotRequest { spec, slot, volumes }).copies;
+                let is_there = |it: &CurrentCopy| it.node() == node;
+                let runs_there = || {
+                    state
+                        .tasks_of(service.id)
+                        .any(|it| it.is_live() && (it.slot, it.node) == (slot, Some(node)))
+                };
+                let is_claimed = data
+                    .claims
+                    .on_copy(node, &volume.name)
+                    .any(|it| (&it.service, it.slot) == (&spec.name, slot) && !it.detached);
+                // A slot that has a choice of copies stays with the one that it uses.
+                let needs = copies.iter().any(is_there) && (copies.len() == 1 || runs_there());
+                if needs || is_claimed && copies.is_empty() {
+                    on_node.insert(volume.name.clone());
+                }
+            }
+            if on_node.is_empty() {
+                continue;
+            }
+            // A rollback returns to volumes that the current spec does not mount.
+            let earlier = data.claims.of_slot(&spec.name, slot).filter(|it| it.node == node);
+            let earlier =
+                earlier.filter(|it| volumes.iter().all(|volume| volume.name != it.volume));
+            let earlier = earlier
+                .filter_map(|it| data.current_copy(node, &it.volume))
+                .filter(|it| !data.is_missing(it));
+            on_node.extend(earlier.map(|it| it.volume().to_owned()));
+            found.push(GroupMember {
+                service: Arc::clone(service),
+                spec: Arc::clone(spec),
+                slot,
+                volumes,
+                on_node,
+            });
+        }
+    }
+    found
+}
+
+fn slots_of(
+    data: DataView<'_>,
+    (service, spec): (&Service, &ServiceSpec),
+    node: NodeId,
+) -> BTreeSet<Slot> {
+    let Some(count) = service.replicas(spec).or_else(|| spec.mode.slots()) else {
+        return [Slot::Node(node)].into();
+    };
+    let last = u32::try_from(count).unwrap_or(SLOTS_MAX).clamp(1, SLOTS_MAX);
+    let claims = data.claims.of_service(&spec.name).filter(|it| it.node == node).map(|it| it.slot);
+    let tasks = data.state.tasks_of(service.id).filter(|it| it.is_live()).map(|it| it.slot);
+    let numbered = claims.chain(tasks).filter(|slot| matches!(slot, Slot::Number(_)));
+    (1..=last).map(Slot::Number).chain(numbered).collect()
+}
+
+/// Why a node cannot run some slots together, with the command that helps if there is one; `None` if it can.
+#[must_use]
+pub fn refusal_to_run(state: &State, node: &Node, members: &[GroupMember]) -> Option<String> {
+    let comes =
+        |service, slot| members.iter().any(|it| (it.service.id, it.slot) == (service, slot));
+    let (mut taken, mut own) = (Taken::default(), BTreeMap::new());
+    let stay = state.tasks_on(node.id).filter(|it| it.is_live() && !comes(it.service, it.slot));
+    for task in stay {
+        taken.add(
+            &state.spec(task.service, task.spec).map(|it| Needs::of(&it.spec)).unwrap_or_default(),
+        );
+        taken.tasks += 1;
+        *own.entry(task.service).or_insert(0_u64) += 1;
+    }
+    let services: Vec<_> =
+        own.keys().copied().chain(members.iter().map(|it| it.service.id)).collect();
+    let company = ServiceCompany::of(state);
+    for GroupMember { service, spec, .. } in members.iter().filter(|it| it.is_wanted()) {
+        let demand = Demand::new(state, spec, spec);
+        let count = own.entry(service.id).or_default();
+        let spot = TaskSpot {
+            node,
+            taken: &taken,
+            own: *count,
+            is_away: false,
+            is_old: false,
+            is_plain: false,
+            services: &services,
+            apart: company.apart_from(service.id),
+            ahead: 0,
+        };
+        let mut refusal = None;
+        demand.reasons(&spot, &mut |reason| {
+            let (name, host) = (&service.name, node.title());
+            let remedy = remedy(&reason, name, &host).map(|it| match it.starts_with("swarm ") {
+                true => format!("; first `{it}`"),
+                false => format!("; first {it}"),
+            });
+            refusal.get_or_insert_with(|| {
+                format!("{host} cannot run {name}: {reason}{}", remedy.unwrap_or_default())
+            });
+        });
+        if refusal.is_some() {
+            return refusal;
+        }
+        *count += 1;
+        taken.add(&demand.needs);
+        taken.tasks += 1;
+    }
+    None
+}

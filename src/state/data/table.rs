@@ -1,0 +1,81 @@
+//! The indexes of claims.
+
+use std::sync::Arc;
+
+use crate::domain::task::Slot;
+use crate::domain::{Claim, ClaimId, NodeId, Table};
+
+/// All claims, by slot and by volume. Cloning is O(1), so a plan or a check can try changes on a table of its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClaimTable {
+    /// By service name, slot and source.
+    by_slot: Table<(String, Slot, String), Claim>,
+    by_volume: Table<(String, NodeId, ClaimId), Claim>,
+}
+
+impl ClaimTable {
+    /// Adds a claim, or replaces the one of its slot and source.
+    pub fn insert(&mut self, claim: Arc<Claim>) {
+        let key = (claim.service.clone(), claim.slot, claim.source.clone());
+        if let Some(old) = self.by_slot.insert(key, Arc::clone(&claim)) {
+            self.by_volume.remove(&(old.volume.clone(), old.node, old.id));
+        }
+        self.by_volume.insert((claim.volume.clone(), claim.node, claim.id), claim);
+    }
+
+    /// Removes a claim.
+    pub fn remove(&mut self, claim: &Claim) {
+        let key = (claim.service.clone(), claim.slot, claim.source.clone());
+        if let Some(old) = self.by_slot.remove(&key) {
+            self.by_volume.remove(&(old.volume.clone(), old.node, old.id));
+        }
+    }
+
+    /// The claims of a service, by its name.
+    pub fn of_service<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a Arc<Claim>> {
+        let rows = self.by_slot.range((service.to_owned(), Slot::Number(0), String::new())..);
+        rows.take_while(move |((name, ..), _)| name == service).map(|(_, claim)| claim)
+    }
+
+    /// The claims of one slot of a service.
+    pub fn of_slot<'a>(
+        &'a self,
+        service: &str,
+        slot: Slot,
+    ) -> impl Iterator<Item = &'a Arc<Claim>> + use<'a> {
+        let service = service.to_owned();
+        let rows = self.by_slot.range((service.clone(), slot, String::new())..);
+        rows.take_while(move |((name, at, _), _)| *name == service && *at == slot)
+            .map(|(_, claim)| claim)
+    }
+
+    /// The claim of a slot on a volume.
+    #[must_use]
+    pub fn find(&self, (service, slot): (&str, Slot), volume: &str) -> Option<&Arc<Claim>> {
+        self.of_slot(service, slot).find(|claim| claim.volume == volume)
+    }
+
+    /// The claims on the volumes of a name, in the order of their nodes.
+    pub fn on_volume<'a>(&'a self, volume: &str) -> impl Iterator<Item = &'a Arc<Claim>> + use<'a> {
+        self.between(volume, NodeId::from_bytes([0; 16]), NodeId::from_bytes([u8::MAX; 16]))
+    }
+
+    /// The claims on a volume of a node.
+    pub fn on_copy<'a>(
+        &'a self,
+        node: NodeId,
+        volume: &str,
+    ) -> impl Iterator<Item = &'a Arc<Claim>> + use<'a> {
+        self.between(volume, node, node)
+    }
+
+    fn between<'a>(
+        &'a self,
+        volume: &str,
+        first: NodeId,
+        last: NodeId,
+    ) -> impl Iterator<Item = &'a Arc<Claim>> + use<'a> {
+        let key = |node, byte| (volume.to_owned(), node, ClaimId::from_bytes([byte; 16]));
+        self.by_volume.range(key(first, 0)..=key(last, u8::MAX)).map(|(_, claim)| claim)
+    }
+}

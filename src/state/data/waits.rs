@@ -1,0 +1,92 @@
+//! Why a task does not run because of its data, for all that tell users so.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::copies::{CurrentCopy, DataView};
+use super::placement::{DataObstacle, DataPlacement, DataPlacer, SlotRequest};
+use crate::domain::claim::MaintenanceWork;
+use crate::domain::node::Reachability;
+use crate::domain::volume::Away;
+use crate::domain::volume_copy::CopyKind;
+use crate::domain::{Claim, NodeId, ServiceSpec, Task};
+use crate::state::State;
+
+impl DataObstacle {
+    /// The obstacle in the few characters that tables have for errors.
+    #[must_use]
+    pub fn text(&self, data: DataView<'_>) -> String {
+        match self {
+            Self::Maintenance(copy) => {
+                let restores = |it: &Arc<Claim>| {
+                    it.maintenance.is_some_and(|it| it.work == MaintenanceWork::Restore)
+                };
+                let work = if copy.claims().iter().any(restores) { "restored" } else { "moved" };
+                format!("volume {} is being {work}", copy.volume())
+            }
+            Self::Missing(copy) => format!("{} gone from {}", copy.volume(), data.host(copy)),
+            Self::Split(one, other) => {
+                format!("data on both {} and {}", data.host(one), data.host(other))
+            }
+            Self::OtherCopy(volume, copy) => {
+                let host = data.state.node(copy.node).map(|it| it.title()).unwrap_or_default();
+                format!("{} copy of volume {volume} on {host}", copy.kind.as_str())
+            }
+            Self::Stopping(service) => format!("{service} still uses its volume"),
+        }
+    }
+}
+
+impl State {
+    /// Where the data of a task lets it run; `None` if it has no volumes.
+    #[must_use]
+    pub fn data_placement(&self, placer: &DataPlacer, task: &Task) -> Option<DataPlacement> {
+        let spec = self.current_spec(self.service(task.service)?)?;
+        let sources = self.spec(task.service, task.spec)?.spec.tied_sources(&spec.labels);
+        let volumes: Vec<_> =
+            sources.iter().filter_map(|it| it.of_slot(&spec.name, task.slot)).collect();
+        let request = SlotRequest { spec, slot: task.slot, volumes: &volumes };
+        (!volumes.is_empty()).then(|| placer.place(self.data(), request))
+    }
+
+    /// The nodes to which the volumes that a global service reads confine it; `None` if they do not.
+    #[must_use]
+    pub fn data_nodes(&self, spec: &ServiceSpec) -> Option<BTreeSet<NodeId>> {
+        let sources = spec.mode.is_per_node().then(|| spec.tied_sources(&spec.labels));
+        let sources = sources.filter(|it| !it.is_empty())?;
+        let nodes = self.nodes.values().map(|node| node.id);
+        let nodes: BTreeSet<_> =
+            nodes.filter(|it| !self.data().excludes(&spec.name, &sources, *it)).collect();
+        (nodes.len() < self.nodes.len()).then_some(nodes)
+    }
+
+    /// The claim that keeps a live task from running, and why its node does not run the task; `None`
+    /// if the task runs, or waits for something else.
+    #[must_use]
+    pub fn data_away(&self, task: &Task) -> Option<(Arc<Claim>, Away)> {
+        if !task.is_live() || task.node.is_some() && !self.is_out_of_sight(task) {
+            return None;
+        }
+        let placement = self.data_placement(&DataPlacer::default(), task)?;
+        let (copy, away) = placement.away(self.data())?;
+        Some((Arc::clone(copy.claims().first()?), away))
+    }
+}
+
+impl DataView<'_> {
+    /// Whether a copy is there as far as is known, on a node that is heard from.
+    #[must_use]
+    pub fn is_usable(self, copy: &CurrentCopy) -> bool {
+        let node = self.state.node(copy.node());
+        node.is_some_and(|it| it.status.reachability != Reachability::Unreachable)
+            && !self.is_missing(copy)
+            && self.contradicting_marker(copy).is_none()
+    }
+
+    /// The marker that keeps containers from starting on a copy which the claims call the current one.
+    #[must_use]
+    pub fn contradicting_marker(self, copy: &CurrentCopy) -> Option<CopyKind> {
+        let marker = self.reported(copy.node(), copy.volume())?.marker;
+        marker.map(|it| it.kind).filter(|_| !copy.is_in_maintenance())
+    }
+}

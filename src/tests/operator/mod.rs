@@ -1,0 +1,107 @@
+//! A model-based test that plays an operator: seeded sequences of ordinary commands, on stacks with volumes.
+//!
+//! The use cases, the dispatcher's volume calls, the planner, the state and the health report are the real ones. Hosts are
+//! [simulated](hosts), and an [oracle] that knows every acknowledged write judges each step. Each sequence ends
+//! with an operator who follows the alarms, after which every service must run. A failure shrinks to a few commands.
+//!
+//! `SWARM_OPERATOR_SEEDS=FIRST..END` chooses other sequences.
+
+mod advice;
+mod cluster;
+mod commands;
+mod hosts;
+mod operator;
+mod oracle;
+mod stack;
+mod transfers;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use self::commands::{Command, sequence};
+use self::operator::Operator;
+
+const SEEDS: Range<u64> = 0..400;
+
+/// What a sequence did, and the first rule that it broke.
+struct Outcome {
+    transcript: Vec<String>,
+    violation: Option<String>,
+    /// How often each kind of command succeeded.
+    successes: BTreeMap<&'static str, u64>,
+}
+
+fn run(seed: u64, commands: &[Command]) -> Outcome {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let mut operator = Operator::new(seed).await;
+        let violation = operator.play(commands).await.err();
+        Outcome { transcript: operator.transcript, violation, successes: operator.successes }
+    })
+}
+
+/// The rule that a violation names, without the details.
+fn rule_of(violation: &str) -> &str {
+    violation.split(':').next().unwrap_or_default()
+}
+
+/// Leaves out commands, and parts of commands, as long as the same rule is broken.
+fn shrink(seed: u64, mut commands: Vec<Command>, rule: &str) -> Vec<Command> {
+    let fails = |commands: &Vec<Command>| {
+        run(seed, commands).violation.is_some_and(|violation| rule_of(&violation) == rule)
+    };
+    loop {
+        let mut smaller = (0..commands.len()).rev().flat_map(|index| {
+            let replacements = commands[index].simpler().into_iter().map(Some);
+            let commands = &commands;
+            std::iter::once(None).chain(replacements).map(move |replacement| {
+                let mut commands = commands.clone();
+                commands.splice(index..=index, replacement);
+                commands
+            })
+        });
+        match smaller.find(fails) {
+            Some(found) => commands = found,
+            None => return commands,
+        }
+    }
+}
+
+fn seeds() -> Range<u64> {
+    let Ok(text) = std::env::var("SWARM_OPERATOR_SEEDS") else { return SEEDS };
+    let (first, end) = text.split_once("..").expect("SWARM_OPERATOR_SEEDS is FIRST..END");
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+#[test]
+fn no_sequence_of_ordinary_commands_loses_data() {
+    let mut successes: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut failures: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    for seed in seeds() {
+        let outcome = run(seed, &sequence(seed));
+        for (kind, count) in outcome.successes {
+            *successes.entry(kind).or_default() += count;
+        }
+        if let Some(violation) = outcome.violation {
+            failures.entry(rule_of(&violation).to_owned()).or_default().push(seed);
+        }
+    }
+    println!("commands that succeeded: {successes:?}");
+    for (rule, seeds) in &failures {
+        println!("\n{} sequences: {rule}; seeds {:?}", seeds.len(), &seeds[..seeds.len().min(8)]);
+        for seed in seeds.iter().take(2) {
+            let outcome = run(*seed, &shrink(*seed, sequence(*seed), rule));
+            println!("\nSWARM_OPERATOR_SEEDS={seed}..{}", seed + 1);
+            outcome.transcript.iter().for_each(|line| println!("  {line}"));
+            println!("  => {}", outcome.violation.unwrap_or_default());
+        }
+    }
+    assert!(failures.is_empty(), "rules are broken: {:?}", failures.keys());
+    if seeds() == SEEDS {
+        // A product that refuses everything loses no data either.
+        for kind in ["move", "copy", "use", "detach", "backup", "restore", "prune", "canary"] {
+            assert!(successes.get(kind) >= Some(&5), "{kind} rarely succeeds: {successes:?}");
+        }
+    }
+}
