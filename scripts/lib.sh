@@ -16,6 +16,8 @@ install_tools() {
     [ -x /lib/systemd/systemd ] || missing+=(systemd)   # for the test of the Debian package, which boots a host with systemd
     command -v python3 >/dev/null || missing+=(python3-minimal)
     ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || missing+=(libfaketime)
+    command -v npm >/dev/null || missing+=(npm)   # for the login provider of a test
+    command -v ssh >/dev/null || missing+=(openssh-client)
     command -v cc >/dev/null || missing+=(gcc)
     command -v pebble >/dev/null || missing+=(pebble)   # a certificate authority for tests
     command -v knotd >/dev/null || missing+=(knot)   # a name server that takes updates
@@ -34,7 +36,8 @@ install_browser() {
     if ! command -v chromium-headless-shell >/dev/null && ! command -v chromium >/dev/null; then
         echo "installing: chromium-headless-shell"
         apt-get update -qq
-        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium-headless-shell >/dev/null || true
+        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq -o Acquire::Retries=3 --no-install-recommends \
+            chromium-headless-shell >/dev/null || true
     fi
 }
 
@@ -65,8 +68,13 @@ install_cargo_tool() { # deny|nextest
 unit_tests() { # what nextest must know to run without cargo, if anything
     export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-20261121}
     export NEXTEST_STATUS_LEVEL=slow
-    [ $# != 0 ] || set -- --lib --bins --test it --test scenarios --test tidy
-    run_tests "$@"
+    # The tests of a real engine are left to the stage that has one.
+    if cargo nextest --version >/dev/null 2>&1; then
+        [ $# != 0 ] || set -- --lib --bins --test it --test scenarios --test tidy
+        run_tests "$@" -E 'not (binary(=it) & test(/^(engine|agent)::/))'
+    else
+        run_tests --lib --bins --test scenarios --test tidy && run_tests --test it -- --skip engine:: --skip agent::
+    fi
 }
 
 run_tests() { # arguments that choose tests

@@ -160,7 +160,8 @@ install_tools
 failed=
 case ${1:-} in
 '' | full)
-    [ "${1:-}" = full ] || export SWARM_TEST_QUICK=1
+    # Continuous integration selects only tests that can run, so one that skips itself fails (tests/support/skip.rs).
+    [ "${1:-}" = full ] || export SWARM_TEST_QUICK=1 SWARM_TEST_NO_SKIP=1
     # The build applies clippy's lints, which need all that a compiler does before it makes code; a second build just for them
     # takes minutes. The variable's form is what `cargo clippy` itself gives to its driver.
     export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=--deny__CLIPPY_HACKERY__warnings

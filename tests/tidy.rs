@@ -430,6 +430,20 @@ fn no_work_is_left_in_comments() {
     report(&problems);
 }
 
+/// Continuous integration forbids skipping, which works only if all tests skip by `tests/support/skip.rs`.
+#[test]
+fn tests_skip_in_one_way() {
+    let mark = ["\"skip", "ped"].concat();
+    let mut problems = Vec::new();
+    for path in [sources(&root().join("src")), sources(&root().join("tests"))].concat() {
+        let text = std::fs::read_to_string(&path).unwrap().to_lowercase();
+        if text.contains(&format!("{mark}:")) && !path.ends_with("support/skip.rs") {
+            problems.push(format!("{}: call `skip::skip` instead of printing", path.display()));
+        }
+    }
+    report(&problems);
+}
+
 #[test]
 fn no_merge_is_left_half_done() {
     let marks = ["<".repeat(7), ">".repeat(7)].map(|mark| mark + " ");

@@ -33,14 +33,16 @@ impl Drop for Browser {
 
 impl Browser {
     /// Starts the program in the network of a host, from where nothing leads out; `None` if this machine has no Chromium.
-    #[expect(clippy::print_stdout, reason = "a test that does not run says so")]
     pub(crate) fn start(lab: &Lab, host: usize) -> Option<Self> {
         let is_there = |name: &&str| {
             let found = Command::new("sh").args(["-c", "command -v \"$0\"", name]).output();
             found.unwrap().status.success()
         };
         let Some(program) = PROGRAMS.into_iter().find(is_there) else {
-            println!("SKIPPED: this machine has no Chromium: apt-get install {}", PROGRAMS[0]);
+            crate::skip::skip(&format!(
+                "this machine has no Chromium: apt-get install {}",
+                PROGRAMS[0]
+            ));
             return None;
         };
         let profile = format!("--user-data-dir={}", state().join("chromium").display());

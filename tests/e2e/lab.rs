@@ -96,11 +96,12 @@ pub(crate) fn image_tar() -> PathBuf {
 
 /// The path of a program that `scripts/tool.sh` can install. Returns `None`, and prints a line,
 /// where that fails.
-#[expect(clippy::print_stdout, reason = "a test that does not run says so")]
 pub(crate) fn tool(name: &str) -> Option<String> {
-    let got = Said::from(script("tool.sh").arg(name).output().unwrap());
+    let fetch = || Said::from(script("tool.sh").arg(name).output().unwrap());
+    // A download that fails once must not fail a run in which skipping is forbidden.
+    let got = (0..2).map(|_| fetch()).find(|got| got.ok).unwrap_or_else(fetch);
     if !got.ok {
-        println!("SKIPPED: {name} cannot be had: {}", got.err);
+        crate::skip::skip(&format!("{name} cannot be had: {}", got.err));
     }
     got.ok.then_some(got.out)
 }

@@ -48,6 +48,8 @@ mod remote;
 mod rotation;
 mod secret_leaks;
 mod segments;
+#[path = "../support/skip.rs"]
+mod skip;
 mod stacks;
 mod storm;
 mod story;

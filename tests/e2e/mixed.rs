@@ -102,7 +102,7 @@ impl Upgrade {
 #[test]
 fn a_cluster_is_upgraded_one_by_one_and_back_and_no_container_notices() {
     let Some(previous) = std::env::var_os("SWARM_PREVIOUS").map(PathBuf::from) else {
-        println!("SKIPPED: SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed");
+        crate::skip::skip("SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed");
         return;
     };
     let mut it = Upgrade::begin(previous.clone());

@@ -80,7 +80,7 @@ fn package() -> PathBuf {
 #[test]
 fn a_package_comes_and_goes_and_no_container_notices() {
     if !Path::new("/lib/systemd/systemd").exists() {
-        println!("SKIPPED: there is no systemd on this machine: apt-get install systemd");
+        crate::skip::skip("there is no systemd on this machine: apt-get install systemd");
         return;
     }
     let (package, lab) = (package(), host_with_systemd());

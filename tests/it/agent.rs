@@ -224,7 +224,7 @@ fn assignments(node: NodeId, task: &Task) -> AssignmentSet {
 #[tokio::test]
 async fn agent_on_a_real_engine() {
     let Ok(address) = std::env::var("SWARM_TEST_DOCKER") else {
-        println!("SKIPPED: no real engine (SWARM_TEST_DOCKER=unix:///… names one)");
+        crate::skip::skip("no real engine (SWARM_TEST_DOCKER=unix:///… names one)");
         return;
     };
     let env = Env::system();

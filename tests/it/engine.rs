@@ -33,10 +33,9 @@ struct Case {
 }
 
 /// The real engine, if the environment names one.
-#[expect(clippy::print_stdout, reason = "a skipped test says so")]
 fn engine(env: &Env) -> Option<Case> {
     let Ok(address) = std::env::var("SWARM_TEST_DOCKER") else {
-        println!("SKIPPED: no real engine (SWARM_TEST_DOCKER=unix:///… names one)");
+        crate::skip::skip("no real engine (SWARM_TEST_DOCKER=unix:///… names one)");
         return None;
     };
     let socket = PathBuf::from(address.trim_start_matches("unix://"));

@@ -8,4 +8,6 @@ mod header;
 mod overlay;
 mod proto;
 mod raft;
+#[path = "../support/skip.rs"]
+mod skip;
 mod upgrade;

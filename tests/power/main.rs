@@ -15,3 +15,5 @@ mod mount;
 mod mutations;
 mod platter;
 mod process;
+#[path = "../support/skip.rs"]
+mod skip;

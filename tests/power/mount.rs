@@ -82,7 +82,7 @@ impl Disk {
                 Some(Mounted { session: Some(session), abort, dir })
             }
             Err(error) => {
-                println!("SKIPPED: no file system can be mounted here: {error}");
+                crate::skip::skip(&format!("no file system can be mounted here: {error}"));
                 None
             }
         }

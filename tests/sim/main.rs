@@ -30,6 +30,8 @@ mod injected_bugs;
 mod net;
 mod operator;
 mod oracle;
+#[path = "../support/skip.rs"]
+mod skip;
 mod sweep;
 mod timeline;
 mod world;
@@ -54,7 +56,7 @@ fn any_seed_keeps_the_promises_of_a_cluster() {
 #[test]
 fn a_big_cluster_keeps_them_too() {
     if std::env::var("SIM_PROFILE").as_deref() != Ok("big") {
-        println!("SKIPPED: takes minutes; ./scripts/sim.sh --profile big runs it");
+        skip::skip("takes minutes; ./scripts/sim.sh --profile big runs it");
         return;
     }
     sweep::run(&sweep::Request::from_environment(Profile::Big, 1));

@@ -17,7 +17,7 @@ const PLACES: [&str; 3] = ["/usr/local/bin/docker", "/usr/bin/docker", "/opt/doc
 fn clients() -> Vec<&'static str> {
     let found: Vec<_> = PLACES.into_iter().filter(|place| Path::new(place).exists()).collect();
     if found.is_empty() {
-        println!("SKIPPED: no docker client on this machine");
+        skip::skip("no docker client on this machine");
     }
     found
 }

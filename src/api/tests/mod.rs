@@ -13,6 +13,8 @@ mod networks;
 mod objects;
 mod policy;
 mod serving;
+#[path = "../../../tests/support/skip.rs"]
+mod skip;
 mod streams;
 mod swarm;
 mod usage;

@@ -25,7 +25,7 @@ fn variable(name: &str) -> Option<String> {
 #[test]
 fn chaos_leaves_what_was_promised() {
     let Some(minutes) = variable("CHAOS_MINUTES") else {
-        println!("SKIPPED: ./scripts/chaos.sh runs this");
+        crate::skip::skip("./scripts/chaos.sh runs this");
         return;
     };
     let minutes: f64 = minutes.parse().expect("--minutes: a number");

@@ -137,11 +137,6 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
     })));
 }
 
-#[expect(clippy::print_stdout, reason = "a test that proves nothing says so")]
-pub(super) fn skipped() {
-    println!("skipped: needs root and nft");
-}
-
 pub(super) fn run(line: &str) -> String {
     let output = Command::new("sh").args(["-c", line]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -160,7 +155,7 @@ impl Lab {
     pub(super) fn new(hosts: u8) -> Option<Self> {
         let has_nft = Command::new("nft").arg("--version").output().is_ok();
         if !nix::unistd::geteuid().is_root() || !has_nft {
-            skipped();
+            crate::skip::skip("needs root and nft");
             return None;
         }
         static NEXT: AtomicU32 = AtomicU32::new(0);
