@@ -18,6 +18,15 @@ impl ServiceSpec {
         self.labels.get(LABEL_ONCE).is_some_and(|value| value == "true")
     }
 
+    /// Sets the label.
+    ///
+    /// # Errors
+    /// The reason if it makes no sense for the service.
+    pub fn set_once(&mut self) -> Result<(), String> {
+        self.labels.insert(LABEL_ONCE.to_owned(), "true".to_owned());
+        self.check_once()
+    }
+
     /// Whether the label makes sense for the service.
     ///
     /// # Errors

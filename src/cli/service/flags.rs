@@ -4,6 +4,7 @@
 use anyhow::bail;
 use clap::Args;
 
+use super::once::OnceFlag;
 use super::probes::ProbeFlags;
 use super::schedule::ScheduleFlags;
 use crate::domain::container::{ContainerSpec, Healthcheck};
@@ -20,6 +21,8 @@ use crate::values::{env, number};
 pub(crate) struct SharedFlags {
     #[command(flatten)]
     pub(crate) scale: ScaleFlags,
+    #[command(flatten)]
+    once: OnceFlag,
     #[command(flatten)]
     resources: ResourceFlags,
     #[command(flatten)]
@@ -260,6 +263,7 @@ impl SharedFlags {
     /// When flags contradict each other or the spec.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
         self.scale.apply(spec)?;
+        self.once.apply(spec)?;
         self.resources.apply(&mut spec.task_template);
         self.restart.apply(&mut spec.task_template);
         self.update.apply(&mut spec.update_config);

@@ -8,6 +8,7 @@ mod flags;
 pub(super) mod follow;
 mod list;
 pub(super) mod logs;
+mod once;
 mod places;
 mod pretty;
 mod probes;

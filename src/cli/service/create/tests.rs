@@ -310,3 +310,11 @@ fn capabilities_return_to_the_default_before_they_turn() {
     let all = caps(&["--cap-add", "ALL", "--cap-add", "SYS_TIME", "busybox"]);
     assert_eq!(all, (json!(["ALL"]), Value::Null));
 }
+
+#[test]
+fn once_is_a_label_of_replicated_services() {
+    assert_eq!(spec(&["--once", "db"])["Labels"], json!({"swarm.once": "true"}));
+    assert_eq!(spec(&["--once=false", "-l", "swarm.once=true", "db"])["Labels"], json!({}));
+    assert!(refusal(&["--once", "--mode", "global", "db"]).contains("for replicated services"));
+    assert!(refusal(&["--once=yes", "db"]).contains("possible values: true, false"));
+}

@@ -172,3 +172,10 @@ fn what_is_not_there_to_be_removed_is_named() {
     ];
     assert_eq!(program.update.absent(&known()), expected);
 }
+
+#[test]
+fn once_adds_its_label_to_the_others() {
+    let labels = |words: &[&str]| edit(words).unwrap()["Labels"].clone();
+    assert_eq!(labels(&["--once"]), json!({"a": "1", "b": "2", "swarm.once": "true"}));
+    assert_eq!(labels(&["--once=false"]), json!({"a": "1", "b": "2"}));
+}
