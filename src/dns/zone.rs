@@ -287,6 +287,7 @@ impl ZoneNames {
 
     fn look_up_ipv4(&self, name: &str, withheld: &BTreeSet<TaskId>, found: &mut Option<NameEntry>) {
         let serves = |it: &&Endpoint| it.serving && !withheld.contains(&it.task);
+        let own_address = |it: &Endpoint| (serves(&it) || it.unconfirmed).then_some(it.addr);
         let serving = |set: &EndpointSet| -> Vec<IpAddr> {
             let outside = set.outside.iter().map(|at| IpAddr::V4(*at.ip()));
             let tasks = set.endpoints.iter().filter(serves).map(|endpoint| endpoint.addr);
@@ -307,7 +308,7 @@ impl ZoneNames {
         if let Some((group, slot)) = member(first) {
             for set in self.called(rest).filter(|set| is_part_of_stack(&set.name, group)) {
                 for endpoint in set.endpoints.iter().filter(|endpoint| endpoint.slot == slot) {
-                    let addr = serves(&endpoint).then_some(endpoint.addr);
+                    let addr = own_address(endpoint);
                     found.get_or_insert_default().addresses.extend(addr);
                 }
             }
@@ -316,7 +317,7 @@ impl ZoneNames {
             for endpoint in &set.endpoints {
                 let (slot, task) = names_of(first, endpoint);
                 if name == slot || name == task {
-                    let addr = serves(&endpoint).then_some(endpoint.addr);
+                    let addr = own_address(endpoint);
                     found.get_or_insert_default().addresses.extend(addr);
                 }
             }

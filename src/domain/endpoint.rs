@@ -130,8 +130,11 @@ pub struct Endpoint {
     /// The task's address on the network.
     pub addr: IpAddr,
     /// Whether names resolve to the task: it runs, is healthy, is wanted to run, and its node is
-    /// reachable.
+    /// reachable or no other task of the service is more likely to answer.
     pub serving: bool,
+    /// Whether the task does not serve only because its node's daemon is away. Its own names, which can mean no other task,
+    /// still resolve.
+    pub unconfirmed: bool,
     /// The port on which the task is known to listen.
     pub port: Option<u16>,
 }

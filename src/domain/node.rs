@@ -284,6 +284,13 @@ pub struct NodeStatus {
     pub applied: Revision,
 }
 
+impl NodeStatus {
+    /// The message of a node whose daemon has ended while its host ran on.
+    pub const DAEMON_CLOSED: &str = "the node's agent closed its session and did not come back";
+    /// The message of a node whose containers have ended with its daemon.
+    pub const LEFT: &str = "the node left the swarm, or its host went down";
+}
+
 /// Whether a node renews its lease (Docker shows `unknown`, `down`, `ready`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Reachability {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::Lease;
 use super::abreast::Abreast;
 use super::pass::Pass;
-use crate::domain::node::Reachability;
+use crate::domain::node::{NodeStatus, Reachability};
 use crate::domain::{Node, NodeId, TaskState, Timestamp};
 use crate::state::ObjectKey;
 
@@ -21,8 +21,8 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// Docker's message for a node whose heartbeats stopped.
 const SILENT: &str = "heartbeat failure";
-const CLOSED: &str = "the node's agent closed its session and did not come back";
-const LEFT: &str = "the node left the swarm, or its host went down";
+const CLOSED: &str = NodeStatus::DAEMON_CLOSED;
+const LEFT: &str = NodeStatus::LEFT;
 const ASTRAY: &str = "it does not know the new address of the only manager";
 
 /// The reachability of a node, as judged by its lease.

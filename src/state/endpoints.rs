@@ -3,11 +3,13 @@
 //! unchanged items keep their pointer, which makes comparing them cheap.
 
 mod pages;
+mod reachability;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use self::reachability::{EndpointRole, EndpointRoles};
 use super::{Table, View};
 use crate::domain::assignment::{ItemKey, OverlayPeer};
 use crate::domain::certificate;
@@ -156,13 +158,16 @@ fn touched(view: &View, before: &View) -> BTreeSet<ServiceId> {
         _ => false,
     };
     found.extend(tasks.into_iter().filter(|(_, id)| !stands_as_before(id)).map(|(id, _)| *id));
-    let reachability = |view: &View, id| view.node(id).map(|node| node.status.reachability);
     for node in view.nodes.differences(&before.nodes) {
-        if reachability(view, *node) != reachability(before, *node) {
+        if node_condition(view, *node) != node_condition(before, *node) {
             found.extend(view.tasks_on(*node).map(|task| task.service));
         }
     }
     found
+}
+
+fn node_condition(view: &View, id: NodeId) -> Option<(Reachability, &str)> {
+    view.node(id).map(|node| (node.status.reachability, node.status.message.as_str()))
 }
 
 fn all_services(view: &View, before: &View) -> BTreeSet<ServiceId> {
@@ -250,17 +255,17 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabels) -> Vec<Endpoi
     for network in &joined {
         endpoints.entry(*network).or_default();
     }
-    // Tasks on an unreachable node are replaced, and clients must not wait for their answers.
-    // Containers attached by hand have no replacement and stay in the set.
-    let is_lost = |node| is_unreachable(view, node) && !spec.is_attachment();
+    let roles = EndpointRoles::of(view, service, spec);
     for task in view.tasks_of(service.id).filter(|task| !task.status.state.is_terminal()) {
-        let Some(node) = task.node.filter(|node| !is_lost(*node)) else { continue };
-        let serving = is_serving(view, service, task, node);
+        let role = roles.role(task);
+        let Some(node) = task.node.filter(|_| role != EndpointRole::Withdrawn) else { continue };
+        let (serving, unconfirmed) =
+            (role == EndpointRole::Serving, role == EndpointRole::Unconfirmed);
         for it in &task.addresses {
             let (slot, addr) = (task.slot, it.addr);
             let port = task.status.container.as_ref().and_then(|it| it.listens);
             let port = port.filter(|_| serving);
-            let endpoint = Endpoint { task: task.id, slot, node, addr, serving, port };
+            let endpoint = Endpoint { task: task.id, slot, node, addr, serving, unconfirmed, port };
             endpoints.entry(it.network).or_default().push(endpoint);
         }
     }
@@ -286,23 +291,13 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabels) -> Vec<Endpoi
 }
 
 /// The fields of a task that its endpoints depend on. Most reports change none of them.
-fn standing(task: &Task) -> (Option<NodeId>, &[TaskAddress], bool, bool) {
-    (task.node, &task.addresses, task.status.state.is_terminal(), runs_as_wished(task))
+fn standing(task: &Task) -> (Option<NodeId>, &[TaskAddress], [bool; 3]) {
+    let stage = [task.status.state.is_terminal(), task.is_live(), runs_as_wished(task)];
+    (task.node, &task.addresses, stage)
 }
 
 fn runs_as_wished(task: &Task) -> bool {
     task.status.serves() && task.desired == TaskState::Running && !task.paused
-}
-
-fn is_unreachable(view: &View, node: NodeId) -> bool {
-    view.node(node).is_some_and(|node| node.status.reachability == Reachability::Unreachable)
-}
-
-/// Whether names resolve to a task: it runs and shall run, on a node that is reachable.
-fn is_serving(view: &View, service: &Service, task: &Task, node: NodeId) -> bool {
-    let reachable =
-        view.node(node).is_some_and(|node| node.status.reachability == Reachability::Reachable);
-    runs_as_wished(task) && reachable && !service.removing
 }
 
 fn endpoint_set(

@@ -136,6 +136,7 @@ impl From<&Endpoint> for types::Endpoint {
             node: id_to(it.node.to_bytes()),
             addr: ip_to(it.addr),
             serving: it.serving,
+            unconfirmed: it.unconfirmed,
             port: it.port.unwrap_or_default().into(),
         }
     }
@@ -151,6 +152,7 @@ impl TryFrom<types::Endpoint> for Endpoint {
             node: id("node", &it.node, NodeId::from_slice)?,
             addr: ip("addr", &it.addr)?,
             serving: it.serving,
+            unconfirmed: it.unconfirmed,
             port: u16::try_from(it.port).ok().filter(|port| *port > 0),
         })
     }

@@ -76,7 +76,7 @@ impl Known {
         let addr = [10, self.network(service), high, low].into();
         let on = u8::try_from(number % u16::from(NODES)).unwrap() + 1;
         let (task, slot) = (TaskId::from_bytes(id(number)), Slot::Number(number.into()));
-        Endpoint { task, slot, node: node(on), addr, serving: true, port: None }
+        Endpoint { unconfirmed: false, task, slot, node: node(on), addr, serving: true, port: None }
     }
 
     /// What the managers tell a node.

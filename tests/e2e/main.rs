@@ -15,6 +15,7 @@ mod chaos;
 mod clients;
 mod compose;
 mod crowd;
+mod daemon_away;
 mod dashboard;
 mod data;
 mod disk;

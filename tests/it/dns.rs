@@ -39,6 +39,7 @@ fn set(tasks: u16) -> Arc<AssignmentSet> {
     let endpoint = |number: u16| {
         let [high, low] = number.to_be_bytes();
         Endpoint {
+            unconfirmed: false,
             task: task(number),
             slot: Slot::Number(u32::from(number)),
             node: NODE,

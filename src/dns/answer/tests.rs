@@ -23,6 +23,7 @@ fn big(tasks: u16) -> Zone {
             id[..2].copy_from_slice(&number.to_be_bytes());
             let [high, low] = number.to_be_bytes();
             Endpoint {
+                unconfirmed: false,
                 task: crate::domain::TaskId::from_bytes(id),
                 slot: Slot::Number(u32::from(number) + 1),
                 node: ME,

@@ -81,7 +81,7 @@ pub(in crate::dns) fn set() -> AssignmentSet {
     set.insert(Item::Peer(Arc::new(peer)));
     let endpoint = |number: u8, slot, addr: &str, serving| {
         let (task, node, addr) = (task(number), ME, ip(addr));
-        Endpoint { task, slot, node, addr, serving, port: None }
+        Endpoint { unconfirmed: false, task, slot, node, addr, serving, port: None }
     };
     let port = |name: &str, target_port| PortConfig {
         name: name.to_owned(),
@@ -160,6 +160,19 @@ fn names_of_services_slots_and_tasks() {
     }
     for name in ["", "webx", "web.net2", "net1", "web.4", "web-3.www", "b-0.www", "www.1"] {
         assert_eq!(ask(&zone, "127.0.0.1", name), "not ours", "{name}");
+    }
+}
+
+#[test]
+fn a_task_whose_daemon_is_away_keeps_only_its_own_names() {
+    let mut set = set();
+    let mut web = EndpointSet::clone(set.endpoints.values().find(|it| it.name == "Web").unwrap());
+    web.endpoints[2].unconfirmed = true;
+    set.insert(Item::Endpoints(Arc::new(web)));
+    let zone = Zone::default().next(&set, ME, &BTreeMap::new());
+    assert_eq!(ask(&zone, "127.0.0.1", "tasks.web"), "10.1.0.11 10.1.0.12");
+    for name in ["web.3", "web-2.www"] {
+        assert_eq!(ask(&zone, "127.0.0.1", name), "10.1.0.13", "{name}");
     }
 }
 

@@ -57,6 +57,7 @@ fn set() -> AssignmentSet {
             guards: true,
         })));
         endpoints.push(Endpoint {
+            unconfirmed: false,
             task: TaskId::from_bytes([number; 16]),
             slot: Slot::Number(u32::from(number)),
             node,
@@ -428,6 +429,7 @@ fn what_tasks_do_is_followed_as_if_the_kernel_had_been_looked_at() {
             Some(place) if draw(2) == 0 => drop(endpoints.endpoints.remove(place)),
             Some(place) => endpoints.endpoints[place].serving ^= true,
             None => endpoints.endpoints.push(Endpoint {
+                unconfirmed: false,
                 task: TaskId::from_bytes([number; 16]),
                 slot: Slot::Number(u32::from(number)),
                 node: node(1 + u8::try_from(draw(2)).unwrap()),

@@ -639,6 +639,9 @@ pub struct Endpoint {
     /// the only TCP port that the image exposes; 0: not known
     #[prost(uint32, tag = "7")]
     pub port: u32,
+    /// not serving only because its node's daemon is away
+    #[prost(bool, tag = "50")]
+    pub unconfirmed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Peer {

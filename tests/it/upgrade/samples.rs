@@ -272,6 +272,7 @@ fn endpoints() -> EndpointSet {
         mode: EndpointMode::Dnsrr,
         ports: vec![port()],
         endpoints: vec![Endpoint {
+            unconfirmed: false,
             task: task_id(),
             slot: Slot::Node(node_id()),
             node: node_id(),

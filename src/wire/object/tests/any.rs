@@ -6,11 +6,11 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::domain::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::admission::Leads;
 use crate::domain::assignment::{AssignmentDiff, Item, ItemKey, OverlayPeer};
 use crate::domain::autoscale::{Autoscale, Scaled};
 use crate::domain::cluster::{AddressPool, Authority, ClusterSpec, RootRotation, Trust};
+use crate::domain::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::endpoint::{Balance, Endpoint, EndpointSet, EndpointsChange};
 use crate::domain::instance::{Instance, InstanceHealth, Registration};
 use crate::domain::job::{JobLog, JobTurn};
@@ -565,6 +565,7 @@ pub(super) fn change() -> impl Strategy<Value = Change> {
 fn endpoints() -> impl Strategy<Value = EndpointSet> {
     let endpoint = (task_id(), slot(), node_id(), addr(), any::<bool>(), option::of(1..u16::MAX));
     let endpoint = endpoint.prop_map(|(task, slot, node, addr, serving, port)| Endpoint {
+        unconfirmed: !serving && port.is_some(),
         task,
         slot,
         node,
