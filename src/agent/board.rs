@@ -13,7 +13,8 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::contact::Contact;
 use super::ledger::{Ledger, LedgerContent, Note};
-use crate::domain::node::{Description, LocalImages, Role, TakenPorts};
+use crate::domain::image_volume::ImageVolumes;
+use crate::domain::node::{Description, LocalImages, ReportedAlarm, Role, TakenPorts};
 use crate::domain::task::ContainerStatus;
 use crate::domain::tunnel::TunnelEnd;
 use crate::domain::usage::{FrontTraffic, Usage};
@@ -114,6 +115,10 @@ pub(super) struct Board {
     pub(super) backups: watch::Sender<BTreeMap<String, BackupState>>,
     /// What tasks run whose images are known by a tag only; written by `images`.
     pub(super) images: watch::Sender<LocalImages>,
+    /// The `VOLUME`s of the images of tasks; written by `images`.
+    pub(super) image_volumes: watch::Sender<ImageVolumes>,
+    /// The alarms that only this node can see; written by the handle.
+    pub(super) alarms: watch::Sender<Vec<ReportedAlarm>>,
     /// Number of times that the connection to the engine was made or lost.
     pub(super) engine: watch::Sender<u64>,
     /// Number of containers started so far.
@@ -189,6 +194,8 @@ impl Board {
             volumes: watch::Sender::default(),
             backups: watch::Sender::default(),
             images: watch::Sender::default(),
+            image_volumes: watch::Sender::default(),
+            alarms: watch::Sender::default(),
             engine: watch::Sender::default(),
             started: watch::Sender::default(),
             copies: watch::Sender::default(),

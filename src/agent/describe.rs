@@ -34,6 +34,8 @@ pub(super) async fn run(
     let mut volumes = board.volumes.subscribe();
     let (mut trouble, mut full) = (board.trouble.subscribe(), board.full.subscribe());
     let mut images = board.images.subscribe();
+    let (mut image_volumes, mut alarms) =
+        (board.image_volumes.subscribe(), board.alarms.subscribe());
     loop {
         let (described, pause) = match runtime.describe().await {
             Ok(described) => (described, REPEAT),
@@ -56,6 +58,8 @@ pub(super) async fn run(
                 addresses,
                 tunnel,
                 local_images: images.borrow_and_update().clone(),
+                image_volumes: image_volumes.borrow_and_update().clone(),
+                alarms: alarms.borrow_and_update().clone(),
                 volumes: volumes.borrow_and_update().to_vec(),
                 ..description.clone()
             };
@@ -74,6 +78,8 @@ pub(super) async fn run(
                 changed = volumes.changed() => if changed.is_err() { return },
                 changed = full.changed() => if changed.is_err() { return },
                 changed = images.changed() => if changed.is_err() { return },
+                changed = image_volumes.changed() => if changed.is_err() { return },
+                changed = alarms.changed() => if changed.is_err() { return },
                 () = env.clock.sleep(rest) => break,
             }
         }

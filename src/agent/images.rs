@@ -2,16 +2,21 @@
 //!
 //! A registry gives a tag a digest, by which a new image is noticed. An image that was built on the node has none; there the
 //! engine knows which tasks run an older one.
+//!
+//! The `VOLUME`s of images are reported, too, as the managers may have no copy of an image to look at.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use super::board::Board;
+use crate::domain::image_volume::ImageVolumes;
 use crate::domain::node::{LocalImage, LocalImages};
 use crate::domain::{AssignmentSet, TaskState};
 use crate::env::Env;
-use crate::runtime::{EngineImages, Runtime};
+use crate::runtime::{EngineImages, Error, Runtime};
 
 /// A pull without progress for this long has failed; the manager tries again, perhaps on another
 /// node. The engine reports no progress for layers that wait for those of other images.
@@ -34,15 +39,12 @@ pub(super) async fn run(env: Env, board: Arc<Board>, runtime: Arc<dyn Runtime>) 
             false => runtime.images(&names).await,
         };
         match found {
-            Ok(found) => {
-                let found = compare(&set, &found);
-                board.images.send_if_modified(|known| {
-                    let changed = *known != found;
-                    *known = found;
-                    changed
-                });
-            }
+            Ok(found) => publish(&board.images, compare(&set, &found)),
             Err(error) => tracing::debug!(%error, "the images of tasks are not known"),
+        }
+        match volumes_of_images(&set, &*runtime).await {
+            Ok(found) => publish(&board.image_volumes, found),
+            Err(error) => tracing::debug!(%error, "the volumes of images are not known"),
         }
         env.clock.sleep(PAUSE).await;
         tokio::select! {
@@ -52,6 +54,33 @@ pub(super) async fn run(env: Env, board: Arc<Board>, runtime: Arc<dyn Runtime>) 
             () = env.clock.sleep(REPEAT), if !names.is_empty() => {}
         }
     }
+}
+
+fn publish<T: PartialEq>(place: &watch::Sender<T>, found: T) {
+    place.send_if_modified(|known| {
+        let changed = *known != found;
+        *known = found;
+        changed
+    });
+}
+
+/// The `VOLUME`s of the images whose containers have a persistent mount. Ended tasks count, so that a job that runs for a
+/// moment is reported, too.
+async fn volumes_of_images(
+    set: &AssignmentSet,
+    runtime: &dyn Runtime,
+) -> Result<ImageVolumes, Error> {
+    let versions = set.tasks().filter_map(|task| set.spec(task.service, task.spec));
+    let images: BTreeSet<&str> =
+        versions.flat_map(|it| it.spec.images_with_persistent_mounts()).collect();
+    let mut found = ImageVolumes::new();
+    for image in images {
+        let paths = runtime.image_volumes(image).await?;
+        if !paths.is_empty() {
+            found.insert(image.to_owned(), paths);
+        }
+    }
+    Ok(found)
 }
 
 /// The tasks that run or are to run, with the names of their images and services.

@@ -75,7 +75,7 @@ impl Answerer {
                 let port = ports::open(&volumes.board, &volumes.env, &wanted).await;
                 let port = port.map_err(LineError::Refused)?;
                 line.to.send(Bytes::new()).await?;
-                line.join(port).await
+                ports::relay(line, port).await
             }
             Some(Kind::VolumeSource(wanted)) => self.volumes.give(wanted, line).await,
             Some(Kind::VolumeTarget(wanted)) => self.volumes.take(wanted, line).await,

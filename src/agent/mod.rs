@@ -60,7 +60,7 @@ pub use leaving::{Farewell, sweep};
 pub use ledger::LedgerError;
 pub use network::Fabric;
 
-use crate::domain::node::{Description, Role};
+use crate::domain::node::{Description, ReportedAlarm, Role};
 use crate::domain::timing::Timing;
 use crate::domain::usage::{FrontTraffic, Usage};
 use crate::domain::{AssignmentSet, NodeId, Position, TaskId, TaskState};
@@ -362,6 +362,20 @@ impl Handle {
             *known = text;
             is_news
         });
+    }
+
+    /// Sets the alarms that the managers are told of.
+    pub fn report_alarms(&self, alarms: Vec<ReportedAlarm>) {
+        self.board.alarms.send_if_modified(|known| {
+            let is_news = *known != alarms;
+            *known = alarms;
+            is_news
+        });
+    }
+
+    /// The directory in which the engine keeps containers and volumes; `None` if it does not answer.
+    pub async fn engine_data_root(&self) -> Option<PathBuf> {
+        self.deps.runtime.data_root().await.ok().flatten()
     }
 
     /// Sets the position as of which the node's front door has carried out the assignments; `None`

@@ -3,12 +3,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use nix::libc::linger;
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::TcpStream;
 
 use super::board::Board;
 use crate::domain::TaskId;
 use crate::env::Env;
 use crate::runtime::spec;
+use crate::transport::{Line, LineError};
 use crate::wire::node::TaskPort;
 
 /// How long a task may take to accept a connection.
@@ -32,6 +35,18 @@ pub(super) async fn open(board: &Board, env: &Env, wanted: &TaskPort) -> Result<
         Ok(Err(error)) => Err(format!("port {port} of the task: {error}")),
         Err(_) => Err(format!("port {port} of the task does not answer")),
     }
+}
+
+/// Relays a connection. If it is lost, also with this process, the task gets a reset, not an end of the data.
+///
+/// # Errors
+/// When either side breaks off.
+pub(super) async fn relay(line: Line, mut port: TcpStream) -> Result<(), LineError> {
+    let broken = |error: std::io::Error| LineError::Broken(error.to_string());
+    port.set_zero_linger().map_err(broken)?;
+    line.join(&mut port).await?;
+    let in_order = linger { l_onoff: 0, l_linger: 0 };
+    setsockopt(&port, sockopt::Linger, &in_order).map_err(|errno| broken(errno.into()))
 }
 
 fn address(board: &Board, task: TaskId) -> Option<IpAddr> {

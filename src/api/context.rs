@@ -13,7 +13,7 @@ use super::engine::Engine;
 use super::engines::Engines;
 use super::error::Error;
 use super::events::EventHub;
-use super::hands::RemoteCommands;
+use super::exec_sessions::ExecSessions;
 use super::{ApiControl, ApiDeps, map};
 use crate::app::audit::Recent;
 use crate::app::local_images::UnknownImages;
@@ -36,7 +36,7 @@ pub(super) struct Ctx {
     pub(super) events: EventHub,
     pub(super) alarms: Alarms,
     pub(super) maps: map::Shown,
-    pub(super) commands: RemoteCommands,
+    pub(super) execs: ExecSessions,
     pub(super) paces: Paces,
     pub(super) scope: Scope,
 }
@@ -63,8 +63,8 @@ impl Ctx {
             switches: SwitchesInHand::default(),
             scope: scope.clone(),
         };
-        let (commands, paces) = (RemoteCommands::default(), Paces::default());
-        let ctx = Self { app, deps, engine, engines, events, alarms, maps, commands, paces, scope };
+        let (execs, paces) = (ExecSessions::default(), Paces::default());
+        let ctx = Self { app, deps, engine, engines, events, alarms, maps, execs, paces, scope };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
         ctx.scope.spawn("second-copies", standby::run(ctx.app.clone()));
         ctx.scope.spawn("switches", switches::run(ctx.app.clone()));

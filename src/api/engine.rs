@@ -7,6 +7,7 @@
 //! A forwarded request gets a version that the engine speaks: the client's, or the nearest one, in
 //! which it must mean the same (`dialect`).
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,8 +24,11 @@ use tokio::net::UnixStream;
 
 use super::dialect::{self, Shift};
 use super::error::Error;
+use super::exec_sessions::ExecStart;
+use super::raw_stream;
 use super::router::{ApiVersion, VERSION_MAX};
 use crate::app::{Caller, LocalEngine};
+use crate::domain::image_volume::declared_volumes;
 use crate::domain::url;
 use crate::env::{Env, Instant, Scope};
 
@@ -122,6 +126,7 @@ impl Engine {
     ) -> Result<Response, Error> {
         let wants_upgrade = request.headers().contains_key(header::UPGRADE);
         let client = wants_upgrade.then(|| hyper::upgrade::on(&mut request));
+        let exec = request.extensions_mut().remove::<ExecStart>();
         let uri = rewritten(request.uri(), version)?;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
         let (mut parts, body) = request.into_parts();
@@ -139,7 +144,8 @@ impl Engine {
         }
         let engine = hyper::upgrade::on(&mut answer);
         if let Some(client) = client {
-            self.scope.spawn("hijacked connection", splice(client, engine));
+            let relay = raw_stream::relay(client, engine, exec.map(ExecStart::open));
+            self.scope.spawn("hijacked connection", relay);
         }
         let (parts, _) = answer.into_parts();
         Ok(Response::from_parts(parts, Body::empty()))
@@ -291,6 +297,13 @@ impl LocalEngine for Engine {
             Some(found.get("Id")?.as_str()?.to_owned())
         })
     }
+
+    fn image_volumes<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<BTreeSet<String>>> {
+        Box::pin(async move {
+            let found = self.question(&format!("/images/{}/json", url::escape(name)), None).await?;
+            Some(declared_volumes(&found["Config"]))
+        })
+    }
 }
 
 /// The path, without the client's version prefix, with the engine's prefix.
@@ -303,21 +316,6 @@ fn rewritten(uri: &Uri, version: Option<ApiVersion>) -> Result<Uri, Error> {
 fn strip(headers: &mut HeaderMap) {
     for name in HOP_BY_HOP {
         headers.remove(name);
-    }
-}
-
-/// Joins two raw connections until both directions have ended.
-async fn splice(client: hyper::upgrade::OnUpgrade, engine: hyper::upgrade::OnUpgrade) {
-    let (client, engine) = match tokio::try_join!(client, engine) {
-        Ok(both) => both,
-        Err(error) => {
-            tracing::debug!(%error, "a connection could not be made raw");
-            return;
-        }
-    };
-    let (mut client, mut engine) = (TokioIo::new(client), TokioIo::new(engine));
-    if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut engine).await {
-        tracing::debug!(%error, "a raw connection ended");
     }
 }
 

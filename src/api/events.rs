@@ -1,13 +1,14 @@
 //! `GET /events`: the events of the cluster's objects, merged with the local engine's events.
 //!
 //! One task converts the store's events to Docker's and keeps the last ones, as dockerd does, so
-//! that `since` finds recent events. Delivery is not guaranteed: a slow reader misses events.
+//! that `since` finds recent events. A stream that would miss events, or that ends before
+//! its `until`, is aborted, so that its client knows and can ask again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
@@ -22,6 +23,7 @@ use super::convert::event;
 use super::error::Error;
 use super::filter::FilterMap;
 use super::router::{ApiVersion, RequestedVersion};
+use super::stream_body::{self, IncompleteStream};
 use crate::domain::{Timestamp, url};
 use crate::env::{Faults, InjectedBug, Scope};
 use crate::raft::Store;
@@ -34,6 +36,11 @@ const ENGINE_QUEUE: usize = 64;
 /// How long an engine that hangs may delay the cluster's events; they are then sent without the
 /// engine's.
 const ENGINE_LIMIT: Duration = Duration::from_secs(3);
+
+/// How much earlier than this daemon the engine may find that `until` has come.
+const UNTIL_TOLERANCE: Duration = Duration::from_secs(1);
+const ENGINE_STOPPED: IncompleteStream = IncompleteStream("the engine has stopped or started");
+const EVENTS_MISSED: IncompleteStream = IncompleteStream("the client has missed events");
 
 /// The event types that the engine does not send: a stream of these only does not depend on the
 /// engine.
@@ -195,8 +202,8 @@ pub(super) async fn stream(
     let past: Vec<Bytes> =
         past.iter().filter(|news| wanted.matches(news)).map(|news| news.line()).collect();
     let merged = Merged { ctx, wanted, receiver, engine, left };
-    let body = futures::stream::iter(past).chain(futures::stream::unfold(merged, Merged::next));
-    let body = Body::from_stream(body.map(Ok::<_, std::convert::Infallible>));
+    let live = futures::stream::try_unfold(merged, Merged::next);
+    let body = stream_body::body(futures::stream::iter(past).map(Ok).chain(live));
     Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
@@ -209,7 +216,7 @@ struct Merged {
 }
 
 impl Merged {
-    async fn next(mut self) -> Option<(Bytes, Self)> {
+    async fn next(mut self) -> Result<Option<(Bytes, Self)>, IncompleteStream> {
         let clock = Arc::clone(&self.ctx.deps.env.clock);
         let started = clock.instant();
         let limit = self.left;
@@ -220,6 +227,8 @@ impl Merged {
             }
         };
         tokio::pin!(end);
+        let is_early =
+            || limit.is_none_or(|left| left > clock.instant().since(started) + UNTIL_TOLERANCE);
         loop {
             // The engine got the same `until` and closes its stream then; if `until` lies in the
             // past, the engine's lines are still to be read.
@@ -234,22 +243,20 @@ impl Merged {
                 biased;
                 line = engine => match line {
                     Some(line) => Some(line),
-                    // The engine has stopped. As with dockerd, that ends the answer: a client that
-                    // asks again gets both the cluster's and the engine's events.
-                    None if limit.is_none() => return None,
+                    // A client that asks again gets both the cluster's and the engine's events.
+                    None if is_early() => return Err(ENGINE_STOPPED),
                     None => { self.engine = None; None }
                 },
                 news = self.receiver.recv() => match news {
                     Ok(news) => self.wanted.matches(&news).then(|| news.line()),
-                    Err(broadcast::error::RecvError::Lagged(_)) => None,
-                    Err(broadcast::error::RecvError::Closed) => return None,
+                    Err(_) => return Err(EVENTS_MISSED),
                 },
-                () = &mut end, if is_engine_done => return None,
+                () = &mut end, if is_engine_done => return Ok(None),
             };
             if let Some(line) = line {
                 let passed = clock.instant().since(started);
                 self.left = limit.map(|left| left.saturating_sub(passed));
-                return Some((line, self));
+                return Ok(Some((line, self)));
             }
         }
     }

@@ -3,17 +3,14 @@
 //!
 //! Containers that are no task's stay requests for this node's engine.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
 use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Request, Uri};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::context::Ctx;
 use super::error::Error;
+use super::exec_sessions::TaskNode;
 use super::router::ApiVersion;
 use crate::app::Caller;
 use crate::app::reach::{self, task};
@@ -26,28 +23,8 @@ const ACTS: [&str; 16] = [
     "json", "exec", "attach", "top", "stats", "logs", "archive", "changes", "resize", "wait",
     "stop", "start", "restart", "kill", "pause", "unpause",
 ];
-/// The most commands in containers whose nodes are remembered.
-const COMMANDS_MAX: usize = 4096;
 /// The longest description of a command that is read, in bytes.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
-
-/// The nodes on which commands run that were started through this manager, by their ids. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(super) struct RemoteCommands(Arc<Mutex<BTreeMap<String, NodeId>>>);
-
-impl RemoteCommands {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, NodeId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn remember(&self, command: &str, node: NodeId) {
-        let mut known = self.lock();
-        if known.len() >= COMMANDS_MAX {
-            known.pop_first();
-        }
-        known.insert(command.to_owned(), node);
-    }
-}
 
 /// A command as clients describe it. Only these members reach other nodes, so that what was judged is what is done.
 #[expect(clippy::struct_excessive_bools, reason = "the form of the Docker Engine API")]
@@ -74,7 +51,7 @@ struct CommandSpec {
 struct Target {
     node: NodeId,
     path: String,
-    /// Whether the answer names a new command.
+    /// Whether the request creates a command.
     is_command: bool,
 }
 
@@ -94,7 +71,7 @@ fn find(ctx: &Ctx, uri: &Uri) -> Option<Target> {
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     match kind {
         "exec" => {
-            let node = *ctx.commands.lock().get(name)?;
+            let node = ctx.execs.node(name)?;
             Some(Target { node, path: format!("/exec/{name}/{act}{query}"), is_command: false })
         }
         "containers" => {
@@ -145,18 +122,9 @@ async fn forward(
         request = judged(ctx, request).await?;
     }
     let connection = ctx.app.lines()?.engine(target.node).await?;
-    let answer = ctx.engine.forward_over(connection, request, None).await?;
-    if !target.is_command || !answer.status().is_success() {
-        return Ok(answer);
-    }
-    let (parts, body) = answer.into_parts();
-    let bytes = axum::body::to_bytes(body, COMMAND_BYTES_MAX).await;
-    let bytes = bytes.map_err(|error| Error::bad_gateway(&error))?;
-    let created: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-    if let Some(id) = created["Id"].as_str() {
-        ctx.commands.remember(id, target.node);
-    }
-    Ok(Response::from_parts(parts, Body::from(bytes)))
+    let mut answer = ctx.engine.forward_over(connection, request, None).await?;
+    answer.extensions_mut().insert(TaskNode(target.node));
+    Ok(answer)
 }
 
 /// The same command, unless it asks for more of another node's host than the policy gives.

@@ -12,9 +12,10 @@ use super::context::{Ctx, json};
 use super::error::Error;
 use super::filter::FilterMap;
 use super::{convert, lookup, schemas};
-use crate::app::payloads::{self, PayloadWish};
+use crate::app::payloads::{self, PayloadRemoval, PayloadWish};
 use crate::domain::base64;
 use crate::domain::secret::PayloadSpec;
+use crate::state::PayloadUser;
 
 /// The filter keys of both lists.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
@@ -41,6 +42,23 @@ fn decode(body: &[u8]) -> Result<PayloadWish, Error> {
     Ok(PayloadWish { spec: ask::typed(value)?, data })
 }
 
+fn removal(ask: &Ask) -> Result<PayloadRemoval, Error> {
+    Ok(if ask.params.switch("force")? { PayloadRemoval::Forced } else { PayloadRemoval::IfUnused })
+}
+
+/// Adds `UsedBy` to a secret or config, if the client asks for it with `?users=true`.
+fn with_users(
+    mut shown: Value,
+    ask: &Ask,
+    users: impl FnOnce() -> Vec<PayloadUser>,
+) -> Result<Value, Error> {
+    if ask.params.switch("users")? {
+        let user = |it: &PayloadUser| json!({"Text": it.to_string(), "TakesAnyReplacement": it.takes_any_replacement()});
+        shown["UsedBy"] = users().iter().map(user).collect();
+    }
+    Ok(shown)
+}
+
 /// `GET /secrets`.
 pub(super) async fn list_secrets(State(ctx): State<Ctx>, ask: Ask) -> Result<Response, Error> {
     let filters = FilterMap::only(&ask.params, &FILTERS)?;
@@ -57,7 +75,9 @@ pub(super) async fn inspect_secret(
     ask: Ask,
 ) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
-    Ok(read.json(&convert::secret(lookup::secret(&read.view, &text)?)))
+    let secret = lookup::secret(&read.view, &text)?;
+    let users = || read.view.users_of_secret(secret, ctx.deps.env.clock.now());
+    Ok(read.json(&with_users(convert::secret(secret), &ask, users)?))
 }
 
 /// `POST /secrets/create`.
@@ -89,7 +109,7 @@ pub(super) async fn remove_secret(
     Path(text): Path<String>,
     ask: Ask,
 ) -> Result<Response, Error> {
-    payloads::remove_secret(&ctx.app, &ask.by, &text).await?;
+    payloads::remove_secret(&ctx.app, &ask.by, &text, removal(&ask)?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -109,7 +129,9 @@ pub(super) async fn inspect_config(
     ask: Ask,
 ) -> Result<Response, Error> {
     let read = ctx.read(&ask).await?;
-    Ok(read.json(&convert::config(lookup::config(&read.view, &text)?)))
+    let config = lookup::config(&read.view, &text)?;
+    let users = || read.view.users_of_config(config);
+    Ok(read.json(&with_users(convert::config(config), &ask, users)?))
 }
 
 /// `POST /configs/create`.
@@ -141,6 +163,6 @@ pub(super) async fn remove_config(
     Path(text): Path<String>,
     ask: Ask,
 ) -> Result<Response, Error> {
-    payloads::remove_config(&ctx.app, &ask.by, &text).await?;
+    payloads::remove_config(&ctx.app, &ask.by, &text, removal(&ask)?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

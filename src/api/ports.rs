@@ -1,4 +1,7 @@
 //! `/x/v1/ports/{id}/{port}`: a raw connection to a port of a task, wherever it runs.
+//!
+//! With `?framed=true` the task's data comes in Docker's multiplexed frames, and an empty frame is its orderly end: a Unix
+//! socket has no reset by which a client could tell a lost connection.
 
 use axum::Json;
 use axum::body::Body;
@@ -7,11 +10,17 @@ use axum::response::Response;
 use http::{Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::ask::Ask;
 use super::context::Ctx;
 use super::error::Error;
+use super::service_logs::frame;
 use crate::app::reach;
+use crate::domain::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
+
+/// The most bytes of one frame.
+const FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// Says which task a name leads to now.
 pub(super) async fn find(
@@ -36,6 +45,7 @@ pub(super) async fn open(
         let text = "this call takes a connection that becomes raw (Upgrade: tcp), as `swarm port-forward` makes it";
         return Err(Error::bad_request(text));
     }
+    let is_framed = ask.params.switch("framed")?;
     let read = ctx.read(&ask).await?;
     let task = reach::ports(&read.view, &ask.by.caller, &text)?;
     let node = task.node.ok_or_else(|| Error::unavailable("the task has no node yet"))?;
@@ -44,7 +54,10 @@ pub(super) async fn open(
     ctx.scope.spawn("forwarded port", async move {
         let joined = async {
             let mut client = TokioIo::new(client.await.map_err(std::io::Error::other)?);
-            tokio::io::copy_bidirectional(&mut client, &mut port).await
+            if is_framed {
+                return relay_framed(client, port).await;
+            }
+            tokio::io::copy_bidirectional(&mut client, &mut port).await.map(drop)
         };
         if let Err(error) = joined.await {
             tracing::debug!(%error, "a forwarded connection ended");
@@ -54,6 +67,31 @@ pub(super) async fn open(
         .status(StatusCode::SWITCHING_PROTOCOLS)
         .header(header::CONNECTION, "Upgrade")
         .header(header::UPGRADE, "tcp")
+        .header(header::CONTENT_TYPE, if is_framed { MULTIPLEXED_STREAM } else { RAW_STREAM })
         .body(Body::empty());
     answer.map_err(|error| Error::internal(error.to_string()))
+}
+
+async fn relay_framed(
+    client: impl AsyncRead + AsyncWrite,
+    port: impl AsyncRead + AsyncWrite,
+) -> std::io::Result<()> {
+    let (mut from_client, mut to_client) = tokio::io::split(client);
+    let (mut from_port, mut to_port) = tokio::io::split(port);
+    let upstream = async {
+        tokio::io::copy(&mut from_client, &mut to_port).await?;
+        to_port.shutdown().await
+    };
+    let downstream = async {
+        let mut chunk = vec![0; FRAME_BYTES_MAX];
+        loop {
+            let length = from_port.read(&mut chunk).await?;
+            to_client.write_all(&frame(1, &chunk[..length])).await?;
+            to_client.flush().await?;
+            if length == 0 {
+                return Ok(());
+            }
+        }
+    };
+    tokio::try_join!(downstream, upstream).map(drop)
 }

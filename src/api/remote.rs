@@ -20,8 +20,10 @@ pub(super) async fn engine(
     let read = ctx.read(&ask).await?;
     let node = reach::engine(&read.view, &ask.by.caller, &text)?;
     *request.uri_mut() = below(request.uri()).ok_or_else(Error::no_route)?;
+    let exec = ctx.execs.before(&mut request)?;
     let connection = ctx.app.lines()?.engine(node).await?;
-    ctx.engine.forward_over(connection, request, None).await
+    let response = ctx.engine.forward_over(connection, request, None).await?;
+    ctx.execs.after(exec, response).await
 }
 
 /// The path after `/x/v1/nodes/{id}/engine`, as the client spelled it.

@@ -201,16 +201,18 @@ fn answered(status: StatusCode) -> Answered {
 async fn pass_through(
     State(ctx): State<Ctx>,
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
-    request: Request<Body>,
+    mut request: Request<Body>,
 ) -> Result<Response, Error> {
     if let Some(wanted) = TaskContainers::wanted(&ctx, &request) {
         return wanted?.list(&ctx).await;
     }
     let tells_settings = blank::tells_settings(&request);
+    let exec = ctx.execs.before(&mut request)?;
     let answer = match hands::reach(&ctx, request, version).await {
         Ok(answer) => answer,
         Err(request) => ctx.engine.forward(request, version).await,
     }?;
+    let answer = ctx.execs.after(exec, answer).await?;
     if tells_settings { blank::blanked(answer).await } else { Ok(answer) }
 }
 
@@ -233,7 +235,8 @@ fn unprefixed(uri: &Uri) -> Result<(Option<ApiVersion>, Uri), Error> {
     Ok((Some(version), rest.parse().map_err(|_| Error::no_route())?))
 }
 
-fn split_prefix(path: &str) -> Option<(ApiVersion, &str)> {
+/// The version that a path begins with, and the rest of the path.
+pub(super) fn split_prefix(path: &str) -> Option<(ApiVersion, &str)> {
     let after = path.strip_prefix("/v")?;
     let end = after.find('/')?;
     let (version, rest) = after.split_at(end);

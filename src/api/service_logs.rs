@@ -3,11 +3,12 @@
 //! Logs are framed as in Docker: `[1|2, 0, 0, 0][length, big endian][payload]`, one line per frame;
 //! without frames where the tasks have a terminal. Past output of all tasks is merged in the order
 //! of time; a client that follows a service gets output as it arrives, that of new tasks included.
+//!
+//! Logs with missing parts end with a frame of the stream 3, which Docker's clients report as an error.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
@@ -24,9 +25,11 @@ use super::log_merge::Merge;
 use super::log_source::{LogItem, LogStream, ServiceLogOptions};
 use super::lookup;
 use super::router::{ApiVersion, RequestedVersion};
+use super::stream_body::{self, IncompleteStream};
 #[cfg(test)]
 use crate::domain::NodeId;
 use crate::domain::companion::LABEL_CONTAINER;
+use crate::domain::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 use crate::domain::node::Reachability;
 use crate::domain::{Service, ServiceId, TaskId, TaskState, Timestamp};
 use crate::state::View;
@@ -37,6 +40,15 @@ const FRAMES_NAMED_SINCE: ApiVersion = ApiVersion::new(1, 42);
 /// The most tasks whose logs are merged in the order of time, because an agent accepts that many
 /// subscriptions. The logs of more tasks are sent as they arrive.
 const ORDERED_MAX: usize = 128;
+
+/// The stream of the frame that ends incomplete logs (`Systemerr` in Docker's `stdcopy`).
+const ERROR_STREAM: u8 = 3;
+const OUTPUT_MISSING: IncompleteStream = IncompleteStream(
+    "the logs are incomplete: the warnings above name the tasks whose output is missing",
+);
+const MANAGER_STOPPED: IncompleteStream = IncompleteStream(
+    "the logs are incomplete: this manager has stopped; ask again, here or on another manager",
+);
 
 /// The format in which the output is sent.
 #[derive(Clone, Copy, Debug)]
@@ -163,37 +175,41 @@ impl LogBody {
         Ok(())
     }
 
-    /// The next item; `None` when the logs have ended.
-    async fn next(&mut self, ctx: &Ctx) -> Option<LogItem> {
+    /// The next item; `None` when the logs have ended and are complete.
+    async fn next(&mut self, ctx: &Ctx) -> Result<Option<LogItem>, IncompleteStream> {
+        let item = self.receive(ctx).await?;
+        match &item {
+            Some(item) if item.stream == LogStream::Warning => self.unread.insert(item.task),
+            Some(item) => self.unread.remove(&item.task),
+            None if self.unread.is_empty() => return Ok(None),
+            None => return Err(OUTPUT_MISSING),
+        };
+        Ok(item)
+    }
+
+    async fn receive(&mut self, ctx: &Ctx) -> Result<Option<LogItem>, IncompleteStream> {
         loop {
             if let Err(error) = self.subscribe(ctx).await {
                 tracing::warn!(%error, "the output of new tasks cannot be followed");
             }
             let Some((service, views)) = &mut self.follow else {
                 let item = self.ended.next().await;
-                return if item.is_some() { item } else { self.items.next().await };
+                return Ok(if item.is_some() { item } else { self.items.next().await });
             };
             let service = *service;
             let has_items = !self.items.is_empty();
             if !has_items && views.borrow().service(service).is_none() {
-                return None;
+                return Ok(None);
             }
             tokio::select! {
                 item = self.items.next(), if has_items => match item {
-                    Some(item) if item.stream == LogStream::Warning => {
-                        self.unread.insert(item.task);
-                        return Some(item);
-                    }
-                    Some(item) => {
-                        self.unread.remove(&item.task);
-                        return Some(item);
-                    }
+                    Some(item) => return Ok(Some(item)),
                     // Nothing can be read of tasks that run, and so nothing of those after them.
-                    None if runs_unread(&views.borrow(), &self.unread) => return None,
+                    None if runs_unread(&views.borrow(), &self.unread) => return Ok(None),
                     None => {}
                 },
                 changed = views.changed() => {
-                    changed.ok()?;
+                    changed.map_err(|_| MANAGER_STOPPED)?;
                     let now = views.borrow_and_update().clone();
                     self.wanted = &started(&now, service) - &self.known;
                 }
@@ -219,25 +235,27 @@ async fn stream(
 ) -> Result<Response, Error> {
     output.subscribe(&ctx).await?;
     let format = output.format;
-    let view_of = ctx.clone();
-    let lines = futures::stream::unfold((ctx, output), |(ctx, mut output)| async move {
-        let item = output.next(&ctx).await?;
-        Some((item, (ctx, output)))
-    });
-    let body = lines.map(move |item| {
-        let service = service_of(&view_of, item.task);
-        Ok::<_, Infallible>(written(&item, service, format))
+    let chunks = futures::stream::unfold(Some((ctx, output)), move |open| async move {
+        let (ctx, mut output) = open?;
+        match output.next(&ctx).await.transpose()? {
+            Ok(item) => {
+                let chunk = written(&item, service_of(&ctx, item.task), format);
+                Some((Ok(chunk), Some((ctx, output))))
+            }
+            Err(error) if format.terminal => Some((Err(error), None)),
+            Err(error) => Some((Ok(frame(ERROR_STREAM, error.0.as_bytes())), None)),
+        }
     });
     let headers = [(header::CONTENT_TYPE, content_type(format, version))];
-    Ok((StatusCode::OK, headers, Body::from_stream(body)).into_response())
+    Ok((StatusCode::OK, headers, stream_body::body(chunks)).into_response())
 }
 
 /// The content type of the answer. Older clients get "raw" in either case, as from dockerd.
 fn content_type(format: LogEncoding, version: Option<ApiVersion>) -> &'static str {
     if format.terminal || version.is_some_and(|version| version < FRAMES_NAMED_SINCE) {
-        "application/vnd.docker.raw-stream"
+        RAW_STREAM
     } else {
-        "application/vnd.docker.multiplexed-stream"
+        MULTIPLEXED_STREAM
     }
 }
 
@@ -280,12 +298,13 @@ fn written(item: &LogItem, service: Option<ServiceId>, format: LogEncoding) -> B
         LogStream::Stdout => 1,
         LogStream::Stderr | LogStream::Warning => 2,
     };
-    let length = u32::try_from(line.len()).unwrap_or(u32::MAX);
-    let mut frame = Vec::with_capacity(line.len() + 8);
-    frame.extend_from_slice(&[stream, 0, 0, 0]);
-    frame.extend_from_slice(&length.to_be_bytes());
-    frame.extend_from_slice(&line);
-    frame.into()
+    frame(stream, &line)
+}
+
+/// A frame of Docker's multiplexed streams.
+pub(super) fn frame(stream: u8, payload: &[u8]) -> Bytes {
+    let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+    [&[stream, 0, 0, 0], &length.to_be_bytes(), payload].concat().into()
 }
 
 /// Encodes a task's output with times and details, for the fuzz tests.

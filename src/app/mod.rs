@@ -15,6 +15,7 @@ pub(crate) mod cluster;
 pub(crate) mod credentials;
 mod error;
 pub(crate) mod full_disks;
+mod image_volumes;
 pub(crate) mod images;
 pub(crate) mod instances;
 pub(crate) mod local_images;
@@ -36,6 +37,7 @@ pub(crate) mod services;
 pub(crate) mod usage;
 pub(crate) mod volumes;
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,6 +83,9 @@ pub(crate) trait LocalEngine: Send + Sync + Debug {
 
     /// The id of an image that the engine has; `None` as above.
     fn image_id<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<String>>;
+
+    /// The paths that an image of the engine declares as `VOLUME`s; `None` as above.
+    fn image_volumes<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Option<BTreeSet<String>>>;
 }
 
 /// What use cases work with. Cheap to clone.

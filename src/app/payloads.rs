@@ -10,7 +10,7 @@ use crate::domain::validate::InvalidField;
 use crate::domain::{Config, ConfigId, Meta, Revision, Secret, SecretId};
 use crate::env::seal::{check_site_key, same};
 use crate::raft::Store;
-use crate::state::{Change, Expect, Object, ObjectKey};
+use crate::state::{Change, Expect, Object, ObjectKey, PayloadUser};
 
 /// What a user says of a payload; without data where it stays.
 #[derive(Debug)]
@@ -92,17 +92,40 @@ pub(crate) async fn label_secret(
     Ok(())
 }
 
-/// Removes a secret that no service uses.
-pub(crate) async fn remove_secret(app: &App, by: &Requester, text: &str) -> Result<(), Error> {
+/// Whether a secret or config is removed although a label or a setting needs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PayloadRemoval {
+    IfUnused,
+    /// Containers still prevent it: their tasks could not start any more.
+    Forced,
+}
+
+impl PayloadRemoval {
+    fn check(self, kind: &str, name: &str, users: &[PayloadUser]) -> Result<(), Error> {
+        // The state refuses what containers use, in Docker's words.
+        let has_containers = users.iter().any(|it| matches!(it, PayloadUser::Containers(_)));
+        if users.is_empty() || has_containers || self == Self::Forced {
+            return Ok(());
+        }
+        let users: Vec<String> = users.iter().map(ToString::to_string).collect();
+        Err(Error::invalid(format!(
+            "{kind} '{name}' is in use by {}: replace it there first, or remove it anyway with `swarm {kind} rm --force`",
+            users.join(", ")
+        )))
+    }
+}
+
+/// Removes a secret that nothing uses.
+pub(crate) async fn remove_secret(
+    app: &App,
+    by: &Requester,
+    text: &str,
+    removal: PayloadRemoval,
+) -> Result<(), Error> {
     let read = app.read_to_change().await?;
     let secret = lookup::secret(&read.view, text)?;
-    let acme = read.view.cluster.as_ref().and_then(|cluster| cluster.spec.acme.as_ref());
-    if acme.is_some_and(|acme| acme.dns_secret == secret.spec.name) {
-        return Err(Error::invalid(format!(
-            "secret '{}' is in use by the orders of certificates: name another one first (swarm update --acme-dns-secret)",
-            secret.spec.name
-        )));
-    }
+    let users = read.view.users_of_secret(secret, app.env.clock.now());
+    removal.check("secret", &secret.spec.name, &users)?;
     let key = ObjectKey::Secret(secret.id);
     let change = Change::Delete { key, expect: Expect::Present };
     app.propose(&read.store, by, vec![change]).await?;
@@ -140,10 +163,17 @@ pub(crate) async fn label_config(
     Ok(())
 }
 
-/// Removes a config that no service uses.
-pub(crate) async fn remove_config(app: &App, by: &Requester, text: &str) -> Result<(), Error> {
+/// Removes a config that nothing uses.
+pub(crate) async fn remove_config(
+    app: &App,
+    by: &Requester,
+    text: &str,
+    removal: PayloadRemoval,
+) -> Result<(), Error> {
     let read = app.read_to_change().await?;
-    let key = ObjectKey::Config(lookup::config(&read.view, text)?.id);
+    let config = lookup::config(&read.view, text)?;
+    removal.check("config", &config.spec.name, &read.view.users_of_config(config))?;
+    let key = ObjectKey::Config(config.id);
     let change = Change::Delete { key, expect: Expect::Present };
     app.propose(&read.store, by, vec![change]).await?;
     Ok(())

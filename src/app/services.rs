@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::{Code, Error};
-use super::{App, Read, Requester, admit, instances, lookup, names};
+use super::{App, Read, Requester, admit, image_volumes, instances, lookup, names};
 use crate::domain::admission::Leads;
 use crate::domain::container::RegistryAuth;
 use crate::domain::service::{Service, ServiceSpec, VersionNumber};
@@ -69,6 +69,7 @@ pub(crate) async fn create(
     let made = Service::create(id, spec, view.format());
     let spec = Arc::clone(&made.1.spec);
     app.propose(store, by, creation(made, leads)).await?;
+    warnings.extend(image_volumes::warnings(app, view, &spec).await);
     warnings.extend(crate::health::lost_web_ports(&store.view(), &spec));
     Ok(CreatedService { id, warnings })
 }
@@ -231,6 +232,7 @@ async fn settle(
     }
     let changes = with_precondition(changes, service.meta.spec_revision);
     app.propose(&read.store, by, changes).await?;
+    notes.extend(image_volumes::warnings(app, &read.view, &spec).await);
     notes.extend(crate::health::lost_web_ports(&read.store.view(), &spec));
     Ok(notes)
 }

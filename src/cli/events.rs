@@ -1,5 +1,6 @@
 //! `swarm events`: the events of the cluster, printed as they happen.
 
+use anyhow::Context as _;
 use clap::Args;
 use serde_json::Value;
 
@@ -15,8 +16,8 @@ use crate::template::{Absent, Template};
 use crate::values::WrongUsage;
 use crate::values::number;
 
-const ENDED: &str = "there are no more events: the daemon or the container engine has stopped. When it runs again, \
-                     --since shows what happened meanwhile";
+const ENDED: &str = "events are missing from here on: the daemon or the container engine has stopped, or they were \
+                     read too slowly. --since shows what happened meanwhile";
 
 /// `swarm events`.
 #[derive(Args, Clone, Debug)]
@@ -89,7 +90,7 @@ impl Events {
             let bytes = tokio::select! {
                 biased;
                 () = &mut interrupted => return Ok(()),
-                bytes = stream.next() => bytes?,
+                bytes = stream.next() => bytes.context(ENDED)?,
             };
             let Some(bytes) = bytes else {
                 anyhow::ensure!(self.until.is_some(), "{ENDED}");

@@ -100,6 +100,10 @@ pub(crate) fn write_private(path: &std::path::Path, content: &[u8]) -> io::Resul
     use std::os::unix::fs::OpenOptionsExt as _;
     let mut file =
         std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(content)?;
-    file.sync_all()
+    let written = file.write_all(content).and_then(|()| file.sync_all());
+    if written.is_err() {
+        // A truncated file could be taken for a whole one later; the first error is the one to report.
+        std::fs::remove_file(path).ok();
+    }
+    written
 }

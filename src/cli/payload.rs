@@ -77,17 +77,24 @@ pub(crate) enum PayloadCommand {
   swarm config ls --filter label=env=prod --format '{{.Name}}'"
     )]
     Ls(ListArgs),
-    /// Remove one or more secrets or configs that no service uses
+    /// Remove one or more secrets or configs that nothing uses
     #[command(
         visible_alias = "remove",
         after_help = "Examples:
   swarm secret rm db_password"
     )]
-    Rm {
-        /// Names or ids
-        #[arg(value_name = "NAME", required = true)]
-        names: Vec<String>,
-    },
+    Rm(PayloadRemoveArgs),
+}
+
+/// What `rm` takes.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct PayloadRemoveArgs {
+    /// Names or ids
+    #[arg(value_name = "NAME", required = true)]
+    names: Vec<String>,
+    /// Also if backups, routes or certificate orders need it; never if a service's containers do
+    #[arg(short, long)]
+    force: bool,
 }
 
 /// What `create` takes.
@@ -149,7 +156,7 @@ impl PayloadCommand {
             Self::Create(args) => create(kind, shell, &args).await,
             Self::Inspect(args) => inspect(kind, shell, &args).await,
             Self::Ls(args) => list(kind, shell, &args).await,
-            Self::Rm { names } => remove(kind, shell, &names).await,
+            Self::Rm(args) => remove(kind, shell, &args).await,
         }
     }
 }
@@ -243,10 +250,15 @@ fn pretty(kind: PayloadKind, payload: &reply::ApiPayload) -> String {
     text
 }
 
-async fn remove(kind: PayloadKind, shell: &mut Shell, names: &[String]) -> anyhow::Result<()> {
+async fn remove(
+    kind: PayloadKind,
+    shell: &mut Shell,
+    args: &PayloadRemoveArgs,
+) -> anyhow::Result<()> {
     let mut failures = Vec::new();
-    for name in names {
-        match shell.client.delete(&ApiPath::new([kind.plural(), name])).await {
+    for name in &args.names {
+        let route = ApiPath::new([kind.plural(), name]).query("force", &args.force.to_string());
+        match shell.client.delete(&route).await {
             Ok(()) => shell.out.line(name)?,
             Err(error) => failures.push(format!("{error:#}")),
         }

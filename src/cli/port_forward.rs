@@ -3,15 +3,27 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use futures::future::select_all;
+use nix::libc::linger;
+use nix::sys::socket::{setsockopt, sockopt};
 use serde::Deserialize;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::os;
 use super::shell::Shell;
+use crate::client::log_frames::Frames;
 use crate::client::{ApiPath, Client};
+use crate::domain::media_type::MULTIPLEXED_STREAM;
+
+/// The most bytes that are read at a time.
+const CHUNK: usize = 64 << 10;
+/// The default: closing a socket sends what is left, then the end of the data.
+const NO_LINGER: linger = linger { l_onoff: 0, l_linger: 0 };
+const CONNECTION_LOST: &str =
+    "a forwarded connection was reset: the task aborted it, or a daemon on the way has stopped";
 
 /// `swarm port-forward`.
 #[derive(Args, Clone, Debug)]
@@ -115,15 +127,72 @@ async fn serve(listener: &TcpListener, route: ApiPath, client: Client) -> std::i
 }
 
 async fn join(mut stream: TcpStream, client: &Client, route: &ApiPath) -> anyhow::Result<()> {
-    let mut far = client.upgrade(route, None).await?;
-    // Either side may break off: that is how many programs end a connection.
-    tokio::io::copy_bidirectional(&mut stream, &mut far).await.ok();
-    Ok(())
+    // Unless the task closes the connection in order, the local program gets a reset, not an end of the data.
+    stream.set_zero_linger()?;
+    let (mut far, headers) = client.upgrade(&route.clone().query("framed", "true"), None).await?;
+    if headers.get(http::header::CONTENT_TYPE).is_some_and(|it| it == MULTIPLEXED_STREAM) {
+        relay_framed(&mut stream, far).await?;
+    } else {
+        // A daemon of an older release does not say how a connection has ended.
+        tokio::io::copy_bidirectional(&mut stream, &mut far).await.ok();
+    }
+    Ok(setsockopt(&stream, sockopt::Linger, &NO_LINGER)?)
+}
+
+/// Relays between a local program and a task, whose data comes in frames and ends with an empty one.
+async fn relay_framed(
+    local: impl AsyncRead + AsyncWrite,
+    far: impl AsyncRead + AsyncWrite,
+) -> anyhow::Result<()> {
+    let (mut from_local, mut to_local) = tokio::io::split(local);
+    let (mut from_far, mut to_far) = tokio::io::split(far);
+    let upstream = async {
+        // The other direction tells whether the connection was lost.
+        tokio::io::copy(&mut from_local, &mut to_far).await.ok();
+        to_far.shutdown().await.ok();
+        Ok(())
+    };
+    let downstream = async {
+        let (mut frames, mut chunk) = (Frames::default(), vec![0; CHUNK]);
+        loop {
+            let Some(frame) = frames.next()? else {
+                match from_far.read(&mut chunk).await {
+                    Ok(length @ 1..) => frames.add(&chunk[..length]),
+                    Ok(0) | Err(_) => return Err(Some(anyhow!(CONNECTION_LOST))),
+                }
+                continue;
+            };
+            // The local program may hang up at any time, which is no failure.
+            if frame.payload.is_empty() {
+                return to_local.shutdown().await.map_err(|_| None);
+            }
+            to_local.write_all(&frame.payload).await.map_err(|_| None)?;
+        }
+    };
+    tokio::try_join!(downstream, upstream).err().flatten().map_or(Ok(()), Err)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_ends_without_its_last_frame_is_an_error() {
+        for (last, is_whole) in [(&[1, 0, 0, 0, 0, 0, 0, 0][..], true), (&[], false)] {
+            let ((local, mut program), (far, mut daemon)) =
+                (tokio::io::duplex(99), tokio::io::duplex(99));
+            daemon
+                .write_all(&[&[1, 0, 0, 0, 0, 0, 0, 2], &b"ok"[..], last].concat())
+                .await
+                .unwrap();
+            drop(daemon);
+            program.shutdown().await.unwrap();
+            assert_eq!(relay_framed(local, far).await.is_ok(), is_whole);
+            let mut received = String::new();
+            program.read_to_string(&mut received).await.unwrap();
+            assert_eq!(received, "ok");
+        }
+    }
 
     #[test]
     fn ports_are_written_as_for_containers() {

@@ -4,6 +4,7 @@
 //! ends the program quietly. Data goes to standard output; notes and progress go to standard error
 //! where Docker does the same.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Arguments, Debug};
 use std::io::{self, IsTerminal, Write};
 
@@ -53,6 +54,8 @@ pub(crate) struct Out {
     stdout: Box<dyn Write + Send>,
     stderr: Box<dyn Write + Send>,
     screen: Screen,
+    /// The warnings that were printed.
+    warned: BTreeSet<String>,
 }
 
 impl Debug for Out {
@@ -68,13 +71,18 @@ impl Out {
             io::stdout().is_terminal() && std::env::var("TERM").map_or(true, |term| term != "dumb");
         let screen =
             if terminal { Screen::Terminal(usize::from(console_width())) } else { Screen::Plain };
-        Self { stdout: Box::new(io::stdout()), stderr: Box::new(io::stderr()), screen }
+        Self {
+            stdout: Box::new(io::stdout()),
+            stderr: Box::new(io::stderr()),
+            screen,
+            warned: BTreeSet::new(),
+        }
     }
 
     /// The given streams, for a test.
     #[cfg(test)]
     pub(crate) fn to(stdout: Box<dyn Write + Send>, stderr: Box<dyn Write + Send>) -> Self {
-        Self { stdout, stderr, screen: Screen::Plain }
+        Self { stdout, stderr, screen: Screen::Plain, warned: BTreeSet::new() }
     }
 
     /// The kind of standard output.
@@ -103,6 +111,11 @@ impl Out {
     pub(crate) fn error_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stderr.write_all(bytes)?;
         self.stderr.flush()
+    }
+
+    /// Writes a warning of the daemon to standard error, unless this command has written it already.
+    pub(crate) fn warn(&mut self, warning: &str) -> io::Result<()> {
+        if self.warned.insert(warning.to_owned()) { self.note(warning) } else { Ok(()) }
     }
 
     /// Writes a line for people, which is not data, to standard error.

@@ -13,6 +13,9 @@ use crate::domain::url;
 /// The largest frame that is accepted; a larger length means that the stream has another format.
 const FRAME_MOST: usize = 16 * 1024 * 1024;
 
+/// The stream in which the daemon says why the output is incomplete.
+const ERROR_STREAM: u8 = 3;
+
 /// A frame of the log stream.
 pub(crate) struct LogFrame {
     pub(crate) stream: u8,
@@ -35,10 +38,13 @@ impl Frames {
             return Ok(None);
         };
         let length = usize::try_from(u32::from_be_bytes([a, b, c, d]))?;
-        if stream > 3 || length > FRAME_MOST {
+        if stream > ERROR_STREAM || length > FRAME_MOST {
             bail!("the daemon's log stream is not understood: is it of another version?");
         }
         let Some(payload) = rest.get(..length) else { return Ok(None) };
+        if stream == ERROR_STREAM {
+            bail!("{}", String::from_utf8_lossy(payload).trim_end());
+        }
         let frame = LogFrame { stream, payload: payload.to_vec() };
         self.pending.drain(..8 + length);
         Ok(Some(frame))
@@ -48,7 +54,7 @@ impl Frames {
         if self.pending.is_empty() {
             Ok(())
         } else {
-            bail!("the log stream broke off in the middle of a line")
+            bail!("the output is incomplete: the stream broke off in the middle of a frame")
         }
     }
 }

@@ -271,12 +271,12 @@ impl Client {
         self.stream_of(Method::POST, route, header).await
     }
 
-    /// Opens a raw connection through the daemon.
+    /// Opens a raw connection through the daemon. Returns it with the headers of the response.
     pub(crate) async fn upgrade(
         &self,
         route: &ApiPath,
         body: Option<Vec<u8>>,
-    ) -> anyhow::Result<TokioIo<Upgraded>> {
+    ) -> anyhow::Result<(TokioIo<Upgraded>, http::HeaderMap)> {
         let path = format!("{VERSION}{}", route.path);
         let header = Some((http::header::UPGRADE.as_str(), "tcp"));
         let (response, _line) = os::timeout(DEADLINE, self.send(Method::POST, &path, body, header))
@@ -287,8 +287,9 @@ impl Client {
             let bytes = response.into_body().collect().await.context("the daemon broke off")?;
             return Err(refusal(status, &bytes.to_bytes()).into());
         }
+        let headers = response.headers().clone();
         let raw = hyper::upgrade::on(response).await.context("the daemon broke off")?;
-        Ok(TokioIo::new(raw))
+        Ok((TokioIo::new(raw), headers))
     }
 
     async fn stream_of(

@@ -189,6 +189,8 @@ pub(crate) struct ApiService {
     pub(crate) stopped: Vec<String>,
     /// Whether a node has a newer image than the one that tasks run, although the spec is the same.
     pub(crate) newer_image: bool,
+    /// What the nodes have found out about the service since they have its images.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl ApiService {
@@ -388,6 +390,16 @@ pub(crate) struct ApiPayload {
     pub(crate) created_at: String,
     pub(crate) updated_at: String,
     pub(crate) spec: PayloadSpec,
+    /// Only in the response to `?users=true`.
+    pub(crate) used_by: Vec<ApiPayloadUser>,
+}
+
+/// Something that uses a secret or config.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct ApiPayloadUser {
+    /// Whether a new version takes over by itself, as a certificate does.
+    pub(crate) takes_any_replacement: bool,
 }
 
 /// One line of `/events`.

@@ -1,5 +1,6 @@
 //! The API's source of task output: an adapter for the dispatcher's log broker.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -7,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::api::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
 use crate::dispatcher::{Dispatcher, LogSelection};
-use crate::domain::{TaskId, Timestamp};
+use crate::domain::{NodeId, TaskId, Timestamp};
 use crate::env::Scope;
 use crate::wire::node as wire;
 
@@ -37,6 +38,7 @@ impl LogSource for Broker {
         let dispatcher = self.dispatcher.borrow().clone();
         let dispatcher = dispatcher
             .ok_or_else(|| LogError("this node is not a manager that is running".to_owned()))?;
+        let mut open: BTreeSet<TaskId> = tasks.iter().copied().collect();
         let selection = LogSelection { tasks, options: to_wire(options) };
         let mut from = dispatcher.logs().subscribe(selection);
         let (items, receiver) = mpsc::channel(QUEUE);
@@ -46,7 +48,10 @@ impl LogSource for Broker {
                     biased;
                     () = items.closed() => return,
                     item = from.recv() => {
-                        let Some(item) = item else { return };
+                        let Some(item) = item else { break };
+                        if item.message.end {
+                            open.remove(&item.task);
+                        }
                         let Some(line) = to_line(item) else { continue };
                         if items.send(line).await.is_err() {
                             return;
@@ -54,9 +59,22 @@ impl LogSource for Broker {
                     }
                 }
             }
+            // The broker ends each task's output explicitly, unless the manager stops first.
+            for task in open {
+                if items.send(interrupted(task)).await.is_err() {
+                    return;
+                }
+            }
         });
         Ok(receiver)
     }
+}
+
+/// The warning for a task whose output was being read when the manager stopped.
+fn interrupted(task: TaskId) -> LogItem {
+    let data = format!("this manager has stopped: output of task {task} is missing\n").into();
+    let (node, container) = (NodeId::default(), String::new());
+    LogItem { task, node, container, stream: LogStream::Warning, at: Timestamp(0), data }
 }
 
 fn to_wire(options: ServiceLogOptions) -> wire::LogOptions {

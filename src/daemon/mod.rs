@@ -6,6 +6,7 @@
 //! well.
 
 mod address;
+mod alarm_reports;
 mod alerts;
 mod api_line;
 mod attachments;
@@ -166,6 +167,8 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
         "swarm daemon is ready"
     );
     notify_ready();
+    scope.spawn("alarm reports", alarm_reports::report(node.clone()));
+    scope.spawn("disk measurements", alarm_reports::measure_disks(node.clone()));
     node.resume().await;
     let host = shutdown::wait(&env).await?;
     match host {

@@ -5,7 +5,7 @@ use super::backups::overdue;
 use super::node::NodeHandle;
 use crate::agent;
 use crate::api::NodeVitals;
-use crate::health::{OwnFacts, Room, Validity};
+use crate::health::{DataDisk, OwnFacts, Room, Validity};
 use crate::identity::SharedIdentity;
 use crate::leader::LeaseTable;
 use crate::raft;
@@ -20,6 +20,8 @@ pub(super) struct ProbedParts {
     /// The Raft member, on managers only.
     pub(super) raft: Option<raft::Handle>,
     pub(super) leases: Option<LeaseTable>,
+    /// The last measurement of `alarm_reports`.
+    pub(super) data_disk: Option<DataDisk>,
 }
 
 impl NodeHandle {
@@ -46,6 +48,7 @@ impl NodeHandle {
             is_removed: parts.agent.as_ref().is_some_and(|it| *it.removed().borrow()),
             degraded: parts.agent.as_ref().map(|it| it.describe().degraded).unwrap_or_default(),
             room,
+            data_disk: parts.data_disk,
             unfit_reasons: unfit_reasons.collect(),
             // Only the leader's clock stamps the replicated state, so only the leader's clock
             // matters.

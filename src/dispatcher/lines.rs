@@ -23,7 +23,7 @@ use crate::domain::{Format, NodeId, SessionId, TaskId};
 use crate::env::{Env, Scope};
 use crate::leader::Dial;
 use crate::raft::Store;
-use crate::transport::{LINE_QUEUE, Line, LineError, LineFrames, MAX_MESSAGE, peer};
+use crate::transport::{LINE_QUEUE, Line, LineError, LineFrames, MAX_MESSAGE, TunnelStream, peer};
 use crate::wire::node::line_request::Kind;
 use crate::wire::node::lines_client::LinesClient;
 use crate::wire::node::manager_message::Kind as ToAgent;
@@ -44,8 +44,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// The pause between two such calls.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How many bytes may wait in each direction of a connection to an engine.
-const ENGINE_BUFFER: usize = 64 << 10;
+/// How many bytes may wait in each direction of a node's connection to the API.
+const API_BUFFER: usize = 64 << 10;
 
 type AgentOutbox = mpsc::Sender<Result<ManagerMessage, Status>>;
 type LineId = [u8; 16];
@@ -208,7 +208,7 @@ impl NodeLines {
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub async fn engine(&self, node: NodeId) -> Result<DuplexStream, LineError> {
+    pub async fn engine(&self, node: NodeId) -> Result<TunnelStream, LineError> {
         self.stream(node, Kind::Engine(EngineRequest {})).await
     }
 
@@ -221,20 +221,14 @@ impl NodeLines {
         node: NodeId,
         task: TaskId,
         port: u16,
-    ) -> Result<DuplexStream, LineError> {
+    ) -> Result<TunnelStream, LineError> {
         let task = Bytes::copy_from_slice(&task.to_bytes());
         self.stream(node, Kind::TaskPort(TaskPort { task, port: port.into() })).await
     }
 
-    async fn stream(&self, node: NodeId, kind: Kind) -> Result<DuplexStream, LineError> {
+    async fn stream(&self, node: NodeId, kind: Kind) -> Result<TunnelStream, LineError> {
         let line = self.open(node, LineRequest { kind: Some(kind) }).await?;
-        let (near, far) = tokio::io::duplex(ENGINE_BUFFER);
-        self.scope.spawn("line stream", async move {
-            if let Err(error) = line.join(far).await {
-                tracing::debug!(node.id = %node, %error, "a connection through a node ended");
-            }
-        });
-        Ok(near)
+        Ok(TunnelStream::over(line, &self.scope))
     }
 
     /// Waits for the agent's first message, which says that it does what it is asked.
@@ -404,7 +398,7 @@ impl lines_server::Lines for NodeLines {
         let role = self.role_of(node, &head.role)?;
         let serve =
             self.api.get().ok_or_else(|| Status::unavailable("this manager is starting"))?;
-        let (near, far) = tokio::io::duplex(ENGINE_BUFFER);
+        let (near, far) = tokio::io::duplex(API_BUFFER);
         let (outgoing, receiver) = mpsc::channel(LINE_QUEUE);
         let line = Line::new(outgoing, Box::pin(frames));
         self.scope.spawn("asked", async move {

@@ -183,12 +183,17 @@ impl LogBroker {
         passed
     }
 
-    /// Tells the reader which tasks' output is incomplete.
+    /// Ends the output of the tasks that no agent has ended, with an error where some of it is missing.
     async fn name_missing(&self, reading: &Reading, items: &mpsc::Sender<AgentLogItem>) {
         let view = self.store.view();
         for task in reading.missing() {
-            let Some(node) = view.task(task).and_then(|task| task.node) else { continue };
-            let error = format!("node {node} cannot be reached: output of task {task} is missing");
+            // A task that was deleted or never placed has no output to miss.
+            let node = view.task(task).and_then(|task| task.node);
+            let error = node.map(|node| {
+                let name = self.lines.name(node);
+                format!("node {name} cannot be reached: output of task {task} is missing")
+            });
+            let (node, error) = (node.unwrap_or_default(), error.unwrap_or_default());
             // The time puts the warning after what could be read.
             let at = self.env.clock.now().0;
             let message = LogMessage { end: true, at, error, ..LogMessage::default() };

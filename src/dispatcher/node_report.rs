@@ -20,6 +20,8 @@ pub(super) const TEXT_MAX: usize = 8 << 10;
 const HOSTNAME_MAX: usize = 255;
 /// Most addresses of a node that others learn.
 const ADDRESSES_MAX: usize = 64;
+/// Most alarms of a node that others learn.
+const ALARMS_MAX: usize = 16;
 /// How often a session records its description again after the state was changed. Without a limit,
 /// two machines with one identity, such as copies of a disk, would overwrite each other's
 /// description for ever.
@@ -97,6 +99,12 @@ fn known_to(format: Format, description: &Description) -> Description {
     if !format.has(Format::LOCAL_IMAGES) {
         known.local_images.clear();
     }
+    if !format.has(Format::NODE_ALARMS) {
+        known.alarms.clear();
+    }
+    if !format.has(Format::IMAGE_VOLUMES) {
+        known.image_volumes.clear();
+    }
     known
 }
 
@@ -122,6 +130,12 @@ pub(super) fn description(json: &[u8]) -> Result<Description, Status> {
     description.volumes.retain(|it| is_clean(&it.name));
     description.volumes.truncate(VOLUMES_MAX);
     description.local_images.retain(|name, image| is_clean(name) && is_clean(&image.id));
+    description.image_volumes.retain(|name, paths| is_clean(name) && paths.iter().all(is_clean));
+    description.alarms.truncate(ALARMS_MAX);
+    for alarm in &mut description.alarms {
+        clean(&mut alarm.subject, HOSTNAME_MAX);
+        clean(&mut alarm.text, TEXT_MAX);
+    }
     Ok(description)
 }
 
@@ -134,5 +148,24 @@ pub(super) fn clean(text: &mut String, max: usize) {
     if text.len() > max {
         text.truncate(text.floor_char_boundary(max - 3));
         text.push('…');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn alarms_and_image_volumes_are_stored_from_their_format_on() {
+        let alarms = json!([{"Name": "disk-full", "Text": "make room"}]);
+        let volumes = json!({"db:1": ["/var/db"]});
+        let reported = json!({"Alarms": alarms, "ImageVolumes": volumes}).to_string();
+        let reported = description(reported.as_bytes()).unwrap();
+        let stored = |format| serde_json::to_value(known_to(format, &reported)).unwrap();
+        let (before, now) = (stored(Format(4)), stored(Format(5)));
+        assert_eq!((before.get("Alarms"), before.get("ImageVolumes")), (None, None));
+        assert_eq!((&now["Alarms"], &now["ImageVolumes"]), (&alarms, &volumes));
     }
 }

@@ -71,6 +71,10 @@ impl Format {
     pub const NAT: Self = Self(4);
     /// Claims and tasks record which data a volume holds, and a volume moves without a change of specs.
     pub const DATA_SETS: Self = Self(5);
+    /// Nodes report the alarms that only they can see.
+    pub const NODE_ALARMS: Self = Self(5);
+    /// Nodes report the `VOLUME`s that the images of their tasks declare.
+    pub const IMAGE_VOLUMES: Self = Self(5);
     /// The newest format that this release knows.
     pub const NEWEST: Self = Self(5);
 

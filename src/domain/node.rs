@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::container::{is_false, null_default};
+use super::image_volume::ImageVolumes;
 use super::resources::Resources;
 use super::tunnel::TunnelEnd;
 use super::volume::HeldVolume;
@@ -198,15 +199,41 @@ pub struct Description {
     /// The address from which the node's connections come, if it takes none itself: behind NAT, or a firewall.
     #[serde(rename = "NatAddr", skip_serializing_if = "Option::is_none")]
     pub nat_addr: Option<IpAddr>,
+    /// The alarms that only this node can see, such as that of a full disk.
+    #[serde(rename = "Alarms", skip_serializing_if = "Vec::is_empty")]
+    pub alarms: Vec<ReportedAlarm>,
+    /// The `VOLUME`s of the images whose containers have a persistent mount on this node.
+    #[serde(rename = "ImageVolumes", skip_serializing_if = "ImageVolumes::is_empty")]
+    pub image_volumes: ImageVolumes,
+}
+
+/// An alarm that a node reports to the managers.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ReportedAlarm {
+    /// The alarm's name, such as `disk-full`; managers ignore names that they do not know.
+    pub name: String,
+    /// The name of the other node that the alarm is about; empty for the reporting one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub subject: String,
+    /// What is wrong, and what to do.
+    pub text: String,
 }
 
 impl Description {
-    /// The description without what only placement needs: Docker's clients neither know it nor want
+    /// The description without what only placement and alarms need: Docker's clients neither know it nor want
     /// to hear of its changes.
     #[must_use]
     pub fn for_clients(&self) -> Self {
         let engine = EngineDescription { id: String::new(), ..self.engine.clone() };
-        Self { engine, volumes: Vec::new(), local_images: LocalImages::new(), ..self.clone() }
+        Self {
+            engine,
+            volumes: Vec::new(),
+            local_images: LocalImages::new(),
+            alarms: Vec::new(),
+            image_volumes: ImageVolumes::new(),
+            ..self.clone()
+        }
     }
 }
 

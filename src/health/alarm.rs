@@ -5,14 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::facts::{Facts, NodePart, OwnFacts, Validity, name_of};
+use super::facts::{Facts, NodePart, Validity, name_of};
 use super::tunnels::closed;
 use crate::domain::Timestamp;
 use crate::domain::node::{Membership, Node, Reachability, Role};
 use crate::state::State;
-
-/// Free bytes below which an alarm asks for more room; writes stop at 64 MiB.
-const ROOM_LOW: u64 = 512 << 20;
 
 /// How far a clock may be behind cluster time: well below the hour by which certificates start in
 /// the past, and more than machines without time synchronisation drift in weeks.
@@ -82,7 +79,7 @@ names! {
     ManagerLocked = "manager-locked", Critical, 0;
     /// This manager knows no leader; an election takes a few seconds.
     NoQuorum = "no-quorum", Critical, 8;
-    /// The disk is full: nothing is written to the log any more.
+    /// A node's disk is full: its log or its containers' volumes cannot be written.
     DiskFull = "disk-full", Critical, 0;
     /// Two agents use the identity of one node.
     IdentityTwice = "identity-twice", Critical, 0;
@@ -98,6 +95,8 @@ names! {
     NodeDown = "node-down", Warning, 0;
     /// A service waits for its data, since the data's node takes no tasks.
     DataDrained = "data-drained", Warning, 0;
+    /// A service writes to a `VOLUME` of its image instead of the volume that it mounts.
+    ImageVolume = "image-volume", Warning, 0;
     /// A node is connected, but cannot run tasks.
     NodeDegraded = "node-degraded", Warning, 0;
     /// Programs on a node occupy ports that services publish.
@@ -112,7 +111,7 @@ names! {
     Alert = "alert", Warning, 0;
     /// The number of managers is even.
     EvenManagers = "even-managers", Warning, 60;
-    /// The log's disk is almost full.
+    /// A node's disk is almost full.
     DiskLow = "disk-low", Warning, 60;
     /// The clock of this machine was set.
     ClockStepped = "clock-stepped", Warning, 0;
@@ -154,7 +153,7 @@ pub struct Alarm {
 /// All conditions that hold, in the order of their names.
 #[must_use]
 pub fn alarms(facts: &Facts<'_>) -> Vec<Alarm> {
-    let mut found = of_this_node(facts);
+    let mut found = local_alarms(facts);
     if let Some(state) = facts.state {
         state.nodes.values().for_each(|node| found.extend(of_a_node(node)));
         state.nodes.values().for_each(|node| found.extend(taken_ports(node)));
@@ -170,14 +169,9 @@ pub fn alarms(facts: &Facts<'_>) -> Vec<Alarm> {
         found.extend(super::web_ports::alarms(state));
         found.extend(rotation(state));
         found.extend(state.cluster.iter().flat_map(|cluster| super::alerts::alarms(cluster)));
-        for id in &facts.local.contested {
-            let name = state.node(*id).map_or_else(|| id.to_string(), |node| name_of(node));
-            let text = format!(
-                "two agents say that they are node {id}: a disk or virtual machine was copied; on \
-                 the copy run `swarm leave --force` and join again"
-            );
-            found.push(Alarm { name: Name::IdentityTwice, subject: name, text });
-        }
+        found.extend(super::image_volumes::alarms(state));
+        let others = state.nodes.values().filter(|node| Some(node.id) != facts.local.node);
+        others.for_each(|node| found.extend(super::reported::of_node(node)));
     }
     found.sort();
     found.dedup_by(|a, b| (a.name, &a.subject) == (b.name, &b.subject));
@@ -185,7 +179,7 @@ pub fn alarms(facts: &Facts<'_>) -> Vec<Alarm> {
 }
 
 /// Alarms from this node's own facts.
-fn of_this_node(facts: &Facts<'_>) -> Vec<Alarm> {
+pub(super) fn local_alarms(facts: &Facts<'_>) -> Vec<Alarm> {
     let Facts { local, now, .. } = facts;
     let mut found = Vec::new();
     // The name from the state, so that an alarm from both sources appears only once.
@@ -238,9 +232,20 @@ fn of_this_node(facts: &Facts<'_>) -> Vec<Alarm> {
     if let Some(text) = local.certificate.and_then(|valid| out_of_time(valid, *now)) {
         alarm(Name::CertificateExpiring, text);
     }
-    of_disk(local, &mut alarm);
+    if let Some((name, text)) = super::disks::condition(local) {
+        alarm(name, text);
+    }
     if let Some(text) = &local.backup_overdue {
         alarm(Name::BackupOverdue, text.clone());
+    }
+    for id in &local.contested {
+        let node = facts.state.and_then(|state| state.node(*id));
+        let subject = node.map_or_else(|| id.to_string(), |node| name_of(node));
+        let text = format!(
+            "two agents say that they are node {id}: a disk or virtual machine was copied; on \
+             the copy run `swarm leave --force` and join again"
+        );
+        found.push(Alarm { name: Name::IdentityTwice, subject, text });
     }
     found
 }
@@ -282,22 +287,6 @@ fn out_of_time(valid: Validity, now: Timestamp) -> Option<String> {
              says why not; a locked manager: `swarm unlock`), or it must join again"
         )
     })
-}
-
-fn of_disk(local: &OwnFacts, alarm: &mut impl FnMut(Name, String)) {
-    let Some(room) = &local.room else { return };
-    match &room.lack {
-        Some(lack) => alarm(Name::DiskFull, format!("no change is written any more: {lack}")),
-        None if room.free < ROOM_LOW => {
-            let text = format!(
-                "{} MiB are free on the file system of the raft log; make room, \
-                 soon nothing is written any more",
-                room.free >> 20
-            );
-            alarm(Name::DiskLow, text);
-        }
-        None => {}
-    }
 }
 
 fn no_quorum(facts: &Facts<'_>) -> String {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::alarm::{Alarm, Name};
 use super::facts::name_of;
+use super::reported;
 use super::services::{restarting, standing};
 use crate::domain::alert::{Alert, AlertSubject, Cause, Firing, Measure};
 use crate::domain::autoscale::{Autoscale, Load};
@@ -162,6 +163,13 @@ fn findings(
         if alert.unhealthy {
             add(Measure::Health, ill(node));
         }
+        // The node's own report also covers disks that its usage does not, and a node that sends none.
+        let full = reported::of_node(node).find(|alarm| alarm.name == Name::DiskFull);
+        let full = full.filter(|_| alert.disk.is_some_and(|limit| limit < 100));
+        let disk_limit = alert.disk.filter(|_| full.is_none());
+        if let Some(alarm) = full {
+            add(Measure::Disk, Some(alarm.text));
+        }
         let Some(usage) = measured.nodes.get(&node.id) else { continue };
         let has = node.description.as_ref().map(|it| it.resources.clone()).unwrap_or_default();
         let share = |part: u64, whole: i64| {
@@ -171,7 +179,7 @@ fn findings(
         for (measure, what, used, limit) in [
             (Measure::Cpu, "CPU", share(usage.host.nano_cpus, has.nano_cpus), alert.cpu),
             (Measure::Memory, "memory", share(usage.host.memory, has.memory_bytes), alert.memory),
-            (Measure::Disk, "disk", usage.disk.map(|disk| disk.percent()), alert.disk),
+            (Measure::Disk, "disk", usage.disk.map(|disk| disk.percent()), disk_limit),
         ] {
             if let (Some(used), Some(limit)) = (used, limit) {
                 let is_above = used > u64::from(limit);
@@ -236,7 +244,11 @@ fn ill(node: &Node) -> Option<String> {
         return Some("the node is not heard from".to_owned());
     }
     let degraded = node.description.as_ref().map(|it| it.degraded.as_str()).unwrap_or_default();
-    (!degraded.is_empty()).then(|| format!("the node cannot run tasks: {degraded}"))
+    if !degraded.is_empty() {
+        return Some(format!("the node cannot run tasks: {degraded}"));
+    }
+    let alarm = reported::of_node(node).next()?;
+    Some(format!("{} of {}: {}", alarm.name.as_str(), alarm.subject, alarm.text))
 }
 
 /// Converts firing alerts to alarms: one for each alert and node or service.

@@ -47,6 +47,15 @@ pub struct Room {
     pub lack: Option<String>,
 }
 
+/// The file system with the least free space among those that hold a node's state, containers and volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DataDisk {
+    /// The directory by which it was found.
+    pub path: String,
+    /// Free bytes.
+    pub free: u64,
+}
+
 /// The period in which a certificate is valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Validity {
@@ -89,6 +98,8 @@ pub struct OwnFacts {
     pub degraded: String,
     /// Free space for a manager's log.
     pub room: Option<Room>,
+    /// Free space for containers and volumes, once it is measured.
+    pub data_disk: Option<DataDisk>,
     /// Why the node is not fit to lead, as texts for users; empty if it is fit.
     pub unfit_reasons: Vec<String>,
     /// Whether the node's clock was set by more than the accepted step.

@@ -111,6 +111,9 @@ fn every_fact_of_this_node_has_its_alarm() {
     });
     one("disk-full", &|it| it.room = Some(Room { free: 1, lack: Some("no room".into()) }));
     one("disk-low", &|it| it.room = Some(Room { free: 500 << 20, lack: None }));
+    let disk = |free: u64| Some(DataDisk { path: "/var/lib/docker".into(), free: free << 20 });
+    one("disk-full", &|it| it.data_disk = disk(63));
+    one("disk-low", &|it| it.data_disk = disk(64));
     one("backup-overdue", &|it| it.backup_overdue = Some("none since Monday".into()));
     assert_eq!(of(&|it| it.certificate = Some(Validity { from: at(0), until: at(126) })), []);
     assert_eq!(

@@ -347,6 +347,19 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Ok(EngineImages::default()) })
     }
 
+    /// The paths that an image declares as `VOLUME`s; none if the engine does not have the image.
+    fn image_volumes<'a>(
+        &'a self,
+        _image: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeSet<String>, Error>> {
+        Box::pin(async move { Ok(BTreeSet::new()) })
+    }
+
+    /// The directory in which the engine keeps containers and volumes, if it has one.
+    fn data_root(&self) -> BoxFuture<'_, Result<Option<std::path::PathBuf>, Error>> {
+        Box::pin(async move { Ok(None) })
+    }
+
     /// Tells when names of images may have got another meaning, until the receiver is dropped.
     fn watch_images(self: Arc<Self>) -> mpsc::Receiver<()> {
         mpsc::channel(1).1

@@ -35,6 +35,7 @@ pub(super) enum Stored {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct DescribedImage {
     pub(super) id: Option<String>,
+    pub(super) config: serde_json::Value,
     architecture: Option<String>,
     os: Option<String>,
     #[serde(rename = "RootFS")]

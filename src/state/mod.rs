@@ -26,6 +26,7 @@ pub mod fit;
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod object;
+mod payload_users;
 mod ports;
 mod rows;
 mod rules;
@@ -39,6 +40,7 @@ pub use calls::CallAnswer;
 pub use change::{
     Change, Command, Event, EventKind, Expect, Object, ObjectKey, Outcome, Rejection,
 };
+pub use payload_users::PayloadUser;
 pub use view::View;
 
 pub use crate::domain::Table;

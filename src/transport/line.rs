@@ -163,12 +163,12 @@ impl Line {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use tokio_stream::wrappers::ReceiverStream;
 
     /// Two ends of a line in memory.
-    fn pair() -> (Line, Line) {
+    pub(in crate::transport) fn pair() -> (Line, Line) {
         let (here, there) = (mpsc::channel(LINE_QUEUE), mpsc::channel(LINE_QUEUE));
         let end = |to, from| Line::new(to, Box::pin(ReceiverStream::new(from).map(Ok)));
         (end(here.0, there.1), end(there.0, here.1))

@@ -24,6 +24,7 @@ mod request_stream;
 mod session_executor;
 mod slots;
 mod task;
+mod tunnel_stream;
 mod web;
 mod webhook;
 
@@ -45,6 +46,7 @@ pub use renew::{CertificateRenewal, RenewError, RenewalRequest, renew_once};
 pub use request_stream::{AnswerStream, Questions, RequestStream, StreamCalls, answers};
 pub(crate) use slots::Slots;
 pub use task::{grpc_health, secured};
+pub use tunnel_stream::TunnelStream;
 pub use web::{WebAnswer, ask_provider, ask_web};
 pub use webhook::post_json;
 

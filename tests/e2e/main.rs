@@ -54,6 +54,7 @@ mod skip;
 mod stacks;
 mod storm;
 mod story;
+mod streams;
 mod today;
 mod traefik;
 mod updates;

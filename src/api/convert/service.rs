@@ -42,6 +42,10 @@ pub(in crate::api) fn service(state: &State, service: &Service) -> Value {
     if health::newer_images(state, service).next().is_some() {
         put(&mut members, "NewerImage", true.into());
     }
+    let warnings = state.current_spec(service).map(|it| health::image_volume_warnings(state, it));
+    if let Some(warnings) = warnings.filter(|all| !all.is_empty()) {
+        put(&mut members, "Warnings", warnings.into());
+    }
     if service.is_external() {
         put(&mut members, "Instances", instances::shown(service));
     }

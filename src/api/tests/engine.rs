@@ -52,6 +52,13 @@ async fn stand_in(
                     {"Name": "data", "UsageData": {"RefCount": 0, "Size": 7}},
                     {"Name": "0f".repeat(32), "UsageData": {"RefCount": 0, "Size": 5}},
                 ]}),
+                other if other.ends_with("/images/postgres/json") => {
+                    json!({"Config": {"Volumes": {"/var/lib/postgresql/data": {}}}})
+                }
+                other if other.ends_with("/exec") => json!({"Id": "created"}),
+                other if other.starts_with("/exec/") && other.ends_with("/json") => {
+                    json!({"ExitCode": 0, "OpenStdout": !other.contains("detached")})
+                }
                 other => json!({ "path": other }),
             };
             let body = body.to_string();
@@ -272,4 +279,40 @@ async fn past_events_of_the_engine_are_read_to_their_end_in_the_client_s_version
         let line = format!("GET /v{asked}/events?since=1&until=2 HTTP/1.1");
         assert_eq!(seen.lock().unwrap().last(), Some(&line));
     }
+}
+
+#[tokio::test]
+async fn an_exit_code_is_refused_for_output_that_an_earlier_process_relayed() {
+    let (bench, _) = with_engine().await;
+    let created = bench.ask(Method::POST, "/containers/tool/exec", Body::empty()).await;
+    assert_eq!(created.json()["Id"], "created");
+    for id in ["created", "detached"] {
+        assert_eq!(bench.get(&format!("/exec/{id}/json")).await.json()["ExitCode"], 0, "{id}");
+    }
+    let earlier = bench.get("/exec/earlier/json").await;
+    assert_eq!(earlier.status, StatusCode::BAD_GATEWAY);
+    assert!(earlier.message().contains("the swarm daemon has restarted"), "{earlier:?}");
+}
+
+#[tokio::test]
+async fn a_volume_of_the_image_below_a_mount_is_a_warning_and_an_alarm() {
+    let (bench, _) = with_engine().await;
+    let spec = |name: &str, image: &str| {
+        let mount = json!({"Type": "volume", "Source": name, "Target": "/var/lib/postgresql"});
+        json!({"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": image, "Mounts": [mount]}}})
+    };
+    let warns = |shown: &Value| shown.to_string().contains("data in /var/lib/postgresql/data");
+    assert!(warns(&bench.post("/services/create", &spec("here", "postgres")).await.json()));
+    let far = spec("far", "built-on-a-worker");
+    assert!(!warns(&bench.post("/services/create", &far).await.json()));
+    let mut worker = node(2, Role::Worker);
+    let reported = ("built-on-a-worker".to_owned(), ["/var/lib/postgresql/data".to_owned()].into());
+    worker.description.as_mut().unwrap().image_volumes.extend([reported]);
+    put(&bench.store(), vec![Object::Node(Arc::new(worker))]).await;
+    let alarm = &bench.get("/x/v1/status").await.json()["Alarms"][0];
+    assert_eq!((&alarm["Name"], &alarm["Subject"]), (&json!("image-volume"), &json!("far")));
+    let shown = bench.get("/services/far").await.json();
+    assert!(warns(&shown["Warnings"]));
+    let update = format!("/services/far/update?version={}", shown["Version"]["Index"]);
+    assert!(warns(&bench.post(&update, &far).await.json()["Warnings"]));
 }

@@ -11,6 +11,7 @@ mod logins;
 mod network_rules;
 mod networks;
 mod objects;
+mod payload_users;
 mod policy;
 mod serving;
 #[path = "../../../tests/support/skip.rs"]

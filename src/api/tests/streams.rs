@@ -66,7 +66,9 @@ async fn events_end_with_the_engine_s_unless_there_never_were_any() {
     bench.scope.spawn("engine", dying(listener));
     let both = bench.send(request()).await.into_body().collect();
     let both = bench.control.env.clock.timeout(Duration::from_secs(10), both).await;
-    both.expect("who listens does not hear that the engine has gone").unwrap();
+    both.expect("who listens does not hear that the engine has gone").unwrap_err();
+    let until = Request::get("/events?until=9999999999").body(Body::empty()).unwrap();
+    bench.send(until).await.into_body().collect().await.unwrap_err();
     bench.web().await;
     let mut text = String::new();
     while !text.contains("\"service\"") {
@@ -74,6 +76,9 @@ async fn events_end_with_the_engine_s_unless_there_never_were_any() {
         text.push_str(std::str::from_utf8(&frame).unwrap());
     }
 }
+
+const INCOMPLETE: &str =
+    "the logs are incomplete: the warnings above name the tasks whose output is missing";
 
 fn item(web: &Service, number: u8, stream: LogStream, text: &'static str) -> LogItem {
     LogItem {
@@ -106,7 +111,7 @@ async fn logs_are_framed_with_what_the_cli_needs() {
     let plain = bench.get("/v1.41/services/web/logs?stdout=1&stderr=1&tail=7&since=5.5").await;
     let expected =
         [frame(1, "hello\n"), frame(2, "no newline\n"), frame(2, "warning: node vm2 is down\n")];
-    assert_eq!(plain.bytes, expected.concat());
+    assert_eq!(plain.bytes, [expected.concat(), frame(3, INCOMPLETE)].concat());
     let (tasks, options) = bench.logs.asked.lock().unwrap().pop().unwrap();
     assert_eq!(tasks, [running(&web, 1).id]);
     let since = Some(Timestamp(5_500_000_000));
@@ -177,7 +182,10 @@ async fn who_follows_what_cannot_be_read_is_told_and_let_go() {
     let following = bench.get("/services/web/logs?stdout=1&follow=1");
     let answer = bench.control.env.clock.timeout(Duration::from_secs(10), following).await;
     let answer = answer.expect("it never ends");
-    assert_eq!(answer.bytes, frame(2, &format!("warning: {reason}")));
+    assert_eq!(
+        answer.bytes,
+        [frame(2, &format!("warning: {reason}")), frame(3, INCOMPLETE)].concat()
+    );
 }
 
 #[tokio::test]
@@ -215,4 +223,8 @@ async fn a_terminal_s_output_is_not_framed() {
     let answer = bench.get("/services/web/logs?stdout=1").await;
     assert_eq!(answer.bytes, "raw\r\n");
     assert_eq!(answer.headers["content-type"], "application/vnd.docker.raw-stream");
+    // Without frames, only an aborted response can say that output is missing.
+    bench.logs.items.lock().unwrap().push(item(&web, 1, LogStream::Warning, "node vm2 is down"));
+    let request = Request::get("/services/web/logs?stdout=1").body(Body::empty()).unwrap();
+    bench.send(request).await.into_body().collect().await.unwrap_err();
 }

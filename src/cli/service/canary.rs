@@ -156,7 +156,7 @@ async fn update(
     }
     let updated: Updated = shell.client.post_for(&route, spec, auth).await?;
     for warning in updated.warnings.iter().flatten() {
-        shell.out.note(warning)?;
+        shell.out.warn(warning)?;
     }
     Ok(())
 }

@@ -136,7 +136,7 @@ impl ServiceCreateArgs {
         }
         let created = create(&shell.client, &spec, &self.follow).await?;
         for warning in created.warnings.iter().flatten() {
-            shell.out.note(warning)?;
+            shell.out.warn(warning)?;
         }
         shell.out.line(&created.id)?;
         follow::after(shell, &created.id, &self.follow, FollowOptions::Spec).await

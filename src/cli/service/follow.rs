@@ -104,7 +104,8 @@ pub(super) async fn after(
         // The last state is drawn even after a failure, so that the user sees the tasks' errors.
         display.draw(&mut shell.out, &follower.lines(&step))?;
         if done? {
-            return Ok(display.finish(&mut shell.out)?);
+            display.finish(&mut shell.out)?;
+            return Ok(step.service.warnings.iter().try_for_each(|it| shell.out.warn(it))?);
         }
         if let Some(limit) = flags.timeout.filter(|limit| begun.elapsed() >= limit.duration()) {
             bail!(step.goes_on(limit.duration()));

@@ -15,7 +15,7 @@ use crate::cli::tasks::NameCache;
 use crate::cli::text::units;
 use crate::client::log_frames::{Frames, LogFrame, TaskLine, Times};
 use crate::client::reply;
-use crate::client::{ApiPath, Stream, is_not_found};
+use crate::client::{ApiPath, Stream, failed, is_not_found};
 use crate::domain::companion::LABEL_CONTAINER;
 use crate::values::WrongUsage;
 
@@ -119,6 +119,7 @@ impl LogFlags {
         };
         // One listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
         let mut interrupted = std::pin::pin!(os::interrupted());
+        let mut failures = Vec::new();
         while !open.is_empty() {
             let next = select_all(open.iter_mut().map(|it| Box::pin(it.stream.next())));
             let (bytes, place) = tokio::select! {
@@ -137,11 +138,30 @@ impl LogFlags {
                 continue;
             }
             one.frames.add(&bytes);
-            while let Some(frame) = one.frames.next()? {
-                self.print_frame(shell, &mut prefixes, &frame).await?;
+            // The other services of a stack are still read when the logs of one are incomplete.
+            if let Some(failure) = self.print_frames(shell, &mut prefixes, &mut one.frames).await? {
+                failures.push(failure);
+                open.remove(place);
             }
         }
-        Ok(())
+        failures.dedup();
+        failed(&failures)
+    }
+
+    /// Prints the complete frames. Returns why the stream is incomplete, if the daemon has said so.
+    async fn print_frames(
+        &self,
+        shell: &mut Shell,
+        prefixes: &mut Prefixes,
+        frames: &mut Frames,
+    ) -> anyhow::Result<Option<String>> {
+        loop {
+            match frames.next() {
+                Ok(Some(frame)) => self.print_frame(shell, prefixes, &frame).await?,
+                Ok(None) => return Ok(None),
+                Err(error) => return Ok(Some(format!("{error:#}"))),
+            }
+        }
     }
 
     fn route(&self, source: &Source) -> anyhow::Result<ApiPath> {

@@ -85,7 +85,7 @@ impl ServiceRollbackArgs {
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let (id, updated) = act::roll_back(&shell.client, &self.service).await?;
         for warning in updated.warnings.iter().flatten() {
-            shell.out.note(warning)?;
+            shell.out.warn(warning)?;
         }
         shell.out.line(&self.service)?;
         follow::after(shell, &id, &self.follow, FollowOptions::Previous).await

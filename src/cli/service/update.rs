@@ -197,7 +197,7 @@ impl ServiceUpdateArgs {
         let updated = shell.client.post_for(&route, &spec, auth.as_deref()).await;
         let updated: reply::Updated = updated?;
         for warning in updated.warnings.iter().flatten() {
-            shell.out.note(warning)?;
+            shell.out.warn(warning)?;
         }
         shell.out.line(&self.service)?;
         let wish = if self.rollback { FollowOptions::Previous } else { FollowOptions::Spec };

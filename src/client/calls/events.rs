@@ -34,7 +34,8 @@ impl From<reply::ApiEvent> for ClusterEvent {
 }
 
 impl Client {
-    /// The events from now on. The stream ends when the daemon stops.
+    /// The events from now on. The stream ends with an error when the daemon or the engine stops, or when it is read
+    /// too slowly to get all events.
     ///
     /// # Errors
     /// When the daemon does not answer, or refuses.

@@ -36,13 +36,14 @@ impl Client {
     /// Runs a command in the container of a task, such as `web.2`, and waits for its end.
     ///
     /// # Errors
-    /// When the container does not exist, or the command cannot be started in it.
+    /// When the container does not exist, the command cannot be started in it, or its output is cut off.
     pub async fn exec(&self, task: &str, command: &[&str]) -> Result<CommandOutput, Error> {
         let wish = json!({ "AttachStdout": true, "AttachStderr": true, "Cmd": command });
         let route = ApiPath::new(["containers", task, "exec"]);
         let NewCommand { id } = self.post_for(&route, &wish, None).await?;
         let start = json!({ "Detach": false, "Tty": false }).to_string().into_bytes();
-        let mut line = self.upgrade(&ApiPath::new(["exec", &id, "start"]), Some(start)).await?;
+        let (mut line, _) =
+            self.upgrade(&ApiPath::new(["exec", &id, "start"]), Some(start)).await?;
         let (mut frames, mut output) = (Frames::default(), CommandOutput::default());
         let mut bytes = vec![0; 16 * 1024];
         loop {
@@ -57,8 +58,10 @@ impl Client {
                 printed.extend_from_slice(&frame.payload);
             }
         }
+        frames.end()?;
         let ended: EndedCommand = self.get(&ApiPath::new(["exec", &id, "json"])).await?;
-        output.status = ended.exit_code.context("the command goes on without its output")?;
+        output.status =
+            ended.exit_code.context("the output is incomplete: the command is still running")?;
         Ok(output)
     }
 }

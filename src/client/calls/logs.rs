@@ -94,7 +94,7 @@ impl Client {
     /// What the containers of a service print.
     ///
     /// # Errors
-    /// When the service does not exist.
+    /// When the service does not exist. The stream ends with an error if output is missing, as that of a node that is down.
     pub async fn logs(
         &self,
         service: &str,

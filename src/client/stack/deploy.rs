@@ -16,7 +16,7 @@ use crate::client::observer::Session;
 use crate::client::{ApiPath, ApiRefusal, Client, auth, image, reply};
 use crate::domain::container::RegistryAuth;
 use crate::domain::{ServiceSpec, base64};
-use crate::manifest::{Condition, IMAGE, Stack, StackPayload};
+use crate::manifest::{Condition, IMAGE, NAMESPACE, Stack, StackPayload};
 
 /// Whose registries are asked what a tag stands for now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,7 +110,8 @@ impl PlannedDeploy {
         if plan.to_do().next().is_none() {
             session.out.line(format_args!("{name} is as its files want it"))?;
         }
-        let mut work = DeployRun { options, name, stack, made: BTreeMap::new() };
+        let mut work =
+            DeployRun { options, name, stack, made: BTreeMap::new(), warned: BTreeSet::new() };
         match work.carry_out_all(session, plan).await {
             Err(error) if options.atomic => Err(work.give_up(session, plan, &error).await),
             outcome => outcome,
@@ -126,7 +127,7 @@ async fn present(client: &Client, name: &str, stack: &Stack) -> anyhow::Result<P
         networks: client.get(&ApiPath::new(["networks"])).await?,
         secrets: payloads(client, ObjectKind::Secret, &stack.secrets).await?,
         configs: payloads(client, ObjectKind::Config, &stack.configs).await?,
-        current: BTreeSet::new(),
+        ..Present::default()
     };
     let configs = plan::versions(&present.configs);
     for (file, payload) in &stack.configs {
@@ -148,7 +149,26 @@ async fn present(client: &Client, name: &str, stack: &Stack) -> anyhow::Result<P
             }
         }
     }
+    present.in_use = in_use(client, &present).await?;
     Ok(present)
+}
+
+/// The ids of the stack's earlier versions of secrets and configs that something needs even when there is a new one.
+async fn in_use(client: &Client, present: &Present) -> anyhow::Result<BTreeSet<String>> {
+    let mut ids = BTreeSet::new();
+    for (kind, all) in
+        [(ObjectKind::Secret, &present.secrets), (ObjectKind::Config, &present.configs)]
+    {
+        let own = all.iter().filter(|it| it.spec.labels.contains_key(NAMESPACE));
+        for earlier in own.filter(|it| !present.current.contains(&it.id)) {
+            let route = ApiPath::new([kind.plural(), &earlier.id]).query("users", "true");
+            let found: reply::ApiPayload = client.get(&route).await?;
+            if found.used_by.iter().any(|user| !user.takes_any_replacement) {
+                ids.insert(found.id);
+            }
+        }
+    }
+    Ok(ids)
 }
 
 /// Reads the secrets or configs that the files name, and later versions of them.
@@ -222,6 +242,8 @@ struct DeployRun<'a> {
     stack: &'a Stack,
     /// The ids of the objects that this deploy has created, by kind and name.
     made: BTreeMap<(ObjectKind, String), String>,
+    /// The warnings that were printed, each with the name of its service.
+    warned: BTreeSet<(String, String)>,
 }
 
 impl DeployRun<'_> {
@@ -233,10 +255,27 @@ impl DeployRun<'_> {
         for step in plan.to_do() {
             self.carry_out(session, step).await?;
         }
-        if self.options.detach {
-            return Ok(());
+        if !self.options.detach {
+            follow::stack(session, self.name, &Until::Stable(changed(plan))).await?;
         }
-        follow::stack(session, self.name, &Until::Stable(changed(plan))).await
+        // Nodes may have pulled an image only now, and unchanged services have had no response to carry a warning.
+        let route = ApiPath::new(["services"]).filters(&belongs_to(self.name));
+        let services: Vec<reply::ApiService> = session.client.get(&route).await?;
+        services.into_iter().try_for_each(|it| self.warn(session, &it.spec.name, it.warnings))
+    }
+
+    fn warn(
+        &mut self,
+        session: &mut Session<'_>,
+        service: &str,
+        warnings: Vec<String>,
+    ) -> anyhow::Result<()> {
+        for warning in warnings {
+            if self.warned.insert((service.to_owned(), warning.clone())) {
+                session.out.note(format_args!("{warning}"))?;
+            }
+        }
+        Ok(())
     }
 
     /// Prints why a deploy has failed and undoes its changes. The returned error tells whether that succeeded.
@@ -328,7 +367,7 @@ impl DeployRun<'_> {
     }
 
     async fn put_service(
-        &self,
+        &mut self,
         session: &mut Session<'_>,
         step: &Step,
         mut spec: ServiceSpec,
@@ -351,11 +390,7 @@ impl DeployRun<'_> {
             }
         };
         let put: reply::Updated = session.client.post_for(&route, &spec, auth.as_deref()).await?;
-        put.warnings
-            .iter()
-            .flatten()
-            .try_for_each(|warning| session.out.note(format_args!("{warning}")))?;
-        Ok(())
+        self.warn(session, &spec.name, put.warnings.unwrap_or_default())
     }
 
     /// Writes the ids of secrets and configs that this deploy has created into a spec.

@@ -12,7 +12,7 @@ use super::wild;
 use crate::client::image::tagged;
 use crate::client::reply;
 use crate::domain::container::ConfigReference;
-use crate::domain::route::{ROUTE_PAGE, names_near};
+use crate::domain::payload_reference::PayloadReference;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::versions::Likeness;
 use crate::domain::{ConfigId, Labels, SecretId, ServiceSpec};
@@ -40,6 +40,8 @@ pub(crate) struct Present {
     pub(crate) configs: Vec<reply::ApiPayload>,
     /// The ids of secrets and configs whose content equals that of their files.
     pub(crate) current: BTreeSet<String>,
+    /// The ids of other versions that the daemon knows to be in use, also outside of the stack.
+    pub(crate) in_use: BTreeSet<String>,
 }
 
 /// The kinds of objects, in the order in which a deploy creates them.
@@ -314,7 +316,7 @@ impl KnownObjects<'_> {
         let mut spec = service.spec.clone();
         let present = self.services.get(spec.name.as_str()).copied();
         self.refer(&mut spec, service);
-        self.name_page(&mut spec);
+        spec.name_current_versions(&self.secret_names, &self.config_names);
         let mut notes = Vec::new();
         let template = &mut spec.task_template;
         let companions = template.companions.iter_mut().map(|it| &mut it.container_spec);
@@ -356,15 +358,6 @@ impl KnownObjects<'_> {
             present: present.map(|it| (it.id.clone(), it.version.index)),
             wanted: DesiredObject::Service(Box::new(spec)),
             scaling,
-        }
-    }
-
-    /// Names the version of the config that is the page of the service's routes.
-    fn name_page(&self, spec: &mut ServiceSpec) {
-        let Some(page) = spec.labels.get_mut(ROUTE_PAGE) else { return };
-        let known = names_near(&spec.name, page.trim()).find_map(|it| self.config_names.get(&it));
-        if let Some(known) = known {
-            page.clone_from(known);
         }
     }
 
@@ -427,17 +420,28 @@ fn gone(name: &str, stack: &Stack, present: &Present, leftovers: Leftovers) -> V
     steps.collect()
 }
 
-/// Steps that remove versions of secrets and configs which no service uses, neither in its present spec nor in the previous
-/// one, which a rollback needs.
-fn outdated(steps: &[Step], present: &Present) -> Vec<Step> {
-    let mut used: BTreeSet<String> = BTreeSet::new();
-    for service in &present.services {
-        for spec in [Some(&service.spec), service.previous_spec.as_ref()].into_iter().flatten() {
-            let container = &spec.task_template.container_spec;
-            used.extend(container.secrets.iter().map(|it| it.secret_id.to_string()));
-            used.extend(container.configs.iter().map(|it| it.config_id.to_string()));
+/// The id of the secret or config that a reference means.
+fn referenced(reference: PayloadReference, present: &Present) -> Option<String> {
+    let named = |all: &[reply::ApiPayload], name: &String| {
+        all.iter().find(|it| it.spec.name == *name).map(|it| it.id.clone())
+    };
+    match reference {
+        PayloadReference::ContainerSecret(id) => Some(id.to_string()),
+        PayloadReference::ContainerConfig(id) => Some(id.to_string()),
+        PayloadReference::BackupCredentials { secret, .. } => named(&present.secrets, &secret),
+        PayloadReference::ErrorPage(names) => {
+            names.iter().find_map(|it| named(&present.configs, it))
         }
     }
+}
+
+/// Steps that remove versions of secrets and configs which nothing uses, not even the previous spec of a service, which a
+/// rollback needs.
+fn outdated(steps: &[Step], present: &Present) -> Vec<Step> {
+    let specs = present.services.iter().flat_map(|it| [Some(&it.spec), it.previous_spec.as_ref()]);
+    let references = specs.flatten().flat_map(ServiceSpec::payload_references);
+    let mut used = present.in_use.clone();
+    used.extend(references.filter_map(|reference| referenced(reference, present)));
     // The versions that services get from now on, by the name of the first one.
     let mut next: BTreeMap<(ObjectKind, String), BTreeSet<&str>> = BTreeMap::new();
     for step in steps.iter().filter(|it| matches!(it.kind, ObjectKind::Secret | ObjectKind::Config))

@@ -363,3 +363,31 @@ fn a_wrong_route_refuses_the_whole_stack() {
     let said = plan("t", &files, &Present::default(), Leftovers::Kept).unwrap_err().to_string();
     assert!(said.starts_with("service web: the label swarm.route: a.test:80"), "{said}");
 }
+
+#[test]
+fn labels_name_the_new_version_and_the_old_one_stays_while_anything_needs_it() {
+    let text = "
+services: {db: {image: postgres, volumes: ['data:/data']}}
+volumes: {data: {labels: {swarm.backup.schedule: '0 3 * * *', swarm.backup.to: 's3://b', swarm.backup.credentials: t_keys}}}";
+    let mut files = stack(text);
+    let payload = manifest::StackPayload {
+        data: b"new".to_vec(),
+        labels: [(manifest::NAMESPACE.to_owned(), "t".to_owned())].into(),
+        template_driver: None,
+    };
+    let old = json!({"ID": id(9), "Spec": {"Name": "t_keys", "Labels": payload.labels}});
+    files.secrets.insert("t_keys".to_owned(), Some(payload));
+    let mut present = Present::default();
+    present.secrets.push(serde_json::from_value(old).unwrap());
+    let removes = |present: &Present| {
+        decide(&files, present).to_do().any(|step| step.action == PlanAction::Remove)
+    };
+    assert!(removes(&present), "nothing uses it");
+    assert!(!removes(&Present { in_use: [id(9)].into(), ..present.clone() }));
+    let spec = files.services["db"].spec.clone();
+    present.services.push(reply::ApiService { spec, ..Default::default() });
+    assert!(!removes(&present), "a rollback needs it");
+    let plan = decide(&files, &present);
+    let DesiredObject::Service(spec) = &plan.steps.last().unwrap().wanted else { panic!() };
+    assert!(serde_json::to_string(spec).unwrap().contains(r#"credentials":"t_keys-2""#));
+}

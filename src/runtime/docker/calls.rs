@@ -131,6 +131,21 @@ impl Runtime for DockerRuntime {
         Box::pin(self.images_of_tasks(names))
     }
 
+    fn image_volumes<'a>(
+        &'a self,
+        image: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeSet<String>, Error>> {
+        Box::pin(self.declared_volumes(image))
+    }
+
+    fn data_root(&self) -> BoxFuture<'_, Result<Option<PathBuf>, Error>> {
+        Box::pin(async move {
+            let info =
+                self.call(Act::Ask, QUICK, |docker| async move { docker.info().await }).await?;
+            Ok(info.docker_root_dir.map(PathBuf::from))
+        })
+    }
+
     fn watch_images(self: Arc<Self>) -> mpsc::Receiver<()> {
         stream::watch_images(self)
     }

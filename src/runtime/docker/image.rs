@@ -9,6 +9,7 @@ use http_body_util::Empty;
 use super::version::prefix;
 use super::{Act, DockerRuntime, QUICK};
 use crate::domain::container::RegistryAuth;
+use crate::domain::image_volume::declared_volumes;
 use crate::domain::node::Platform;
 use crate::domain::url;
 use crate::runtime::platform::{self, DescribedImage, Stored};
@@ -81,6 +82,15 @@ impl DockerRuntime {
         match self.describe(name).await {
             Ok(image) => Ok(image.id),
             Err(Error::NoImage(_) | Error::Missing) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The paths that an image declares as `VOLUME`s; none if the engine has no such image.
+    pub(super) async fn declared_volumes(&self, name: &str) -> Result<BTreeSet<String>, Error> {
+        match self.describe(name).await {
+            Ok(image) => Ok(declared_volumes(&image.config)),
+            Err(Error::NoImage(_) | Error::Missing) => Ok(BTreeSet::new()),
             Err(error) => Err(error),
         }
     }

@@ -1,0 +1,228 @@
+//! The exec sessions that pass through this daemon: on which node each runs, and whether its output was cut off.
+//!
+//! A raw connection has only one kind of end. Docker's clients therefore ask for the exit code afterwards, and the engine
+//! answers 0 for a command that still runs, or that has finished without a reader. So that request fails here unless the
+//! output was relayed to its end.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use axum::body::{Body, Bytes};
+use axum::response::Response;
+use http::{Method, Request, StatusCode, response};
+use serde::Deserialize;
+
+use super::error::Error;
+use super::router::split_prefix;
+use crate::app::Caller;
+use crate::domain::NodeId;
+
+/// The most sessions that are remembered; the oldest one without an open stream makes room.
+const SESSIONS_MAX: usize = 4096;
+/// The longest description of a session that is read, in bytes.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+/// The sessions by their ids. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ExecSessions(Arc<Mutex<SessionTable>>);
+
+#[derive(Debug, Default)]
+struct SessionTable {
+    sessions: BTreeMap<String, ExecSession>,
+    next_sequence: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ExecSession {
+    /// The node of the container; `None` for this one.
+    node: Option<NodeId>,
+    stream: ExecStreamState,
+    sequence: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ExecStreamState {
+    /// Not started, detached, or closed in order.
+    Closed,
+    Open,
+    Interrupted,
+}
+
+/// A request that concerns an exec session.
+#[derive(Debug)]
+pub(super) enum ExecRequest {
+    Create,
+    Inspect(String),
+    Other,
+}
+
+/// A response extension: the other node whose engine has answered for a task's container.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TaskNode(pub(super) NodeId);
+
+/// A request extension: the session whose stream the request opens.
+#[derive(Clone, Debug)]
+pub(super) struct ExecStart {
+    sessions: ExecSessions,
+    id: String,
+}
+
+/// An open stream of a session. It counts as interrupted when it is dropped without [`Self::close`].
+#[derive(Debug)]
+pub(super) struct ExecStreamGuard {
+    start: ExecStart,
+    outcome: ExecStreamState,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct ExecResponse {
+    id: String,
+    open_stdout: bool,
+    open_stderr: bool,
+}
+
+impl ExecSessions {
+    fn lock(&self) -> MutexGuard<'_, SessionTable> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn get(&self, id: &str) -> Option<ExecSession> {
+        self.lock().sessions.get(id).copied()
+    }
+
+    /// The node of a session that runs on another one.
+    pub(super) fn node(&self, id: &str) -> Option<NodeId> {
+        self.get(id)?.node
+    }
+
+    fn update(&self, id: &str, change: impl FnOnce(&mut ExecSession)) {
+        let SessionTable { sessions, next_sequence } = &mut *self.lock();
+        if sessions.len() >= SESSIONS_MAX && !sessions.contains_key(id) {
+            let rank = |it: &ExecSession| (it.stream == ExecStreamState::Open, it.sequence);
+            let oldest = sessions.iter().min_by_key(|(_, session)| rank(session));
+            if let Some(oldest) = oldest.map(|(id, _)| id.clone()) {
+                sessions.remove(&oldest);
+            }
+        }
+        let new = ExecSession { node: None, stream: ExecStreamState::Closed, sequence: 0 };
+        let session = sessions.entry(id.to_owned()).or_insert(new);
+        session.sequence = *next_sequence;
+        *next_sequence += 1;
+        change(session);
+    }
+
+    /// Looks at a request before it goes to an engine.
+    ///
+    /// # Errors
+    /// When it asks for the exit code of a session whose stream was interrupted.
+    pub(super) fn before(&self, request: &mut Request<Body>) -> Result<ExecRequest, Error> {
+        let path = request.uri().path().to_owned();
+        let path = split_prefix(&path).map_or(&*path, |(_, rest)| rest);
+        let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
+        match (request.method(), parts.as_slice()) {
+            (&Method::POST, ["containers", .., "exec"]) => Ok(ExecRequest::Create),
+            (&Method::POST, ["exec", id, "start"]) => {
+                let start = ExecStart { sessions: self.clone(), id: (*id).to_owned() };
+                request.extensions_mut().insert(start);
+                Ok(ExecRequest::Other)
+            }
+            (&Method::GET, ["exec", id, "json"]) => {
+                Caller::of(request.extensions()).reaches_engines()?;
+                match self.get(id).map(|session| session.stream) {
+                    Some(ExecStreamState::Interrupted) => {
+                        Err(interrupted("the connection to the container's node was lost"))
+                    }
+                    Some(ExecStreamState::Closed | ExecStreamState::Open) | None => {
+                        Ok(ExecRequest::Inspect((*id).to_owned()))
+                    }
+                }
+            }
+            _ => Ok(ExecRequest::Other),
+        }
+    }
+
+    /// Looks at the engine's response.
+    ///
+    /// # Errors
+    /// When it has the exit code of a session whose output an earlier process of this daemon relayed.
+    pub(super) async fn after(
+        &self,
+        request: ExecRequest,
+        response: Response,
+    ) -> Result<Response, Error> {
+        match request {
+            ExecRequest::Create if response.status().is_success() => {
+                let (parts, bytes, created) = read(response).await?;
+                let node = parts.extensions.get::<TaskNode>().map(|it| it.0);
+                self.update(&created.id, |session| session.node = node);
+                Ok(Response::from_parts(parts, Body::from(bytes)))
+            }
+            ExecRequest::Inspect(id) if self.get(&id).is_none() => {
+                let (parts, bytes, session) = read(response).await?;
+                if session.open_stdout || session.open_stderr {
+                    return Err(interrupted("the swarm daemon has restarted since it began"));
+                }
+                Ok(Response::from_parts(parts, Body::from(bytes)))
+            }
+            ExecRequest::Create | ExecRequest::Inspect(_) | ExecRequest::Other => Ok(response),
+        }
+    }
+}
+
+impl ExecStart {
+    /// Records that the engine has opened the stream.
+    pub(super) fn open(self) -> ExecStreamGuard {
+        self.sessions.update(&self.id, |session| session.stream = ExecStreamState::Open);
+        ExecStreamGuard { start: self, outcome: ExecStreamState::Interrupted }
+    }
+}
+
+impl ExecStreamGuard {
+    /// Records that the engine or the client has closed the stream in order.
+    pub(super) fn close(mut self) {
+        self.outcome = ExecStreamState::Closed;
+    }
+}
+
+impl Drop for ExecStreamGuard {
+    fn drop(&mut self) {
+        self.start.sessions.update(&self.start.id, |session| session.stream = self.outcome);
+    }
+}
+
+async fn read(response: Response) -> Result<(response::Parts, Bytes, ExecResponse), Error> {
+    let (parts, body) = response.into_parts();
+    let bytes = axum::body::to_bytes(body, RESPONSE_BYTES_MAX).await;
+    let bytes = bytes.map_err(|error| Error::bad_gateway(&error))?;
+    let parsed = serde_json::from_slice(&bytes).unwrap_or_default();
+    Ok((parts, bytes, parsed))
+}
+
+fn interrupted(cause: &str) -> Error {
+    let text = format!(
+        "the command's input and output may be incomplete: {cause}; check whether it still runs in the container, then run it again"
+    );
+    Error::new(StatusCode::BAD_GATEWAY, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn start(sessions: &ExecSessions, id: &str) -> ExecStreamGuard {
+        ExecStart { sessions: sessions.clone(), id: id.to_owned() }.open()
+    }
+
+    #[test]
+    fn a_long_session_outlives_many_short_ones() {
+        let sessions = ExecSessions::default();
+        let long = start(&sessions, "0");
+        (1..=SESSIONS_MAX).for_each(|number| start(&sessions, &number.to_string()).close());
+        let state = |id| sessions.get(id).map(|it| it.stream);
+        assert_eq!(state("0"), Some(ExecStreamState::Open));
+        assert_eq!((state("1"), state("2")), (None, Some(ExecStreamState::Closed)));
+        drop(long);
+        assert_eq!(state("0"), Some(ExecStreamState::Interrupted));
+    }
+}

@@ -1,0 +1,50 @@
+//! Relays an upgraded connection (exec, attach) between a client and an engine.
+
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::exec_sessions::ExecStreamGuard;
+
+/// The most bytes that are copied at a time.
+const CHUNK: usize = 32 << 10;
+
+/// Copies in both directions until the output has ended and the client has closed its side. The outcome of an exec session
+/// is recorded before its client sees the end, as the client asks for the exit code next.
+pub(super) async fn relay(client: OnUpgrade, engine: OnUpgrade, exec: Option<ExecStreamGuard>) {
+    let (client, engine) = match tokio::try_join!(client, engine) {
+        Ok(both) => both,
+        Err(error) => return tracing::debug!(%error, "a connection could not be upgraded"),
+    };
+    let (mut from_client, mut to_client) = tokio::io::split(TokioIo::new(client));
+    let (mut from_engine, mut to_engine) = tokio::io::split(TokioIo::new(engine));
+    let input = async {
+        // A command need not read its input, and its output counts all the same.
+        tokio::io::copy(&mut from_client, &mut to_engine).await.ok();
+        to_engine.shutdown().await.ok();
+        Ok(())
+    };
+    let output = async {
+        let mut chunk = vec![0; CHUNK];
+        let delivered = loop {
+            let length = from_engine.read(&mut chunk).await?;
+            let written = async {
+                to_client.write_all(&chunk[..length]).await?;
+                to_client.flush().await
+            };
+            let written = written.await;
+            if length == 0 || written.is_err() {
+                break written;
+            }
+        };
+        // A client that hangs up early knows that it has not read everything, and may still want the exit code.
+        if let Some(exec) = exec {
+            exec.close();
+        }
+        delivered?;
+        to_client.shutdown().await
+    };
+    if let Err(error) = tokio::try_join!(output, input) {
+        tracing::debug!(%error, "an upgraded connection ended early");
+    }
+}

@@ -1,0 +1,22 @@
+//! A streamed response body that can fail, so that clients do not take a part for the whole.
+
+use axum::body::{Body, Bytes};
+use futures::{Stream, StreamExt as _};
+
+/// Why a stream ends before it is complete.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct IncompleteStream(pub(super) &'static str);
+
+/// A chunked body. After an error the connection is closed without the last chunk, which every HTTP client reports.
+pub(super) fn body(
+    chunks: impl Stream<Item = Result<Bytes, IncompleteStream>> + Send + 'static,
+) -> Body {
+    Body::from_stream(chunks.then(|chunk| async {
+        if chunk.is_err() {
+            // hyper discards what it has buffered at an error, and flushes while the body is pending.
+            tokio::task::yield_now().await;
+        }
+        chunk
+    }))
+}

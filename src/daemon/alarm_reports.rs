@@ -1,0 +1,71 @@
+//! Measures this node's disks, and tells the managers of the alarms that only this node can see.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::node::NodeHandle;
+use crate::domain::node::ReportedAlarm;
+use crate::env::Machine;
+use crate::health::{self, DataDisk, Facts};
+use crate::raft::Store;
+
+/// The time between two checks.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// After how many checks the same alarms get their current texts. Those have numbers, and each change is a write to the log.
+const CHECKS_PER_TEXT_REFRESH: u64 = 20;
+
+/// Reports for as long as the daemon runs.
+pub(super) async fn report(node: NodeHandle) {
+    let clock = &node.inner.env.clock;
+    let mut reported: Vec<ReportedAlarm> = Vec::new();
+    for check in 0.. {
+        clock.sleep(clock.rest(POLL_INTERVAL)).await;
+        let local = node.gather().local;
+        let view = node.inner.store.borrow().as_ref().map(Store::view);
+        let facts = Facts { now: clock.now(), local: &local, state: view.as_deref() };
+        let alarms = health::alarms_to_report(&facts);
+        let key = |it: &ReportedAlarm| (it.name.clone(), it.subject.clone());
+        if check % CHECKS_PER_TEXT_REFRESH == 0
+            || alarms.iter().map(key).ne(reported.iter().map(key))
+        {
+            reported = alarms;
+        }
+        if let Some(agent) = &node.inner.parts.borrow().agent {
+            agent.report_alarms(reported.clone());
+        }
+    }
+}
+
+/// Measures for as long as the daemon runs; apart from the reports, since an engine or a file system may hang.
+pub(super) async fn measure_disks(node: NodeHandle) {
+    let inner = &node.inner;
+    let mut engine_root = None;
+    loop {
+        inner.env.clock.sleep(inner.env.clock.rest(POLL_INTERVAL)).await;
+        let Some(agent) = inner.parts.borrow().agent.clone() else { continue };
+        if engine_root.is_none() {
+            engine_root = agent.engine_data_root().await;
+        }
+        // Volumes often have a disk of their own.
+        let of_engine = engine_root.iter().flat_map(|root| [root.clone(), root.join("volumes")]);
+        let directories: Vec<_> = of_engine.chain([inner.settings.state_dir.clone()]).collect();
+        let machine = Arc::clone(&inner.env.machine);
+        let fullest = inner.scope.blocking(move || least_free(&*machine, &directories)).await;
+        // Nobody waits for this value, and those who wait for the parts need not wake.
+        inner.parts.send_if_modified(|parts| {
+            parts.data_disk = fullest.flatten();
+            false
+        });
+    }
+}
+
+fn least_free(machine: &dyn Machine, directories: &[PathBuf]) -> Option<DataDisk> {
+    let measure = |directory: &PathBuf| {
+        let path = directory.to_str()?.to_owned();
+        // Some file systems report no size at all.
+        let (_, free) = machine.disk(&path).filter(|(size, _)| *size > 0)?;
+        Some(DataDisk { path, free })
+    };
+    directories.iter().filter_map(measure).min_by_key(|disk| disk.free)
+}

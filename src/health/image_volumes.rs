@@ -1,0 +1,33 @@
+//! Services that lose data to a `VOLUME` of their image, by what the nodes report of the images.
+
+use super::alarm::{Alarm, Name};
+use crate::domain::ServiceSpec;
+use crate::domain::image_volume::ImageVolumes;
+use crate::state::State;
+
+/// What nodes have reported of the images of a spec.
+#[must_use]
+pub fn reported_image_volumes(state: &State, spec: &ServiceSpec) -> ImageVolumes {
+    let mut known = ImageVolumes::new();
+    for image in spec.images_with_persistent_mounts() {
+        let nodes = state.nodes.values().filter_map(|node| node.description.as_ref());
+        for paths in nodes.filter_map(|node| node.image_volumes.get(image)) {
+            known.entry(image.to_owned()).or_default().extend(paths.iter().cloned());
+        }
+    }
+    known
+}
+
+/// The warnings for a spec, by what nodes have reported.
+#[must_use]
+pub fn image_volume_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    spec.image_volume_warnings(&reported_image_volumes(state, spec))
+}
+
+pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
+    state.services_of_users().filter_map(|service| {
+        let text = image_volume_warnings(state, state.current_spec(service)?).join("; ");
+        let subject = (!text.is_empty()).then(|| service.name.clone())?;
+        Some(Alarm { name: Name::ImageVolume, subject, text })
+    })
+}

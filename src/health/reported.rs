@@ -1,0 +1,97 @@
+//! Alarms that only one node can see, on their way to all managers: the node puts them into its description.
+
+use super::alarm::{Alarm, Name, local_alarms};
+use super::facts::{Facts, name_of};
+use crate::domain::Node;
+use crate::domain::node::{Reachability, ReportedAlarm};
+
+/// The alarms that endanger data or the node's membership, and that the replicated state does not show by itself.
+const REPORTED: [Name; 6] = [
+    Name::NodeBroken,
+    Name::DiskFull,
+    Name::IdentityTwice,
+    Name::CertificateExpiring,
+    Name::DiskLow,
+    Name::BackupOverdue,
+];
+
+/// The conditions that this node reports. Each manager decides by itself when they have held for long enough.
+#[must_use]
+pub fn alarms_to_report(facts: &Facts<'_>) -> Vec<ReportedAlarm> {
+    let found = local_alarms(facts).into_iter().filter(|alarm| REPORTED.contains(&alarm.name));
+    let report = |Alarm { name, subject, text }| {
+        let subject = if name == Name::IdentityTwice { subject } else { String::new() };
+        ReportedAlarm { name: name.as_str().to_owned(), subject, text }
+    };
+    found.map(report).collect()
+}
+
+/// The alarms that a node has reported. Those of a node that is down are out of date, and it has an alarm of its own.
+pub(super) fn of_node(node: &Node) -> impl Iterator<Item = Alarm> {
+    let is_current = node.status.reachability == Reachability::Reachable;
+    let described = node.description.iter().filter(move |_| is_current);
+    described.flat_map(|it| &it.alarms).filter_map(|reported| {
+        let name = REPORTED.into_iter().find(|name| name.as_str() == reported.name)?;
+        // Only a leader knows anything about other nodes.
+        let subject = match name {
+            Name::IdentityTwice => node.manager.map(|_| reported.subject.clone())?,
+            _ => name_of(node),
+        };
+        Some(Alarm { name, subject, text: reported.text.clone() })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::Timestamp;
+    use crate::health::alerts::{UsageSample, Watch};
+    use crate::health::{DataDisk, OwnFacts, alarms};
+    use crate::state::fixtures::{commit, node, node_id, put, small};
+    use crate::state::{Expect, State};
+
+    /// A cluster whose worker `n2` has reported the alarms of these facts.
+    fn reported_by_worker(local: &OwnFacts, reachability: Reachability) -> State {
+        let (mut state, mut worker) = (small(), node(2));
+        let reports = alarms_to_report(&Facts { now: Timestamp(0), local, state: None });
+        worker.description.as_mut().unwrap().alarms = reports;
+        worker.status.reachability = reachability;
+        commit(&mut state, vec![put(worker, Expect::Any)]).0.unwrap();
+        state
+    }
+
+    fn seen_by_manager(state: &State) -> Vec<String> {
+        let local = OwnFacts { node: Some(node_id(1)), ..OwnFacts::default() };
+        let found = alarms(&Facts { now: state.clock, local: &local, state: Some(state) });
+        found.iter().map(|it| format!("{}/{}", it.name.as_str(), it.subject)).collect()
+    }
+
+    fn full_disk() -> OwnFacts {
+        let data_disk = Some(DataDisk { path: "/var/lib/docker".to_owned(), free: 0 });
+        OwnFacts { data_disk, ..OwnFacts::default() }
+    }
+
+    #[test]
+    fn managers_show_what_a_node_reports_of_itself_while_it_is_up() {
+        let local = OwnFacts {
+            backup_overdue: Some("none since Monday".to_owned()),
+            has_clock_stepped: true,
+            contested: [node_id(3)].into(),
+            ..full_disk()
+        };
+        let up = reported_by_worker(&local, Reachability::Reachable);
+        assert_eq!(seen_by_manager(&up), ["disk-full/n2", "backup-overdue/n2"]);
+        let down = reported_by_worker(&local, Reachability::Unreachable);
+        assert_eq!(seen_by_manager(&down), ["node-down/n2"]);
+    }
+
+    #[test]
+    fn a_full_disk_fires_the_disk_alert_without_a_measurement() {
+        let state = reported_by_worker(&full_disk(), Reachability::Reachable);
+        let (mut watch, usage) = (Watch::default(), UsageSample::default());
+        assert_eq!(watch.judge(&state, &usage, Timestamp(0)), []);
+        let firing = watch.judge(&state, &usage, Timestamp(3_600_000_000_000));
+        let fired: Vec<_> = firing.iter().map(|it| (&*it.cause.alert, &*it.name)).collect();
+        assert_eq!(fired, [("disk", "n2")]);
+    }
+}

@@ -1,0 +1,190 @@
+//! Derived: who uses a secret or config, by any reference in a spec, a label or the cluster's settings.
+//!
+//! `apply` guards only the references by id, which managers of all releases must judge alike. The others are policy, which the
+//! use cases ask here.
+
+use std::fmt;
+
+use super::State;
+use crate::domain::certificate::{ACME_SERVER, AcmeNote, AcmeSecret, SiteCertificate};
+use crate::domain::payload_reference::PayloadReference;
+use crate::domain::{Config, Secret, Timestamp};
+
+/// Something that stops working when a secret or config is removed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PayloadUser {
+    /// The containers of the service of this name.
+    Containers(String),
+    /// The scheduled backups of a volume.
+    Backups {
+        /// The service that mounts it.
+        service: String,
+        /// The volume.
+        volume: String,
+    },
+    /// The routes of the service of this name, as their error page.
+    ErrorPage(String),
+    /// All routes, as their error page.
+    DefaultErrorPage,
+    /// A host of a route, which has no other valid certificate.
+    Certificate(String),
+    /// The DNS challenges of certificate orders.
+    AcmeDns,
+    /// The external account binding at the certificate authority.
+    AcmeBinding,
+    /// The account at the certificate authority.
+    AcmeAccount,
+}
+
+impl PayloadUser {
+    /// Whether another secret can take over without a change of the user.
+    #[must_use]
+    pub const fn takes_any_replacement(&self) -> bool {
+        matches!(self, Self::Certificate(_))
+    }
+}
+
+/// The user, and how to release the secret or config from it.
+impl fmt::Display for PayloadUser {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Containers(service) => write!(f, "service {service} (`swarm service update`)"),
+            Self::Backups { service, volume } => write!(
+                f,
+                "the backups of volume {volume} of service {service} (label swarm.backup.credentials)"
+            ),
+            Self::ErrorPage(service) => {
+                write!(f, "the error page of service {service} (label swarm.route.page)")
+            }
+            Self::DefaultErrorPage => {
+                f.write_str("the default error page of routes (`swarm update --front-page`)")
+            }
+            Self::Certificate(host) => {
+                write!(f, "the route for {host} (it has no other valid certificate)")
+            }
+            Self::AcmeDns => {
+                f.write_str("the orders of certificates (`swarm update --acme-dns-secret`)")
+            }
+            Self::AcmeBinding => {
+                f.write_str("the orders of certificates (`swarm update --acme-eab-secret`)")
+            }
+            Self::AcmeAccount => {
+                f.write_str("the renewal of certificates (it is the account at their CA)")
+            }
+        }
+    }
+}
+
+impl State {
+    /// Who uses a secret now.
+    #[must_use]
+    pub fn users_of_secret(&self, secret: &Secret, now: Timestamp) -> Vec<PayloadUser> {
+        let is_named = |name: &str| self.secrets_named(name).is_some_and(|it| it.id == secret.id);
+        let mut users = self.service_users(|service, reference| match reference {
+            PayloadReference::ContainerSecret(id) => {
+                (id == secret.id).then(|| PayloadUser::Containers(service.to_owned()))
+            }
+            PayloadReference::BackupCredentials { volume, secret } => is_named(&secret)
+                .then(|| PayloadUser::Backups { service: service.to_owned(), volume }),
+            PayloadReference::ContainerConfig(_) | PayloadReference::ErrorPage(_) => None,
+        });
+        let acme = self.cluster.as_ref().and_then(|it| it.spec.acme.clone()).unwrap_or_default();
+        users.extend(acme.secrets().filter(|(name, _)| is_named(name)).map(
+            |(_, kind)| match kind {
+                AcmeSecret::UpdateKey | AcmeSecret::Variables => PayloadUser::AcmeDns,
+                AcmeSecret::AccountKey => PayloadUser::AcmeBinding,
+            },
+        ));
+        let is_account = AcmeNote::of(secret) == Some(AcmeNote::Account)
+            && secret.spec.labels.get(ACME_SERVER).is_some_and(|it| it == acme.directory());
+        users.extend((is_account && !acme.off).then_some(PayloadUser::AcmeAccount));
+        users
+            .extend(self.hosts_depending_on(secret, now).into_iter().map(PayloadUser::Certificate));
+        users.sort();
+        users.dedup();
+        users
+    }
+
+    /// Who uses a config now.
+    #[must_use]
+    pub fn users_of_config(&self, config: &Config) -> Vec<PayloadUser> {
+        let is_first_of = |names: &[String]| {
+            let first = names.iter().find_map(|name| self.configs_named(name));
+            first.is_some_and(|it| it.id == config.id)
+        };
+        let mut users = self.service_users(|service, reference| match reference {
+            PayloadReference::ContainerConfig(id) => {
+                (id == config.id).then(|| PayloadUser::Containers(service.to_owned()))
+            }
+            PayloadReference::ErrorPage(names) => {
+                is_first_of(&names).then(|| PayloadUser::ErrorPage(service.to_owned()))
+            }
+            PayloadReference::ContainerSecret(_) | PayloadReference::BackupCredentials { .. } => {
+                None
+            }
+        });
+        let front = self.cluster.as_ref().and_then(|it| it.spec.front.as_ref());
+        let is_default = front.is_some_and(|it| is_first_of(std::slice::from_ref(&it.page)));
+        users.extend(is_default.then_some(PayloadUser::DefaultErrorPage));
+        users.sort();
+        users.dedup();
+        users
+    }
+
+    /// The users among the current specs. Services that are being removed use nothing, so that a stack goes in one run.
+    fn service_users(
+        &self,
+        user: impl Fn(&str, PayloadReference) -> Option<PayloadUser>,
+    ) -> Vec<PayloadUser> {
+        let mut users = Vec::new();
+        for service in self.services.values().filter(|service| !service.removing) {
+            let Some(spec) = self.current_spec(service) else { continue };
+            users.extend(spec.payload_references().filter_map(|it| user(&service.name, it)));
+        }
+        users
+    }
+
+    /// The hosts of routes for which a secret holds the only valid certificate.
+    fn hosts_depending_on(&self, secret: &Secret, now: Timestamp) -> Vec<String> {
+        let valid = |secret: &Secret| SiteCertificate::of(secret).filter(|it| it.is_valid(now));
+        let Some(own) = valid(secret) else { return Vec::new() };
+        let others = self.secrets.values().filter(|it| it.id != secret.id);
+        let others: Vec<_> = others.filter_map(|it| valid(it)).collect();
+        let hosts = self.routes().routes.into_iter().flat_map(|route| route.names);
+        hosts.filter(|host| own.covers(host) && !others.iter().any(|it| it.covers(host))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::domain::certificate::CERTIFICATE;
+    use crate::domain::secret::Sensitive;
+    use crate::state::Expect;
+    use crate::state::fixtures::{commit, create, put, secret, service, small, version};
+
+    #[test]
+    fn a_certificate_is_in_use_while_a_route_has_no_other_valid_one() {
+        let certificate = |number| {
+            let mut secret = secret(number);
+            secret.spec.labels.insert(CERTIFICATE.to_owned(), "own".to_owned());
+            secret.data = Sensitive::new(include_bytes!("../domain/certificate/shop.pem"));
+            secret
+        };
+        let site = SiteCertificate::of(&certificate(1)).unwrap();
+        let host = site.names[0].clone();
+        let mut state = small();
+        commit(&mut state, vec![create(certificate(1))]).0.unwrap();
+        assert_eq!(state.users_of_secret(&certificate(1), site.from), []);
+        let spec = json!({"Name": "web1", "Labels": {"swarm.route": format!("https://{host}")}});
+        let routed = version(1, 2, serde_json::from_value(spec).unwrap());
+        commit(&mut state, vec![put(service(1, 2), Expect::Any), create(routed)]).0.unwrap();
+        let users = state.users_of_secret(&certificate(1), site.from);
+        assert_eq!(users, [PayloadUser::Certificate(host)]);
+        assert_eq!(state.users_of_secret(&certificate(1), site.until), [], "it has expired");
+        commit(&mut state, vec![create(certificate(2))]).0.unwrap();
+        assert_eq!(state.users_of_secret(&certificate(1), site.from), []);
+    }
+}
