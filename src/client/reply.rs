@@ -191,6 +191,8 @@ pub(crate) struct ApiService {
     pub(crate) newer_image: bool,
     /// The ids of the only nodes on which a global service runs, as it reads a volume whose current copies are there.
     pub(crate) data_nodes: Option<Vec<String>>,
+    /// What the nodes have found out about the service since they have its images.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl ApiService {
@@ -390,6 +392,16 @@ pub(crate) struct ApiPayload {
     pub(crate) created_at: String,
     pub(crate) updated_at: String,
     pub(crate) spec: PayloadSpec,
+    /// Only in the response to `?users=true`.
+    pub(crate) used_by: Vec<ApiPayloadUser>,
+}
+
+/// Something that uses a secret or config.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct ApiPayloadUser {
+    /// Whether a new version takes over by itself, as a certificate does.
+    pub(crate) takes_any_replacement: bool,
 }
 
 /// One line of `/events`.

@@ -45,6 +45,10 @@ pub(in crate::api) fn service(state: &State, service: &Service) -> Value {
     if let Some(nodes) = state.current_spec(service).and_then(|spec| state.data_nodes(spec)) {
         put(&mut members, "DataNodes", nodes.iter().map(ToString::to_string).collect());
     }
+    let warnings = state.current_spec(service).map(|it| health::image_volume_warnings(state, it));
+    if let Some(warnings) = warnings.filter(|all| !all.is_empty()) {
+        put(&mut members, "Warnings", warnings.into());
+    }
     if service.is_external() {
         put(&mut members, "Instances", instances::shown(service));
     }

@@ -11,8 +11,11 @@ mod logins;
 mod network_rules;
 mod networks;
 mod objects;
+mod payload_users;
 mod policy;
 mod serving;
+#[path = "../../../tests/support/skip.rs"]
+mod skip;
 mod streams;
 mod swarm;
 mod usage;

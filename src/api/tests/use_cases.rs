@@ -19,6 +19,10 @@ impl LocalEngine for EmptyEngine {
     fn image_id<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<String>> {
         Box::pin(async { None })
     }
+
+    fn image_volumes<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<BTreeSet<String>>> {
+        Box::pin(async { None })
+    }
 }
 
 impl ImageStores for EmptyEngine {

@@ -584,6 +584,7 @@ pub(super) fn change() -> impl Strategy<Value = Change> {
 fn endpoints() -> impl Strategy<Value = EndpointSet> {
     let endpoint = (task_id(), slot(), node_id(), addr(), any::<bool>(), option::of(1..u16::MAX));
     let endpoint = endpoint.prop_map(|(task, slot, node, addr, serving, port)| Endpoint {
+        unconfirmed: !serving && port.is_some(),
         task,
         slot,
         node,
