@@ -16,7 +16,7 @@ use crate::wire::node::VolumeFrame;
 use crate::wire::node::volume_frame::Kind as Frame;
 
 /// Exchanges two directories in one step, which outlasts a power cut.
-fn swap(one: &Path, other: &Path) -> Result<(), Failure> {
+pub(super) fn swap(one: &Path, other: &Path) -> Result<(), Failure> {
     let swap = || -> io::Result<()> {
         renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE)?;
         [one, other].iter().filter_map(|it| it.parent()).try_for_each(files::sync_dir)
@@ -69,8 +69,8 @@ impl VolumeCopier {
         exchanged
     }
 
-    /// Moves the data in a directory into a new volume, and leaves the directory empty. Returns the volume's name; `None` if there
-    /// was no data.
+    /// Moves the data in a directory into a new volume, and leaves the directory empty. Returns the volume's name; `None` if
+    /// there was no data.
     pub(super) async fn keep_aside(
         &self,
         volume: &str,

@@ -69,12 +69,7 @@ impl VolumeCopier {
     async fn restore_source(&self, wanted: &VolumeRestore) -> Result<RestoreSource, Failure> {
         let file = &wanted.file;
         if !file.contains('/') {
-            let tree = self.tree_of(file).await?;
-            if marker::read(&tree.root) == Some(CopyMarker::INCOMPLETE) {
-                return Err(format!(
-                    "volume {file} is an incomplete copy: restore a backup instead"
-                ));
-            }
+            let tree = self.complete_tree_of(file).await?;
             return Ok(RestoreSource::Snapshot(file.clone(), tree));
         }
         let found = self.find_backup(wanted, BackupKind::Files).await?;
@@ -98,6 +93,11 @@ impl VolumeCopier {
         if known.is_none() {
             // A task that waits for its missing volume must not start on this empty one.
             marker::write(&root, CopyMarker::INCOMPLETE).map_err(LineError::Refused)?;
+        }
+        let former = root.with_file_name(RESTORED);
+        if marker::read(&former).is_some() {
+            // An earlier restore was interrupted after its exchange: only former data has a marker there.
+            self.keep_aside(volume, &former).await.map_err(LineError::Refused)?;
         }
         let scratch = ScratchUse::Restore.directory(&root);
         let unpacked = self.unpack(VolumeTree { root: scratch.clone(), owner }, source).await;

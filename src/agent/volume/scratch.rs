@@ -26,7 +26,7 @@ const SHORT: Duration = Duration::from_secs(5);
 pub(super) enum ScratchUse {
     /// The copy from which a backup is packed.
     Backup,
-    /// A backup that is being unpacked.
+    /// A backup that is being unpacked, or a snapshot that is being copied.
     Restore,
 }
 

@@ -1,10 +1,15 @@
 //! A copy of a volume on the same node, as a volume of its own.
 
+use std::path::Path;
+
 use bytes::Bytes;
 
+use super::exchange::swap;
+use super::scratch::ScratchUse;
 use super::tree::{Failure, VolumeTree};
-use super::{VolumeCopier, encoded, refused};
+use super::{VolumeCopier, encoded, marker, refused};
 use crate::domain::Labels;
+use crate::domain::volume_copy::CopyMarker;
 use crate::transport::{Line, LineError};
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeArchive, VolumeSnapshot};
@@ -21,14 +26,14 @@ impl VolumeCopier {
     ) -> Result<(), LineError> {
         let VolumeSnapshot { volume, name } = wanted;
         line.to.send(Bytes::new()).await?;
-        let tree = self.tree_of(&volume).await.map_err(LineError::Refused)?;
+        let tree = self.complete_tree_of(&volume).await.map_err(LineError::Refused)?;
         if self.runtime.volume_dir(&name).await.map_err(refused)?.is_some() {
             let text = format!("there is a volume {name} already: choose another name");
             return Err(LineError::Refused(text));
         }
         let labels = Labels::from([(ORIGINAL.to_owned(), volume.clone())]);
         let place = self.runtime.create_volume(&name, &labels).await.map_err(refused)?;
-        if let Err(error) = self.beside(&volume, tree, &place).await {
+        if let Err(error) = self.fill(&name, &place, (&volume, tree)).await {
             // The first error says more than one of the removal.
             self.runtime.remove_volume(&name).await.ok();
             return Err(LineError::Refused(error));
@@ -37,6 +42,33 @@ impl VolumeCopier {
         let done = Frame::Archive(VolumeArchive { file: name, bytes: 0 });
         line.to.send(encoded(done)).await?;
         line.to.end().await
+    }
+
+    /// Fills a new volume with the files of another one. It is marked as incomplete until it has them all.
+    async fn fill(
+        &self,
+        name: &str,
+        root: &Path,
+        (original, tree): (&str, VolumeTree),
+    ) -> Result<(), Failure> {
+        let _lock = self.lock_scratch(name, ScratchUse::Restore).await?;
+        marker::write(root, CopyMarker::INCOMPLETE)?;
+        let scratch = ScratchUse::Restore.directory(root);
+        let copied = self.beside(original, tree, &scratch).await;
+        let filled = copied.and_then(|_| swap(root, &scratch));
+        self.remove_scratch(scratch).await;
+        filled
+    }
+
+    /// The files of a volume that is on this node and is no incomplete copy.
+    pub(super) async fn complete_tree_of(&self, volume: &str) -> Result<VolumeTree, Failure> {
+        let tree = self.tree_of(volume).await?;
+        if marker::read(&tree.root) == Some(CopyMarker::INCOMPLETE) {
+            return Err(format!(
+                "volume {volume} is an incomplete copy: `swarm volume ls` shows the other copies"
+            ));
+        }
+        Ok(tree)
     }
 
     /// The files of a volume that is on this node.
