@@ -18,9 +18,10 @@ use swarm::state::View;
 use swarm::wire::manager::{ProposeReply, ProposeRequest};
 
 /// State directories, each with the commit whose binary wrote it, and the format of its state.
-const FIXTURES: [(&str, Format, &[u8]); 2] = [
+const FIXTURES: [(&str, Format, &[u8]); 3] = [
     ("9e678f097c8f", Format::FIRST, include_bytes!("state-9e678f097c8f.tar.gz")),
     ("ebdc58306625", Format(3), include_bytes!("state-ebdc58306625.tar.gz")),
+    ("2d53dc57365b", Format(4), include_bytes!("state-2d53dc57365b.tar.gz")),
 ];
 
 /// The passphrase of the fixtures' backups.

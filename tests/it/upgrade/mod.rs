@@ -5,6 +5,7 @@
 //! readable for ever (docs/decisions.md#specs).
 
 mod fixture;
+mod format_5;
 mod samples;
 
 use std::collections::BTreeMap;
@@ -50,6 +51,31 @@ fn with_retired_fields(object: &[u8]) -> Vec<u8> {
         update.batch_done_at = 15;
     }
     object.encode_to_vec()
+}
+
+/// A claim with only the fields that format 4 has.
+fn format_4_claim() -> swarm::domain::Claim {
+    swarm::domain::Claim {
+        id: swarm::domain::ClaimId::from_bytes([1; 16]),
+        meta: swarm::domain::Meta::default(),
+        service: "db".into(),
+        slot: swarm::domain::task::Slot::Number(2),
+        source: "a".into(),
+        node: swarm::domain::NodeId::from_bytes([3; 16]),
+        host: "h".into(),
+        engine: "e".into(),
+        switch: None,
+        volume: "b".into(),
+        generation: 4,
+        since: swarm::domain::Timestamp(5),
+        detached: true,
+        standby: None,
+        role: None,
+        data_set: None,
+        presence: swarm::domain::claim::Presence::Used,
+        superseded: Vec::new(),
+        maintenance: None,
+    }
 }
 
 fn encoded() -> BTreeMap<String, Vec<u8>> {
@@ -422,27 +448,7 @@ fn networks_and_what_stands_in_them_are_written_and_read_as_ever() {
 /// Claims on volumes came with format 4: a kind of object.
 #[test]
 fn a_claim_on_a_volume_is_written_and_read_as_ever() {
-    let claim = swarm::domain::Claim {
-        id: swarm::domain::ClaimId::from_bytes([1; 16]),
-        meta: swarm::domain::Meta::default(),
-        service: "db".into(),
-        slot: swarm::domain::task::Slot::Number(2),
-        source: "a".into(),
-        node: swarm::domain::NodeId::from_bytes([3; 16]),
-        host: "h".into(),
-        engine: "e".into(),
-        switch: None,
-        volume: "b".into(),
-        generation: 4,
-        since: swarm::domain::Timestamp(5),
-        detached: true,
-        standby: None,
-        role: None,
-        data_set: None,
-        presence: swarm::domain::claim::Presence::Used,
-        superseded: Vec::new(),
-        maintenance: None,
-    };
+    let claim = format_4_claim();
     let object = Object::Claim(std::sync::Arc::new(claim));
     let bytes = encode_object(&object);
     let id = |field: u8, byte| [&[field << 3 | 2, 16][..], &[byte; 16]].concat();

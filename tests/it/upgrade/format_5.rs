@@ -1,0 +1,63 @@
+//! The fields that format 5 added to stored objects, with their bytes.
+
+use std::sync::Arc;
+
+use swarm::domain::claim::{ClaimRole, Maintenance, MaintenanceWork, Presence, SupersededCopy};
+use swarm::domain::data_set::{DataSet, TaskVolume};
+use swarm::domain::{Claim, NodeId, Task, Timestamp};
+use swarm::state::Object;
+use swarm::wire::object::{decode_object, encode_object};
+
+use super::{format_4_claim, samples};
+
+const DATA_SET: &str = "new-0000002a";
+
+fn data_set() -> DataSet {
+    DATA_SET.parse().unwrap()
+}
+
+/// A length-delimited field of protobuf with an encoded key.
+fn field(key: &[u8], content: &[u8]) -> Vec<u8> {
+    [key, &[u8::try_from(content.len()).unwrap()], content].concat()
+}
+
+fn assert_ends_with(object: Object, end: &[u8]) {
+    let bytes = encode_object(&object);
+    assert!(bytes.ends_with(end), "{bytes:02x?}");
+    assert_eq!(decode_object(&bytes), Ok(object));
+}
+
+#[test]
+fn a_claim_stores_its_data_set_its_former_copies_and_its_move() {
+    let node = |byte| NodeId::from_bytes([byte; 16]);
+    let former = SupersededCopy { node: node(6), data_set: Some(data_set()), until: Timestamp(7) };
+    let work = MaintenanceWork::Move { to: node(9), rate: 10 };
+    let claim = Claim {
+        role: Some(ClaimRole::Writer),
+        data_set: Some(data_set()),
+        presence: Presence::Reported,
+        superseded: vec![former],
+        maintenance: Some(Maintenance { by: node(8), began: Timestamp(9), work }),
+        ..format_4_claim()
+    };
+    let former = [field(&[0x0a], &[6; 16]), field(&[0x12], DATA_SET.as_bytes()), vec![0x18, 7]];
+    let work = [field(&[0x0a], &[8; 16]), vec![0x10, 9], field(&[0x1a], &[9; 16]), vec![0x20, 10]];
+    let end = [
+        vec![0x80, 1, 3],
+        field(&[0x8a, 1], DATA_SET.as_bytes()),
+        vec![0x90, 1, 2],
+        field(&[0x9a, 1], &former.concat()),
+        field(&[0xa2, 1], &work.concat()),
+    ];
+    assert_ends_with(Object::Claim(Arc::new(claim)), &end.concat());
+}
+
+#[test]
+fn a_task_stores_the_data_sets_of_its_volumes() {
+    let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "task").unwrap();
+    let Object::Task(task) = object else { panic!("not a task") };
+    let volume = TaskVolume { name: "a".into(), data_set: data_set(), must_exist: true };
+    let task = Task { volumes: vec![volume], ..(*task).clone() };
+    let volume = [field(&[0x0a], b"a"), field(&[0x12], DATA_SET.as_bytes()), vec![0x18, 1]];
+    assert_ends_with(Object::Task(Arc::new(task)), &field(&[0xca, 2], &volume.concat()));
+}
