@@ -11,6 +11,8 @@ use super::{ServiceSpec, Timestamp};
 
 /// The beginning of the labels.
 const LABEL: &str = "swarm.backup.";
+/// The label with the name of the secret that has the keys of the object store.
+pub(super) const BACKUP_CREDENTIALS: &str = "swarm.backup.credentials";
 /// The beginning of the place of backups in an object store.
 const BUCKET: &str = "s3://";
 /// How late a backup may be before it is overdue: large volumes take their time.

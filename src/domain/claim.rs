@@ -179,6 +179,12 @@ pub fn is_same_host(node: &Node, (host, engine): (&str, &str)) -> bool {
 }
 
 impl Claim {
+    /// The manager that moves or restores the volume now.
+    #[must_use]
+    pub fn manager_at_work(&self) -> Option<NodeId> {
+        self.maintenance.map(|it| it.by).or_else(|| Some(self.switch.as_ref()?.by))
+    }
+
     /// The first claim of a slot on a volume of a node.
     #[must_use]
     pub fn new(id: ClaimId, (service, slot): (&str, Slot), volume: &str, node: &Node) -> Self {

@@ -43,8 +43,6 @@ impl Format {
     pub const START_PERIOD: Self = Self(4);
     /// The state records on which node a service's data lies.
     pub const CLAIMS: Self = Self(4);
-    /// The state records moves of volumes whose services stand still, so that another manager goes on.
-    pub const SWITCHES: Self = Self(4);
     /// The cluster has accounts of people and programs.
     pub const ACCESS: Self = Self(4);
     /// The state has the newest records of the audit log.

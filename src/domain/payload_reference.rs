@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::backup_plan::BackupPlan;
+use super::backup_plan::{BACKUP_CREDENTIALS, BackupPlan};
 use super::route::{ROUTE_PAGE, names_near};
 use super::{ConfigId, SecretId, ServiceSpec};
-
-/// The label of a volume with the name of the secret that has the keys of its backups' object store.
-const BACKUP_CREDENTIALS: &str = "swarm.backup.credentials";
 
 /// A reference of a spec to a secret or config.
 #[derive(Clone, Debug, PartialEq, Eq)]

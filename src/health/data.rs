@@ -15,7 +15,8 @@ use crate::domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp};
 use crate::state::State;
 use crate::state::data::copies::{CurrentCopy, DataView};
 use crate::state::data::group::{GroupMember, VolumeGroup, refusal_to_run};
-use crate::state::data::placement::{DataObstacle, DataPlacement, DataPlacer, SlotRequest};
+use crate::state::data::placement::{DataObstacle, DataPlacement, SlotRequest};
+use crate::state::data::placer::DataPlacer;
 
 /// One alarm for each service that waits for its data, or whose volume is missing.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
@@ -30,12 +31,13 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
         };
         let of_task = |task: &Arc<Task>| {
             let placement = state.data_placement(&placer, task)?;
-            // A task that has a node goes on starting there while the node is paused.
+            // A task that has a node is past constraints and resources, and goes on starting while the node is paused.
             let is_paused = matches!(placement.away(data), Some((_, Away::Paused)));
             if task.node.is_some() && is_paused {
                 return None;
             }
-            problem(data, (spec, task.slot), &placement, task.node.is_some())
+            let exclusion = || excluded(data, (spec, task.slot), &placement);
+            problem(data, spec, &placement).or_else(|| task.node.is_none().then(exclusion)?)
         };
         let problem = state
             .tasks_of(service.id)
@@ -59,8 +61,8 @@ pub fn waiting_reasons(state: &State, slots: Vec<(String, Slot)>) -> Vec<String>
         let spec = state.current_spec(state.service_named(&service).filter(|it| !it.removing)?)?;
         let volumes = spec.tied_volumes(slot);
         let placement = placer.place(data, SlotRequest { spec, slot, volumes: &volumes });
-        let (_, text) = problem(data, (spec, slot), &placement, true)
-            .or_else(|| excluded(data, (spec, slot), &placement))?;
+        let (_, text) =
+            problem(data, spec, &placement).or_else(|| excluded(data, (spec, slot), &placement))?;
         told.insert(service.clone()).then(|| format!("{service} cannot start: {text}"))
     };
     slots.into_iter().filter_map(of_slot).collect()
@@ -68,27 +70,28 @@ pub fn waiting_reasons(state: &State, slots: Vec<(String, Slot)>) -> Vec<String>
 
 type Problem = (Name, String);
 
-/// What keeps a slot from running. A task that has a node is past constraints and resources.
-fn problem(
-    data: DataView<'_>,
-    of: (&ServiceSpec, Slot),
-    placement: &DataPlacement,
-    has_node: bool,
-) -> Option<Problem> {
+/// What keeps a slot from running, apart from constraints and resources.
+fn problem(data: DataView<'_>, spec: &ServiceSpec, placement: &DataPlacement) -> Option<Problem> {
     if let Some((copy, away)) = placement.away(data) {
-        return Some(node_away(data, of.0, copy, away));
+        return Some(node_away(data, spec, copy, away));
     }
     let mut marked =
         placement.copies.iter().filter_map(|it| Some((it, data.contradicting_marker(it)?)));
     match (&placement.obstacle, marked.next()) {
         (Some(DataObstacle::Maintenance(_) | DataObstacle::Stopping(_)), _) => None,
-        (Some(DataObstacle::Missing(copy)), _) => Some(missing(data, of.0, copy)),
-        (_, Some((copy, kind))) => Some(contradicted(data, of.0, copy, kind)),
-        (Some(DataObstacle::Split(one, other)), _) => Some(split(data, one, other)),
+        (Some(DataObstacle::Missing(copy)), _) => Some(missing(data, spec, copy)),
+        (_, Some((copy, kind))) => Some(contradicted(data, spec, copy, kind)),
+        (Some(DataObstacle::Split(one, other)), _) => Some(
+            own_and_shared(data, spec, [one, other]).unwrap_or_else(|| split(data, one, other)),
+        ),
         (Some(DataObstacle::OtherCopy(volume, copy)), _) => {
             let name = format!("{}/{volume}", host(data, copy.node));
+            // `volume use` would replace the data of another slot.
+            let is_of_others = data.is_written(volume)
+                && !data.claims.on_copy(copy.node, volume).any(|it| it.detached);
             let way = match copy.kind {
                 CopyKind::Incomplete => String::new(),
+                _ if is_of_others => String::new(),
                 CopyKind::Standby | CopyKind::Superseded => {
                     format!("to go on with it, `swarm volume use {name}`; ")
                 }
@@ -99,8 +102,7 @@ fn problem(
             );
             Some((Name::DataBlocked, text))
         }
-        (None, None) if has_node => None,
-        (None, None) => excluded(data, of, placement),
+        (None, None) => None,
     }
 }
 
@@ -129,7 +131,7 @@ fn without_task(data: DataView<'_>, spec: &ServiceSpec) -> Option<Problem> {
     volumes.retain(|it| !it.tie.is_writer());
     let placement =
         DataPlacer::default().place(data, SlotRequest { spec, slot, volumes: &volumes });
-    problem(data, (spec, slot), &placement, false)
+    problem(data, spec, &placement).or_else(|| excluded(data, (spec, slot), &placement))
 }
 
 fn host(data: DataView<'_>, node: NodeId) -> String {
@@ -191,6 +193,27 @@ fn contradicted(
     (Name::DataBlocked, text)
 }
 
+/// The tasks of a service have volumes of their own on several nodes, and one that they share: no move helps.
+fn own_and_shared(
+    data: DataView<'_>,
+    spec: &ServiceSpec,
+    [one, other]: [&CurrentCopy; 2],
+) -> Option<Problem> {
+    let is_own = |copy: &CurrentCopy| {
+        let claims = data.claims.of_service(&spec.name);
+        let claims = claims.filter(|it| !it.detached && it.volume == copy.volume());
+        claims.map(|it| it.node).collect::<BTreeSet<_>>().len() > 1
+    };
+    let (own, shared) = [(one, other), (other, one)].into_iter().find(|(own, _)| is_own(own))?;
+    let text = format!(
+        "its tasks have their own volumes {} on several nodes, so that they cannot all use {}: remove that mount; or `swarm service scale {}=1`",
+        own.volume(),
+        data.title(shared),
+        spec.name
+    );
+    (spec.replicas() > Some(1)).then_some((Name::DataBlocked, text))
+}
+
 fn split(data: DataView<'_>, one: &CurrentCopy, other: &CurrentCopy) -> Problem {
     let way = |from: &CurrentCopy, to: &CurrentCopy| {
         let members = VolumeGroup::of(data, vec![from.clone()]).members;
@@ -201,7 +224,7 @@ fn split(data: DataView<'_>, one: &CurrentCopy, other: &CurrentCopy) -> Problem 
     };
     let (first, second) = (data.title(one), data.title(other));
     let text = format!(
-        "its volumes {first} and {second} must be on one node: {}; or {}",
+        "its volumes {first} and {second} must be on one node: {}; or {}; or, to give one of them up, `swarm volume detach {second}` or `swarm volume detach {first}`",
         way(other, one),
         way(one, other)
     );

@@ -96,6 +96,7 @@ pub(super) fn decide(pass: &mut Pass<'_>, plan: &mut ServicePlan) {
 pub(super) fn reserve(pass: &mut Pass<'_>, plan: &mut ServicePlan, member: usize) {
     let task = Arc::clone(&plan.members[member].task);
     claim_volumes(pass, plan, &task, DataOrigin::Empty);
+    confirm(pass, &plan.service.name, &plan.members[member..=member]);
     tell_volumes(pass, plan, member);
 }
 
@@ -121,7 +122,11 @@ fn claim_volumes(pass: &mut Pass<'_>, plan: &mut ServicePlan, task: &Task, origi
             Tie::Shared | Tie::Binds => ClaimRole::Writer,
             Tie::Guessed | Tie::Reads if is_written => continue,
             Tie::Reads if has_data => ClaimRole::Reader,
-            Tie::Guessed | Tie::Prefers if task.status.state == TaskState::Running => {
+            // A claim would let tasks start on a copy that was given up.
+            Tie::Guessed | Tie::Prefers
+                if task.status.state == TaskState::Running
+                    && data.other_copy(node.id, &volume.name).is_none() =>
+            {
                 ClaimRole::Replaceable
             }
             Tie::Free | Tie::Prefers | Tie::Guessed | Tie::Reads => continue,

@@ -28,7 +28,7 @@ use crate::domain::{
     Timestamp,
 };
 use crate::state::data::copies::DataView;
-use crate::state::data::placement::DataPlacer;
+use crate::state::data::placer::DataPlacer;
 use crate::state::{Change, Expect, Object, ObjectKey, View};
 
 /// The most bytes of changes in one batch, by estimate. sled stores values of 128 KiB and more out
@@ -185,14 +185,20 @@ impl<'a> Pass<'a> {
         DataView { state: self.view, claims: &self.claims.table }
     }
 
-    /// When the newest service of a stack was created.
-    pub(super) fn newest_service_of(&self, stack: &str) -> Timestamp {
+    /// When a service of a stack was last created or updated.
+    pub(super) fn last_deploy_of(&self, stack: &str) -> Timestamp {
         let stacks = self.stacks.get_or_init(|| {
             let mut stacks: BTreeMap<&str, Timestamp> = BTreeMap::new();
             for service in self.view.services.values() {
                 let Some(spec) = self.view.current_spec(service) else { continue };
                 let newest = stacks.entry(stack_of(&spec.labels)).or_default();
-                *newest = service.meta.created_at.max(*newest);
+                // Each run of a job changes its service, too.
+                let changed = if spec.mode.is_job() {
+                    service.meta.created_at
+                } else {
+                    service.meta.updated_at
+                };
+                *newest = changed.max(*newest);
             }
             stacks
         });

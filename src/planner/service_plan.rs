@@ -28,6 +28,10 @@ const MESSAGE_LENGTH: usize = 32;
 
 /// A service with its tasks, in the order of slot and age.
 #[derive(Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, each computed once for a pass"
+)]
 pub(super) struct ServicePlan {
     pub(super) service: Arc<Service>,
     pub(super) service_touched: bool,

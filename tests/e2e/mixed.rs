@@ -173,7 +173,9 @@ fn a_cluster_is_upgraded_one_by_one_and_back_and_no_container_notices() {
 #[test]
 fn a_moved_volume_and_its_backup_are_taken_over() {
     let Some(previous) = std::env::var_os("SWARM_PREVIOUS").map(PathBuf::from) else {
-        return skip("SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed");
+        return crate::skip::skip(
+            "SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed",
+        );
     };
     let lab = Lab::hosts_of(3, &previous, NONE);
     lab.form(1);

@@ -31,6 +31,7 @@ pub(crate) fn plan_holds(view: &View, observed: &Observed, dirty: &Dirty, given:
         assert!(outcome.is_ok(), "{outcome:?}: {change:#?}");
         state_holds(&state, &before);
     }
+    data_holds(&state, &BTreeSet::new());
     let again = plan(&View::new(state), observed, &Dirty::All);
     assert!(
         again.changes.is_empty(),
@@ -92,7 +93,7 @@ pub(crate) fn state_holds(state: &State, before: &BTreeSet<TaskId>) {
             sum.1 += it.memory_bytes;
         }
     }
-    data_holds(state);
+    data_holds(state, before);
     for ((service, slot, _), tasks) in live {
         slot_holds(state, before, service, slot, &tasks);
     }
@@ -105,9 +106,9 @@ pub(crate) fn state_holds(state: &State, before: &BTreeSet<TaskId>) {
     }
 }
 
-/// A task that was created since its data came to a node runs there and nowhere else, and no two
-/// tasks of a slot write to one volume at a time.
-fn data_holds(state: &State) {
+/// A live task is where its claims are, unless it is among those that a plan may yet stop, and no two tasks of a slot write to
+/// one volume at a time.
+fn data_holds(state: &State, may_stop: &BTreeSet<TaskId>) {
     let mut writers: BTreeSet<(ServiceId, Slot, NodeId)> = BTreeSet::new();
     for task in state.tasks.values().filter(|task| task.may_run()) {
         let (Some(node), Some(service)) = (task.node, state.service(task.service)) else {
@@ -121,8 +122,8 @@ fn data_holds(state: &State) {
         if task.status.state >= TaskState::Starting {
             assert!(writers.insert((service.id, task.slot, node)), "two tasks write: {task:?}");
         }
-        for claim in state.claim_table.of_slot(&service.name, task.slot).filter(|_| task.is_live())
-        {
+        let stays = task.is_live() && !may_stop.contains(&task.id);
+        for claim in state.claim_table.of_slot(&service.name, task.slot).filter(|_| stays) {
             assert!(claim.node == node && !claim.detached, "{task:?} has left {claim:?}");
         }
     }

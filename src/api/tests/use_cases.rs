@@ -1,5 +1,7 @@
 //! The use cases without a socket, for tests of other folders.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::api::access::ProviderWeb;
 use crate::app::images::ImageStores;

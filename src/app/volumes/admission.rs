@@ -9,7 +9,7 @@ use crate::domain::volume::LABEL_DATA;
 use crate::domain::volume_mount::Tie;
 use crate::health::data::waiting_reasons;
 use crate::state::State;
-use crate::state::data::placement::DataPlacer;
+use crate::state::data::placer::DataPlacer;
 
 /// The most slots whose data is looked at for a warning.
 const SLOTS_MAX: u32 = 16;

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::users::{tasks_using, yields_to_maintenance};
+use super::users::{tasks_using, tie_of, yields_to_maintenance};
 use super::{moves, put_claims};
 use crate::app::{App, Error, Requester};
 use crate::domain::claim::{Maintenance, MaintenanceWork, SupersededCopy};
 use crate::domain::node::{Reachability, Role};
+use crate::domain::volume_mount::Tie;
 use crate::domain::{Claim, NodeId};
 use crate::state::{State, View};
 
@@ -73,8 +74,13 @@ pub(super) fn begin(app: &App, work: MaintenanceWork) -> Result<Maintenance, Err
 pub(super) fn check_users(state: &State, node: NodeId, volume: &str) -> Result<(), Error> {
     let is_claimed = state.data().claimed_copy(node, volume).is_some();
     let mut users = tasks_using(state, node, volume).filter(|(task, _)| task.is_live());
-    let stays = users
-        .find(|(task, spec)| !is_claimed || !yields_to_maintenance(state, (task, spec), volume));
+    let is_replaceable = state.data().current_copies(volume).is_empty();
+    let stays = users.find(|(task, spec)| match tie_of(state, (task, spec), volume) {
+        // A reader does not follow data that counts as replaceable.
+        Some(Tie::Reads) => !is_claimed || is_replaceable,
+        Some(_) => !is_claimed,
+        None => true,
+    });
     stays.map_or(Ok(()), |(_, spec)| {
         let (service, host) = (&spec.name, state.node(node).map(|it| it.title()).unwrap_or_default());
         Err(Error::conflict(format!(
@@ -183,8 +189,7 @@ pub(super) async fn run(app: App) {
         };
         let (view, leads) = (store.view(), store.leadership().borrow().is_self);
         for claim in view.claims.values() {
-            let by = claim.maintenance.map(|it| it.by).or_else(|| Some(claim.switch.as_ref()?.by));
-            if by.is_some_and(|by| falls_to(&view, by, (own, leads))) {
+            if claim.manager_at_work().is_some_and(|by| falls_to(&view, by, (own, leads))) {
                 resume(&app, &view, claim, own);
             }
             for copy in claim.superseded.iter().filter(|it| leads && lacks_marker(&view, claim, it))
@@ -237,6 +242,8 @@ fn lacks_marker(state: &State, claim: &Claim, copy: &SupersededCopy) -> bool {
     let data = state.data();
     // A move that cannot end returns to the copy.
     claim.switch.is_none()
+        // Slots that had the node earlier have records, too: their data set would let their copies overwrite this one.
+        && data.superseded(copy.node, &claim.volume).as_ref() == Some(copy)
         && !is_lost(state, copy.node)
         && data
             .reported(copy.node, &claim.volume)

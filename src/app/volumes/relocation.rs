@@ -14,7 +14,11 @@ use crate::domain::{Claim, Node, NodeId, Task};
 use crate::state::State;
 use crate::state::data::copies::{CurrentCopy, DataView};
 use crate::state::data::group::{GroupMember, VolumeGroup, refusal_to_run};
-use crate::state::data::placement::{DataObstacle, DataPlacer};
+use crate::state::data::placement::DataObstacle;
+use crate::state::data::placer::DataPlacer;
+
+/// A test by which claims are chosen.
+type ClaimCriterion<'a> = &'a dyn Fn(&Arc<Claim>) -> bool;
 
 /// Whether a service may be left with volumes on several nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,12 +172,14 @@ pub(super) fn claims_to_replace(
         CurrentCopy::of([claim].into_iter())
             .is_none_or(|it| data.away(&it).is_some() || data.is_missing(&it))
     };
-    let criteria: [&dyn Fn(&Arc<Claim>) -> bool; 4] =
+    let criteria: [ClaimCriterion<'_>; 4] =
         [&|it| has_its_data(it) || was_there(it), &has_its_data, &is_unusable, &|_| true];
     for is_meant in criteria {
         let meant: Vec<_> = by_node.values().filter(|claims| claims.iter().any(is_meant)).collect();
         if !meant.is_empty() && !has_service_twice(&meant) {
-            return Ok(meant.into_iter().flatten().cloned().collect());
+            // Claims of replaceable data go along: a copy with a claim would not count as superseded.
+            let all = meant.into_iter().flat_map(|it| data.claims.on_copy(it[0].node, volume));
+            return Ok(all.cloned().collect());
         }
     }
     if by_node.is_empty() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::maintenance::{self, busy, check_jobs, check_users, has_tasks};
+use super::maintenance::{self, busy, check_jobs, check_users, has_tasks, is_lost};
 use super::put_claims;
 use super::relocation::{self, SplitPolicy, claims_to_replace, with_new_data};
 use super::steps::{Steps, WorkStep};
@@ -22,6 +22,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks that a backup can take the place of a volume on a node, and that its services can then run.
 pub(super) fn check(state: &State, volume: &str, node: NodeId) -> Result<(), Error> {
+    if let Some(lost) = state.node(node).filter(|_| is_lost(state, node)) {
+        return Err(Error::unavailable(format!(
+            "{} is down: start it, or restore the volume on another node as NODE/{volume}",
+            lost.title()
+        )));
+    }
     check_users(state, node, volume)?;
     match state.data().current_copy(node, volume) {
         Some(copy) if copy.is_in_maintenance() => Err(busy(volume)),

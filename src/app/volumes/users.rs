@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::app::Error;
 use crate::domain::container::MountKind;
 use crate::domain::volume::volume_name;
+use crate::domain::volume_mount::Tie;
 use crate::domain::{Node, NodeId, ServiceSpec, Task};
 use crate::state::State;
 
@@ -28,12 +29,22 @@ pub(super) fn tasks_using<'a>(
 /// Whether the planner stops a task for work on one of its volumes.
 pub(super) fn yields_to_maintenance(
     state: &State,
-    (task, spec): (&Task, &ServiceSpec),
+    user: (&Task, &ServiceSpec),
     volume: &str,
 ) -> bool {
+    tie_of(state, user, volume).is_some()
+}
+
+/// How a volume ties a task to its node; `None` if not at all.
+pub(super) fn tie_of(
+    state: &State,
+    (task, spec): (&Task, &ServiceSpec),
+    volume: &str,
+) -> Option<Tie> {
     let current = state.service(task.service).and_then(|it| state.current_spec(it));
     let sources = spec.tied_sources(&current.map_or(spec, Arc::as_ref).labels);
-    sources.iter().filter_map(|it| it.of_slot(&spec.name, task.slot)).any(|it| it.name == volume)
+    let mut volumes = sources.iter().filter_map(|it| it.of_slot(&spec.name, task.slot));
+    volumes.find(|it| it.name == volume).map(|it| it.tie)
 }
 
 /// The node whose volume a name means, if the client named none: the one with the current copy. `but` is out of the question.

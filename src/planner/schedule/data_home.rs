@@ -1,4 +1,4 @@
-//! Applies to a waiting task where its data lets it run (`state/data/placement`).
+//! Applies to a waiting task where its data lets it run (`state/data/placer`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::planner::service_plan::ServicePlan;
 use crate::state::data::placement::{DataPlacement, SlotRequest};
 use crate::state::filter::UnfitCause;
 
-/// For how long after the newest service of a stack no new volume of the stack gets a node. Clients create one service after
-/// the other, and the node must suit all that share the volume.
+/// For how long after a change of a stack no new volume of the stack gets a node. Clients create and update one service
+/// after the other, and the node must suit all that share the volume.
 const STACK_SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Where a waiting task may run, as far as its data and its predecessors decide.
@@ -37,7 +37,7 @@ impl DataHome {
         let mut delay = fence::explain(pass, plan, task).filter(|_| !is_pinned);
         let stack = stack_of(&plan.spec.labels);
         if placement.begins_volume && !stack.is_empty() {
-            let newest = pass.newest_service_of(stack);
+            let newest = pass.last_deploy_of(stack);
             if !pass.is_over(newest, STACK_SETTLE_TIME, plan.key()) {
                 delay = Some("waits for the other services of its stack".to_owned());
             }
@@ -95,6 +95,11 @@ impl DataHome {
             (Some(away), _, Some(host)) => Some(away.text(&host, None)),
             (_, Some(obstacle), _) => Some(obstacle.text(data)),
             (_, None, None) => None,
+            (_, None, Some(host)) if self.only().is_some_and(|id| !self.placement.allows(id)) => {
+                Some(format!(
+                    "no suitable node (data on {host}, where it cannot have a new volume)"
+                ))
+            }
             (_, None, Some(host)) => Some(match cause.filter(|_| self.only().is_some()) {
                 Some(UnfitCause::Resources) => format!("no room on {host}, where its data is"),
                 Some(UnfitCause::Constraints) => {

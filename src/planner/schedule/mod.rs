@@ -104,7 +104,7 @@ struct PlacementRound {
     stuck: Vec<AlikeTasks>,
     /// Whether a task was placed.
     has_placed: bool,
-    /// Whether a task that was not placed depends on where others are.
+    /// Whether a task that was not placed depends on where others are, or on the claims that they make.
     follows: bool,
 }
 
@@ -144,7 +144,7 @@ fn place_all(
             evict::reserve(pass, plan, &group, (&facts, usage, counts));
             round.has_placed |= group.members.len() < waiting;
             if !group.members.is_empty() {
-                round.follows |= facts.demand.follows_others();
+                round.follows |= facts.demand.follows_others() || plan.has_volumes;
                 round.stuck.push(group);
             }
         }

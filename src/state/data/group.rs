@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::copies::{CurrentCopy, DataView};
-use super::placement::{DataPlacer, SlotRequest};
+use super::placement::SlotRequest;
+use super::placer::DataPlacer;
 use crate::domain::task::Slot;
 use crate::domain::volume_mount::TiedVolume;
 use crate::domain::{Node, NodeId, Service, ServiceSpec};

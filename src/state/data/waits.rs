@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::copies::{CurrentCopy, DataView};
-use super::placement::{DataObstacle, DataPlacement, DataPlacer, SlotRequest};
+use super::placement::{DataObstacle, DataPlacement, SlotRequest};
+use super::placer::DataPlacer;
 use crate::domain::claim::MaintenanceWork;
 use crate::domain::node::Reachability;
 use crate::domain::volume::Away;

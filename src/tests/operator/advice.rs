@@ -1,8 +1,12 @@
 //! The end of each sequence: an operator who gives the commands that the alarms name gets every service to run.
 
+use std::collections::VecDeque;
+
+use super::Operator;
+use super::action::Action;
 use super::commands::{Command, ServiceChange};
 use super::hosts::{HOSTS, host_name};
-use super::operator::{Action, Operator};
+use super::stack::SERVICES;
 use crate::app::volumes::transfers::Purpose;
 use crate::domain::TaskState;
 
@@ -29,6 +33,10 @@ fn parse(line: &str) -> Option<Action> {
             let ((from, volume), to) = (copy(from)?, host(to)?);
             Some(Action::Transfer { host: from, volume, to, purpose: Purpose::Move, every: None })
         }
+        ["swarm", "volume", "copy", "--every", "0", from, to] => {
+            let ((host, volume), to) = (copy(from)?, self::host(to)?);
+            Some(Action::Transfer { host, volume, to, purpose: Purpose::Copy, every: Some("0") })
+        }
         ["swarm", "volume", "detach", text] => {
             copy(text).map(|(host, name)| Action::Detach(host, name))
         }
@@ -38,6 +46,10 @@ fn parse(line: &str) -> Option<Action> {
         ["swarm", "node", "update", "--availability", "active", node] => {
             Some(Action::Plain(Command::Activate(host(node)?)))
         }
+        ["swarm", "service", "scale", wish] => {
+            let service = SERVICES.into_iter().find(|it| wish.strip_suffix("=1") == Some(*it))?;
+            Some(Action::Plain(Command::Update(service, ServiceChange::Scale(1))))
+        }
         ["swarm", "service", "update", "--constraint-rm", text, service] => {
             Some(Action::RemoveConstraint(service.to_owned(), text.trim_matches('\'').to_owned()))
         }
@@ -45,10 +57,15 @@ fn parse(line: &str) -> Option<Action> {
     }
 }
 
+/// The commands that a message names.
+fn named_in(message: &str) -> impl Iterator<Item = Action> {
+    message.split('`').skip(1).step_by(2).filter_map(parse)
+}
+
 impl Operator {
     pub(super) async fn follow_advice(&mut self) -> Result<(), String> {
         // In every other sequence, lost hosts stay lost at first.
-        if self.seed % 2 == 0 {
+        if self.seed.is_multiple_of(2) {
             self.clear_alarms().await?;
         }
         for host in 0..HOSTS {
@@ -56,13 +73,16 @@ impl Operator {
         }
         self.transcript.push("all hosts are switched on".to_owned());
         self.step(Action::Plain(Command::Wait)).await?;
-        for service in super::stack::SERVICES {
+        for service in SERVICES {
             // Only a new task takes the place of one that an update has left behind.
             if self.cluster.view().service_named(service).is_some_and(|it| it.update.is_some()) {
                 self.step(Action::Plain(Command::Update(service, ServiceChange::Image))).await?;
             }
         }
-        if let Some(alarm) = self.clear_alarms().await? {
+        // How much memory a service needs is for a person to say.
+        if let Some(alarm) =
+            self.clear_alarms().await?.filter(|it| !it.contains("--reserve-memory"))
+        {
             return Err(format!("no command of an alarm helps: {alarm}"));
         }
         let view = self.cluster.view();
@@ -89,12 +109,15 @@ impl Operator {
             let Some(first) = alarms.first() else { break };
             let first = format!("{} of {}: {}", first.name.as_str(), first.subject, first.text);
             self.transcript.push(format!("  alarm {first}"));
-            let lines = alarms.iter().flat_map(|it| it.text.split('`').skip(1).step_by(2));
-            let mut has_helped = false;
-            for action in lines.filter_map(parse) {
+            let mut actions: VecDeque<_> =
+                alarms.iter().flat_map(|it| named_in(&it.text)).collect();
+            let (advised, mut tried, mut has_helped) = (actions.len(), 0, false);
+            while !has_helped && let Some(action) = actions.pop_front() {
                 has_helped = self.step(action).await?;
-                if has_helped {
-                    break;
+                tried += 1;
+                // A refusal may name a command that must come first.
+                if tried <= advised {
+                    actions.extend(self.transcript.last().into_iter().flat_map(|it| named_in(it)));
                 }
             }
             if !has_helped || round == ROUNDS {

@@ -14,7 +14,7 @@ use crate::api::tests::app_without_engine;
 use crate::app::{App, volumes};
 use crate::dispatcher::{Dispatcher, SimulatedSession};
 use crate::domain::node::Role;
-use crate::domain::{Cluster, Format, Timestamp};
+use crate::domain::{Claim, Cluster, Format, Timestamp};
 use crate::env::{Clock, Entropy, Env, Instant, Scope};
 use crate::planner::{Dirty, Lease, Observed, Planner};
 use crate::raft::Store;
@@ -113,19 +113,46 @@ impl TestCluster {
         self.world.lock().unwrap()
     }
 
+    /// The claims, the live tasks and the hosts' volumes, for the report of a failure.
+    pub(super) fn describe(&self) -> Vec<String> {
+        let (view, world) = (self.view(), self.world());
+        let claims = view.claims.values().map(|it| {
+            let Claim { service, slot, host, volume, role, presence, .. } = &**it;
+            let detached = if it.detached { ", detached" } else { "" };
+            format!("claim {service}.{slot} {host}/{volume}: {role:?}, {presence:?}{detached}")
+        });
+        let tasks = view.tasks.values().filter(|it| it.is_live()).map(|it| {
+            let service = view.service(it.service).map(|it| it.name.as_str()).unwrap_or_default();
+            let host =
+                it.node.and_then(|id| view.node(id)).map(|it| it.title()).unwrap_or_default();
+            format!("task {service}.{} {host}: {:?} {}", it.slot, it.status.state, it.status.error)
+        });
+        let hosts = world.hosts.iter().enumerate();
+        let volumes = hosts
+            .map(|(index, it)| format!("{}: {:?}", super::hosts::host_name(index), it.volumes));
+        claims.chain(tasks).chain(volumes).collect()
+    }
+
     fn is_on(&self, host: usize) -> bool {
         self.world().hosts[host].off_since.is_none()
     }
 
     /// Ends the leading manager with all its work. The next host that is on takes over.
     pub(super) fn elect(&self) {
+        self.elect_from(None);
+    }
+
+    fn elect_from(&self, candidate: Option<usize>) {
         let former = self.leader.lock().unwrap().take();
         let first = former.map_or(0, |former| {
             former.scope.cancel();
             // Its daemon starts again if its host is on, and goes on with what it began.
             former.host + usize::from(!self.is_on(former.host))
         });
-        let host = (first..).map(|it| it % HOSTS).find(|host| self.is_on(*host)).unwrap();
+        let host = (candidate.unwrap_or(first)..)
+            .map(|it| it % HOSTS)
+            .find(|host| self.is_on(*host))
+            .unwrap();
         let scope = Scope::root("manager");
         let dispatcher = Dispatcher::simulated(&self.env, &self.store, &scope);
         let app = app_without_engine(&self.env, (&self.store, dispatcher), host_id(host), &scope);
@@ -178,6 +205,10 @@ impl TestCluster {
             self.world().hosts[host].is_report_due = true;
             let session = self.connect(&self.app(), host);
             self.leader.lock().unwrap().as_mut().unwrap().sessions[host] = session;
+            // Only the leader runs here, and a manager that returns ends its own work.
+            if self.view().claims.values().any(|it| it.manager_at_work() == Some(host_id(host))) {
+                self.elect_from(Some(host));
+            }
         }
     }
 }

@@ -33,9 +33,9 @@ pub(super) struct World {
     pub(super) oracle: Oracle,
     /// The directory of backups that all hosts have mounted.
     pub(super) backups: BTreeMap<BackupName, Content>,
-    /// Whether a person's command may be changing which data is current: containers neither start nor write until the oracle
-    /// knows its result.
-    pub(super) is_choice_open: bool,
+    /// How many commands of a person may be changing which data is current: containers neither start nor write until the oracle
+    /// knows their results.
+    pub(super) open_choices: usize,
 }
 
 #[derive(Debug, Default)]
@@ -108,7 +108,7 @@ fn uses(spec: &ServiceSpec, task: &Task) -> Vec<VolumeUse> {
         service: spec.name.clone(),
         slot: task.slot,
         volume: volume_name(&mount.source, &spec.name, task.slot).unwrap(),
-        is_writer: !mount.read_only && !mount.target.ends_with("cache"),
+        is_writer: !mount.read_only && (!mount.target.ends_with("cache") || spec.is_once()),
         is_shared: mount.extra.contains_key("VolumeOptions"),
     };
     spec.task_template.container_spec.mounts.iter().map(of_mount).collect()
@@ -128,7 +128,7 @@ impl World {
 
     /// Lets every running container write once.
     pub(super) fn write(&mut self) {
-        if self.is_choice_open {
+        if self.open_choices > 0 {
             return;
         }
         for (index, Host { containers, volumes, .. }) in self.hosts.iter_mut().enumerate() {
@@ -219,7 +219,7 @@ impl World {
                 None
             }
             Some(Phase::Created) | None if !is_wanted => status(TaskState::Shutdown, ""),
-            _ if self.is_choice_open => None,
+            _ if self.open_choices > 0 => None,
             Some(Phase::Created) if task.desired == TaskState::Ready => None,
             Some(Phase::Created) => {
                 self.start(host, task.id, spec.mode.is_job().then(|| now.after(JOB_TIME)));

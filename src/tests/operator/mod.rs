@@ -6,12 +6,15 @@
 //!
 //! `SWARM_OPERATOR_SEEDS=FIRST..END` chooses other sequences.
 
+mod action;
 mod advice;
+mod calls;
 mod cluster;
 mod commands;
 mod hosts;
-mod operator;
 mod oracle;
+mod player;
+mod rules;
 mod stack;
 mod transfers;
 
@@ -19,9 +22,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use self::commands::{Command, sequence};
-use self::operator::Operator;
+use self::player::Operator;
 
 const SEEDS: Range<u64> = 0..400;
+/// How many failures of each rule are shrunk and printed.
+const EXAMPLES: usize = 4;
 
 /// What a sequence did, and the first rule that it broke.
 struct Outcome {
@@ -37,6 +42,8 @@ fn run(seed: u64, commands: &[Command]) -> Outcome {
     runtime.block_on(async {
         let mut operator = Operator::new(seed).await;
         let violation = operator.play(commands).await.err();
+        let state = violation.iter().flat_map(|_| operator.cluster.describe());
+        operator.transcript.extend(state.map(|line| format!("  | {line}")));
         Outcome { transcript: operator.transcript, violation, successes: operator.successes }
     })
 }
@@ -90,7 +97,7 @@ fn no_sequence_of_ordinary_commands_loses_data() {
     println!("commands that succeeded: {successes:?}");
     for (rule, seeds) in &failures {
         println!("\n{} sequences: {rule}; seeds {:?}", seeds.len(), &seeds[..seeds.len().min(8)]);
-        for seed in seeds.iter().take(2) {
+        for seed in seeds.iter().take(EXAMPLES) {
             let outcome = run(*seed, &shrink(*seed, sequence(*seed), rule));
             println!("\nSWARM_OPERATOR_SEEDS={seed}..{}", seed + 1);
             outcome.transcript.iter().for_each(|line| println!("  {line}"));

@@ -98,9 +98,13 @@ impl Oracle {
         self.histories[content.history].acknowledged == content.writes
     }
 
+    pub(super) fn has_writes(&self, history: HistoryId) -> bool {
+        self.histories[history].acknowledged > 0
+    }
+
     /// Whether tasks must go on with a history.
     pub(super) fn is_binding(&self, history: HistoryId) -> bool {
-        self.standing(history) == Standing::Current && self.histories[history].acknowledged > 0
+        self.standing(history) == Standing::Current && self.has_writes(history)
     }
 
     fn successor(&self, mut history: HistoryId) -> HistoryId {
@@ -145,10 +149,20 @@ impl Oracle {
                 && self.is_binding(id)
                 && !is_of_other_slot
                 && history.is_of_replicas
+                && !self.has_further_slots(history)
         };
         if must_share && content.writes == 0 && self.histories.iter().enumerate().any(is_other) {
             self.report(format!("a task runs on an empty volume beside the data: {place}"));
         }
+    }
+
+    /// Whether a writer of a history has further slots with the volume: others may share the new volume of any slot.
+    fn has_further_slots(&self, history: &History) -> bool {
+        self.written.keys().any(|(service, slot, volume)| {
+            *volume == history.volume
+                && history.writers.contains(service)
+                && matches!(slot, Slot::Number(2..))
+        })
     }
 
     /// Acknowledges a write.

@@ -1,0 +1,156 @@
+//! The rules that hold after each command, beside those that the oracle checks at each write.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Operator;
+use super::action::Action;
+use super::hosts::{Host, host_name};
+use crate::app::Error;
+use crate::app::volumes::transfers::Purpose;
+use crate::domain::{ServiceSpec, TaskId};
+use crate::health::{self, Facts, NodePart, OwnFacts, Raised};
+use crate::state::View;
+
+/// Longer than the delay of a restart and the update of all replicas.
+const SETTLE_TIME: Duration = Duration::from_secs(12);
+
+/// What is compared before and after a command.
+pub(super) struct Before {
+    pub(super) view: View,
+    /// The containers of services that run, with their services.
+    pub(super) running: BTreeMap<TaskId, String>,
+}
+
+impl Operator {
+    pub(super) fn running(&self) -> BTreeMap<TaskId, String> {
+        let (view, world) = (self.cluster.view(), self.cluster.world());
+        let of_service = |id: &TaskId| {
+            let task = view.task(*id).filter(|task| task.is_live())?;
+            let service = view.service(task.service).filter(|it| it.job.is_none())?;
+            Some((*id, service.name.clone()))
+        };
+        world.hosts.iter().flat_map(Host::running).filter_map(|(id, _)| of_service(id)).collect()
+    }
+
+    /// Waits, and checks what must hold at rest.
+    pub(super) async fn settle(&self) -> Result<(), String> {
+        self.cluster.env.clock.sleep(SETTLE_TIME).await;
+        let (view, running) = (self.cluster.view(), self.running());
+        let is_content = self.is_status_content(&view);
+        let world = &mut *self.cluster.world();
+        for (index, host) in world.hosts.iter().enumerate() {
+            let wanted = host.running().filter(|(id, _)| running.contains_key(id));
+            for user in wanted.flat_map(|(_, container)| &container.uses) {
+                world.oracle.judge(user, &host_name(index), host.volumes[&user.volume].content);
+            }
+        }
+        let present = world.hosts.iter().flat_map(|host| {
+            host.volumes.values().map(|it| it.content).chain(host.kept.iter().copied())
+        });
+        world.oracle.check_nothing_is_lost(&present.collect::<Vec<_>>());
+        for service in view.services_of_users().filter(|_| is_content) {
+            let wanted = view.current_spec(service).and_then(|spec| spec.replicas());
+            let count = running.values().filter(|it| **it == service.name).count();
+            if wanted.is_some_and(|wanted| wanted > count as u64) {
+                world
+                    .oracle
+                    .report(format!("status is content while a service is down: {}", service.name));
+            }
+        }
+        world.oracle.violation.clone().map_or(Ok(()), Err)
+    }
+
+    pub(super) fn alarms(&self, view: &View) -> Vec<health::Alarm> {
+        let local = OwnFacts::default();
+        health::alarms(&Facts {
+            now: self.cluster.env.clock.now(),
+            local: &local,
+            state: Some(view),
+        })
+    }
+
+    fn is_status_content(&self, view: &View) -> bool {
+        let local = OwnFacts { part: NodePart::Manager, is_led: Some(true), ..OwnFacts::default() };
+        let now = self.cluster.env.clock.now();
+        let raised = self.alarms(view).into_iter().map(|alarm| Raised { alarm, since: now });
+        let facts = Facts { now, local: &local, state: Some(view) };
+        health::report(&facts, &raised.collect::<Vec<_>>()).is_well
+    }
+
+    /// A command about volumes edits no spec, stops nothing if it is refused, and has done what it says if it succeeds.
+    pub(super) fn check_volume_command(
+        &self,
+        action: &Action,
+        before: &Before,
+        result: &Result<(), Error>,
+    ) -> Result<(), String> {
+        let is_ok = result.is_ok();
+        let (view, running) = (self.cluster.view(), self.running());
+        let is_known = |spec: &ServiceSpec| {
+            before.view.specs.values().any(|it| it.spec.task_template == spec.task_template)
+        };
+        if let Some(edited) = view.specs.values().find(|it| !is_known(&it.spec)) {
+            return Err(format!("a volume command edits a spec: {}", edited.spec.name));
+        }
+        let count = |all: &BTreeMap<TaskId, String>, name: &str| {
+            all.values().filter(|it| *it == name).count()
+        };
+        let is_replicated =
+            |name: &&String| self.spec(name).is_ok_and(|it| it.replicas().is_some());
+        let services: BTreeSet<_> = before.running.values().filter(is_replicated).collect();
+        let stopped =
+            services.into_iter().find(|it| count(&running, it) < count(&before.running, it));
+        // The readers of a volume must follow a writer that the command has let begin.
+        let has_new_writer = view.claims.values().any(|it| {
+            view.data().is_written(&it.volume) && !before.view.data().is_written(&it.volume)
+        });
+        match (action, stopped) {
+            (Action::Use(_) | Action::Remove(..), Some(_)) if is_ok && has_new_writer => {
+                return Ok(());
+            }
+            (Action::Detach(..), _) if is_ok => return Ok(()),
+            (_, Some(name)) => return Err(format!("a volume command stops a service: {name}")),
+            (_, None) => {}
+        }
+        let target = match action {
+            Action::Transfer { purpose: Purpose::Move, volume, to, .. } => {
+                (host_name(*to), volume.as_str())
+            }
+            Action::Use(copies) => {
+                copies[0].split_once('/').map(|(host, name)| (host.to_owned(), name)).unwrap()
+            }
+            _ => return Ok(()),
+        };
+        let is_moved = |it: &&std::sync::Arc<crate::domain::Claim>| {
+            (&it.host, &*it.volume) == (&target.0, target.1)
+        };
+        for claim in view.claims.values().filter(is_moved).filter(|_| is_ok) {
+            let Some(service) = view.service_named(&claim.service) else { continue };
+            let waits = |view: &View| {
+                view.tasks_of(service.id)
+                    .any(|it| it.is_live() && it.slot == claim.slot && it.node.is_none())
+            };
+            // A service whose volumes are on several hosts needs one move for each host.
+            let volumes = view.current_spec(service).map(|it| it.tied_volumes(claim.slot));
+            let is_mounted = volumes.into_iter().flatten().any(|it| it.name == claim.volume);
+            let may_wait = !is_mounted || action.kind() == "move" && waits(&before.view);
+            let has_rolled_back =
+                before.view.service(service.id).is_none_or(|it| it.current != service.current);
+            if waits(&view) && !may_wait && !has_rolled_back && !self.is_fenced(&view, service.id) {
+                return Err(format!("a command succeeds and its service waits: {}", claim.service));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a task of a service that runs at most once may still run on a lost host.
+    fn is_fenced(&self, view: &View, service: crate::domain::ServiceId) -> bool {
+        let is_once = view
+            .service(service)
+            .and_then(|it| view.current_spec(it))
+            .is_some_and(|it| it.is_once());
+        let world = self.cluster.world();
+        is_once && world.hosts.iter().any(|host| host.off_since.is_some())
+    }
+}
