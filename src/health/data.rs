@@ -302,6 +302,17 @@ fn with_copy(data: DataView<'_>, copy: &CurrentCopy) -> Option<String> {
         data.state.nodes.values().filter(|it| {
             it.id != copy.node() && !matches!(Away::of(Some(it)), Some(Away::Down(_)))
         });
+    // `volume use` would give a copy back to the slot that it came from.
+    let is_of_other_slot = |node: NodeId| {
+        let mut others = data.claims.on_volume(copy.volume()).filter(|it| {
+            it.node != copy.node() && copy.claims().iter().any(|own| own.service == it.service)
+        });
+        others.any(|claim| {
+            claim.superseded.iter().any(|it| it.node == node)
+                || claim.standby.as_ref().is_some_and(|it| it.node == node)
+        })
+    };
+    let nodes = nodes.filter(|it| !is_of_other_slot(it.id));
     let candidates = nodes.filter_map(|node| Some((node, usable(node, copy.volume())?)));
     // Data without a marker is what a move has left that the restored state of the cluster does not know.
     let (node, other) = candidates

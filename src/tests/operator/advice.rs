@@ -79,11 +79,11 @@ impl Operator {
                 self.step(Action::Plain(Command::Update(service, ServiceChange::Image))).await?;
             }
         }
-        // How much memory a service needs is for a person to say.
-        if let Some(alarm) =
-            self.clear_alarms().await?.filter(|it| !it.contains("--reserve-memory"))
-        {
-            return Err(format!("no command of an alarm helps: {alarm}"));
+        match self.clear_alarms().await? {
+            // How much memory a service needs is for a person to say.
+            Some(alarm) if alarm.contains("--reserve-memory") => return Ok(()),
+            Some(alarm) => return Err(format!("no command of an alarm helps: {alarm}")),
+            None => {}
         }
         let view = self.cluster.view();
         let waits =

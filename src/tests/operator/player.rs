@@ -120,7 +120,8 @@ impl Operator {
 
     pub(super) async fn perform(&self, action: &Action) -> Result<(), Error> {
         let chosen = action.chosen_volumes();
-        if chosen.is_empty() {
+        let is_unclaimed = matches!(action, Action::Remove(host, volume) if !self.claimed_histories(volume).contains_key(host));
+        if chosen.is_empty() || is_unclaimed {
             return self.call(action).await;
         }
         let before: Vec<_> = chosen.iter().map(|volume| self.claimed_histories(volume)).collect();
