@@ -121,6 +121,8 @@ impl ExistingCopy {
             CopyKind::Standby if marker.data_set.is_none() => {
                 incoming.is_none_or(|it| it.origin == DataOrigin::Existing)
             }
+            // Two copies without a data set need not have anything in common.
+            CopyKind::Superseded if incoming.is_none() => false,
             CopyKind::Standby | CopyKind::Superseded => marker.data_set == incoming,
         };
         match self {
@@ -168,6 +170,7 @@ mod tests {
         assert_eq!(marked(CopyKind::Standby, Some(FIRST)).action(Some(SECOND)), KeepAside);
         assert_eq!(marked(CopyKind::Standby, None).action(Some(FIRST)), Update);
         assert_eq!(marked(CopyKind::Standby, None).action(Some(SECOND)), KeepAside);
+        assert_eq!(marked(CopyKind::Superseded, None).action(None), KeepAside);
         assert_eq!(marked(CopyKind::Incomplete, None).action(Some(FIRST)), Update);
         assert_eq!(ExistingCopy::Superseded.action(Some(FIRST)), KeepAside);
         assert_eq!(ExistingCopy::Unknown.action(Some(FIRST)), Refuse);

@@ -135,7 +135,7 @@ fn a_volume_with_data_of_its_own_is_not_overwritten() {
     let superseded = CopyMarker { kind: CopyKind::Superseded, as_of, data_set: None };
     marker::write(to.path(), superseded).unwrap();
     assert_eq!(marker::read(to.path()), Some(superseded));
-    assert_eq!(action(ExistingCopy::Unknown), ExistingCopyAction::Update);
+    assert_eq!(action(ExistingCopy::Unknown), ExistingCopyAction::KeepAside);
 }
 
 #[test]
