@@ -4,7 +4,7 @@
 //! The pause container holds the network namespace and lives as long as the task. A sidecar is restarted when it exits;
 //! an init container that fails makes the task fail.
 
-use crate::domain::companion::{AuxiliaryRole, Companion};
+use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
 use crate::runtime::group::PAUSE_CONTAINER;
 use crate::runtime::{AuxiliaryContainer, ContainerHealth, ContainerPhase};
 

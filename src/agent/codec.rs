@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use prost::Message as _;
 
-use crate::domain::assignment::AssignmentDiff;
+use crate::domain::node::assignment::AssignmentDiff;
 use crate::domain::{NodeId, Position, TaskId, TaskStatus};
 use crate::wire::node::{ManagerAddr, Managers, TaskReport};
 use crate::wire::types;

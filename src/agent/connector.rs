@@ -19,7 +19,7 @@ use super::shared_state::SharedState;
 use super::tunnels::TunnelServer;
 use super::usage::PendingUsageQuery;
 use crate::domain::NodeId;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::env::{Env, ExponentialBackoff, LogThrottle, Scope};
 use crate::runtime::Runtime;
 use crate::transport::{LinkError, ManagerLink};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::shared_state::{NetworkStatus, SharedState};
+use crate::domain::container::resources::Resources;
 use crate::domain::node::{Description, Platform};
-use crate::domain::resources::Resources;
 use crate::env::Env;
 use crate::runtime::Runtime;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::shared_state::SharedState;
 use crate::domain::ServiceId;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::env::Env;
 
 /// How long a task waits for in-flight requests from reverse proxies to finish.

@@ -1,10 +1,10 @@
-//! Runs the lifecycle hooks of a task (`domain/hook`).
+//! Runs the lifecycle hooks of a task (`domain/container/hook`).
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use super::probe::probe_once;
-use crate::domain::hook::HookAction;
+use crate::domain::container::hook::HookAction;
 use crate::env::Env;
 use crate::runtime::{Error, Runtime};
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::shared_state::SharedState;
-use crate::domain::image_volume::ImageVolumes;
 use crate::domain::node::{LocalImage, LocalImages};
+use crate::domain::volume::image_volume::ImageVolumes;
 use crate::domain::{AssignmentSet, TaskState};
 use crate::env::Env;
 use crate::runtime::{EngineImages, Error, Runtime};
@@ -114,7 +114,7 @@ fn compare(set: &AssignmentSet, found: &EngineImages) -> LocalImages {
 mod tests {
     use super::*;
     use crate::domain::admission::MountScope;
-    use crate::domain::assignment::AssignmentItem;
+    use crate::domain::node::assignment::AssignmentItem;
     use crate::domain::task::{RestartStreak, Slot};
     use crate::domain::{
         Meta, Position, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskStatus, Timestamp,

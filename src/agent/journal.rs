@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::codec;
-use crate::domain::assignment::{AssignmentDiff, AssignmentItem};
 use crate::domain::container::{PullOptions, RegistryAuth};
+use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem};
 use crate::domain::secret::Sensitive;
 use crate::domain::{AssignmentSet, NodeId, Secret, ServiceSpec, SpecVersion, TaskId, TaskStatus};
 use crate::env::{AppendOnlyFile, Entropy, Env, InjectedBug, crypto::EncryptionKey, files};

@@ -59,9 +59,9 @@ pub use leaving::{LeaveKind, remove_leftovers};
 pub use network::OverlayDriver;
 pub use node_policy::NodePolicy;
 
+use crate::domain::cluster::timing::Timing;
+use crate::domain::node::usage::{ProxyTraffic, Usage};
 use crate::domain::node::{Description, ReportedAlarm, Role};
-use crate::domain::timing::Timing;
-use crate::domain::usage::{ProxyTraffic, Usage};
 use crate::domain::{AssignmentSet, NodeId, Position, TaskId, TaskState};
 use crate::env::{Env, Scope};
 use crate::runtime::Runtime;

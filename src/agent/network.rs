@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::shared_state::{NetworkStatus, SharedState};
 use crate::domain::network::BRIDGE_PREFIX;
-use crate::domain::tunnel::TunnelEndpoint;
+use crate::domain::network::tunnel::TunnelEndpoint;
 use crate::domain::{AssignmentSet, Network, NetworkId, NodeId, Position, ServiceId, TaskId};
 use crate::env::{Env, ExponentialBackoff};
 use crate::overlay::{self, ApplyReport, ReconcileDepth, RejectedFlow};

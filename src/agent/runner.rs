@@ -32,8 +32,8 @@ use super::step::{
     MissingPrerequisite, ObservedContainer, Operation, TaskGoal, TaskSnapshot, TaskTraffic, step,
 };
 use super::worker::{TaskAssignment, TaskInputs};
-use crate::domain::task_condition::TaskCondition;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
+use crate::domain::task::condition::TaskCondition;
 use crate::domain::{TaskId, TaskState, TaskStatus, Timestamp};
 use crate::env::{Env, ExponentialBackoff, InjectedBug, Instant, Scope};
 use crate::runtime::{Container, ContainerHealth, ContainerPhase, Error, NetworkPlan, Runtime};

@@ -18,7 +18,7 @@ use super::logs::LogSubscriptions;
 use super::session_migration::SessionMigration;
 use super::shared_state::{LeaveProgress, SharedState};
 use super::usage::PendingUsageQuery;
-use crate::domain::assignment::AssignmentDiff;
+use crate::domain::node::assignment::AssignmentDiff;
 use crate::domain::node::{Description, Role};
 use crate::domain::{AssignmentSet, Format, Position, TaskId, TaskStatus};
 use crate::env::{Env, Failpoint, InjectedBug, Instant};
@@ -55,7 +55,7 @@ pub(super) enum SessionEndReason {
     #[error("the manager sent an invalid message: {0}")]
     InvalidMessage(String),
     #[error(transparent)]
-    OutOfSequence(#[from] crate::domain::assignment::DiffOutOfSequence),
+    OutOfSequence(#[from] crate::domain::node::assignment::DiffOutOfSequence),
     #[error("this node is leaving the swarm")]
     Leaving,
     #[error("the address of this node has changed")]

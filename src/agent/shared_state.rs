@@ -13,11 +13,11 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::fencing::LeaderContact;
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
-use crate::domain::image_volume::ImageVolumes;
+use crate::domain::network::tunnel::TunnelEndpoint;
+use crate::domain::node::usage::{ProxyTraffic, Usage};
 use crate::domain::node::{Description, LocalImages, ReportedAlarm, Role, TakenPorts};
 use crate::domain::task::ContainerStatus;
-use crate::domain::tunnel::TunnelEndpoint;
-use crate::domain::usage::{ProxyTraffic, Usage};
+use crate::domain::volume::image_volume::ImageVolumes;
 use crate::domain::volume::{BackupState, ReportedVolume};
 use crate::domain::{AssignmentSet, NetworkId, NodeId, Position, TaskId, TaskState, TaskStatus};
 use crate::env::{Instant, Scope};

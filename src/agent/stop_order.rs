@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::domain::hook::{HookAction, Hooks};
+use crate::domain::container::hook::{HookAction, Hooks};
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::{AssignmentSet, Nanos, Task, TaskId};
 use crate::runtime::spec;

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::domain::admission::MountScope;
-use crate::domain::assignment::AssignmentItem;
 use crate::domain::container::RegistryAuth;
+use crate::domain::node::assignment::AssignmentItem;
 use crate::domain::secret::{PayloadSpec, Sensitive};
 use crate::domain::task::{RestartStreak, Slot};
 use crate::domain::{

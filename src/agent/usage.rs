@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use super::network::OverlayDriver;
 use super::shared_state::SharedState;
-use crate::domain::usage::{Disk, NodeUsage, Usage, UsageKind, UsageQuery, UsageTotals};
+use crate::domain::node::usage::{Disk, NodeUsage, Usage, UsageKind, UsageQuery, UsageTotals};
 use crate::domain::{NodeId, ServiceId, TaskId};
 use crate::env::{Env, Instant, Scope};
 use crate::wire::node::agent_message::Kind;

@@ -18,9 +18,9 @@ use crate::app::attachments::{
     self, ExistingContainer, bridge, exists_on_engine, is_predefined, release, reserve,
 };
 use crate::domain::TaskId;
-use crate::domain::attachment::{AttachmentAddress, AttachmentRequest, LABEL};
+use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest, LABEL};
 use crate::domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
-use crate::domain::url::escape;
+use crate::domain::text::url::escape;
 
 /// `POST /containers/create`.
 pub(super) async fn create(

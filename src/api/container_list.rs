@@ -14,8 +14,9 @@ use super::error::Error;
 use super::extract::QueryParams;
 use super::filter::FilterMap;
 use crate::app::Caller;
+use crate::domain::NodeId;
 use crate::domain::task::LABEL_NODE;
-use crate::domain::{NodeId, url};
+use crate::domain::text::url;
 use crate::health::name_of;
 use crate::state::View;
 

@@ -28,8 +28,8 @@ use super::raw_stream;
 use super::router::{ApiVersion, VERSION_MAX};
 use super::version_translation::{self, VersionTranslation};
 use crate::app::{Caller, LocalEngine};
-use crate::domain::image_volume::declared_volumes;
-use crate::domain::url;
+use crate::domain::text::url;
+use crate::domain::volume::image_volume::declared_volumes;
 use crate::env::{Env, Instant, Scope};
 
 /// The longest wait for the engine to accept a connection.

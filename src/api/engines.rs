@@ -12,8 +12,9 @@ use super::engine::{Engine, engine_error};
 use super::error::Error;
 use crate::app::images::ImageStores;
 use crate::app::{self, ErrorKind};
-use crate::domain::stored_image::StoredImage;
-use crate::domain::{NodeId, url};
+use crate::domain::NodeId;
+use crate::domain::node::stored_image::StoredImage;
+use crate::domain::text::url;
 
 /// The largest response that is read, in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;

@@ -24,7 +24,8 @@ use super::extract::{ApiRequest, QueryParams};
 use super::filter::FilterMap;
 use super::router::{ApiVersion, RequestedVersion};
 use super::stream_body::{self, IncompleteStream};
-use crate::domain::{Timestamp, url};
+use crate::domain::Timestamp;
+use crate::domain::text::url;
 use crate::env::{Faults, InjectedBug, Scope};
 use crate::raft::Store;
 

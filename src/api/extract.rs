@@ -12,8 +12,9 @@ use super::error::Error;
 use super::member_names::{self, Schema};
 use crate::app::audit::Actor;
 use crate::app::{Caller, ReadConsistency, Requester};
+use crate::domain::Revision;
 use crate::domain::container::RegistryAuth;
-use crate::domain::{Revision, url};
+use crate::domain::text::url;
 
 /// The query parameters of a request. Unknown ones are ignored; if a name is repeated, the first value applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::schemas;
 use crate::app::{instances, services};
-use crate::domain::instance::{ExternalInstance, InstanceHealth, Registration};
+use crate::domain::service::instance::{ExternalInstance, InstanceHealth, Registration};
 use crate::domain::{Service, TaskId, TaskState, Timestamp};
 
 /// `POST /api/services/register`.

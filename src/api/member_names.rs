@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use serde_json::{Map, Value};
 
-use crate::domain::base64;
+use crate::domain::text::base64;
 
 /// The expected JSON type of a member. Types other than `Leaf`, `Struct` and `List` are for members that the daemon only
 /// stores, but that clients must be able to decode again.

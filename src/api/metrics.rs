@@ -13,7 +13,7 @@ use http::header;
 
 use super::alarms::{self, AlarmCheck};
 use super::context::Ctx;
-use crate::domain::usage::{ProxyTraffic, Usage};
+use crate::domain::node::usage::{ProxyTraffic, Usage};
 use crate::domain::{TaskState, Timestamp};
 use crate::env::{MetricsPage, process};
 use crate::health::report::node_state;

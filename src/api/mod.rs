@@ -87,7 +87,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::dispatcher::Dispatcher;
-use crate::domain::network_rule::ProtectedDestinations;
+use crate::domain::network::rule::ProtectedDestinations;
 use crate::env::Env;
 use crate::raft::Store;
 

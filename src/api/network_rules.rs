@@ -14,8 +14,8 @@ use super::extract::{self, ApiRequest};
 use super::schemas;
 use crate::app::network_rules;
 use crate::domain::Service;
-use crate::domain::network_rule::{NetworkRule, RulePeer, parse_destination};
-use crate::domain::usage::{UsageKind, UsageQuery};
+use crate::domain::network::rule::{NetworkRule, RulePeer, parse_destination};
+use crate::domain::node::usage::{UsageKind, UsageQuery};
 use crate::health::name_of;
 
 /// `GET /x/v1/network/rules`: lists all network policy rules with the services that own them.

@@ -15,9 +15,10 @@ use super::filter::FilterMap;
 use super::router::{RequestedVersion, VersionPrefix};
 use super::{convert, lookup, network_spec, schemas};
 use crate::app::networks;
+use crate::domain::Network;
 use crate::domain::network::BRIDGE_LABEL;
+use crate::domain::text::url;
 use crate::domain::validate::ENGINE_NETWORKS;
-use crate::domain::{Network, url};
 use crate::state::View;
 
 /// The number of characters of an id that lists show.

@@ -12,8 +12,8 @@ use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
 use super::{convert, lookup, schemas};
 use crate::app::payloads::{self, SecretOrConfigRemoval, SecretOrConfigRequest};
-use crate::domain::base64;
 use crate::domain::secret::PayloadSpec;
+use crate::domain::text::base64;
 use crate::state::SecretOrConfigUser;
 
 /// The filter keys of both lists.

@@ -17,7 +17,7 @@ use super::error::Error;
 use super::extract::ApiRequest;
 use super::service_logs::frame;
 use crate::app::remote_access;
-use crate::domain::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
+use crate::domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 
 /// The maximum payload size of one frame, in bytes.
 const FRAME_BYTES_MAX: usize = 32 << 10;

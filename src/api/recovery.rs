@@ -13,8 +13,8 @@ use super::extract::ApiRequest;
 use super::node_control::{NodeAddresses, RecoverRequest, Recovery, RestoreRequest, RunMode};
 use super::swarm::availability;
 use crate::app::backups;
-use crate::domain::base64;
 use crate::domain::secret::Sensitive;
+use crate::domain::text::base64;
 
 /// The largest backup that is accepted, in bytes: the state itself is kept below 50 MB.
 pub(super) const ARCHIVE_BYTES_MAX: usize = 256 << 20;

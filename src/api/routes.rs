@@ -10,7 +10,7 @@ use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use crate::domain::certificate::{CertificateProgress, CertificateState};
-use crate::domain::usage::{RouteTraffic, UsageKind, UsageQuery};
+use crate::domain::node::usage::{RouteTraffic, UsageKind, UsageQuery};
 use crate::health::routes::{RouteStatus, routes};
 
 /// `GET /x/v1/routes`.

@@ -28,9 +28,9 @@ use super::router::{ApiVersion, RequestedVersion};
 use super::stream_body::{self, IncompleteStream};
 #[cfg(test)]
 use crate::domain::NodeId;
-use crate::domain::companion::LABEL_CONTAINER;
-use crate::domain::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
+use crate::domain::container::auxiliary::LABEL_CONTAINER;
 use crate::domain::node::Reachability;
+use crate::domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 use crate::domain::{Service, ServiceId, TaskId, TaskState, Timestamp};
 use crate::state::View;
 

@@ -17,7 +17,7 @@ use super::node_control::{LocalNodeState, LocalState};
 use super::router::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN};
 use crate::app::{Caller, local_images};
 use crate::domain::node::Role;
-use crate::domain::url;
+use crate::domain::text::url;
 
 /// How long to wait for a registry. After a timeout, clients continue with a warning and an image without a digest, which
 /// replaces all tasks of a service whose image had one; so the timeout is generous.

@@ -15,7 +15,7 @@ use super::router::ApiVersion;
 use crate::app::Caller;
 use crate::app::remote_access::{self, task};
 use crate::domain::NodeId;
-use crate::domain::companion::engine_name;
+use crate::domain::container::auxiliary::engine_name;
 use crate::state::View;
 
 /// The container actions that are forwarded to other nodes, by the last segment of the path.
@@ -88,7 +88,7 @@ fn find(ctx: &Ctx, uri: &Uri) -> Option<ForwardTarget> {
             if !FORWARDED_ACTIONS.contains(&action) {
                 return None;
             }
-            let name = crate::domain::url::unescape(&name);
+            let name = crate::domain::text::url::unescape(&name);
             let (name, auxiliary) = name.split_once('/').unwrap_or((&name, ""));
             let view = ctx.deps.store.borrow().as_ref()?.view();
             let task = task(&view, name)?;
@@ -105,7 +105,7 @@ fn find(ctx: &Ctx, uri: &Uri) -> Option<ForwardTarget> {
 
 /// Returns the name and the stack of the task that a container name refers to.
 pub(super) fn task_name_and_stack(view: &View, name: &str) -> Option<(String, String)> {
-    let task = task(view, &crate::domain::url::unescape(name))?;
+    let task = task(view, &crate::domain::text::url::unescape(name))?;
     let service = view.service(task.service)?;
     let stack = view.stack_of_service(service.id).to_owned();
     Some((format!("{}.{}", service.name, task.slot), stack))

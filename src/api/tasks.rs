@@ -13,7 +13,7 @@ use super::error::Error;
 use super::extract::ApiRequest;
 use super::filter::FilterMap;
 use super::{convert, instances, lookup};
-use crate::domain::attachment::CONTAINER;
+use crate::domain::task::attachment::CONTAINER;
 use crate::domain::{Labels, NodeId, ServiceId, Task, TaskState, Timestamp};
 use crate::state::State as Replicated;
 

@@ -17,7 +17,7 @@ use super::extract::QueryParams;
 use super::filter::FilterMap;
 use super::router::{ApiVersion, BODY_BYTES_MAX};
 use crate::domain::Labels;
-use crate::domain::url::escape;
+use crate::domain::text::url::escape;
 
 /// Since this version, pruning keeps named volumes, and stop and restart accept a signal.
 const V42: ApiVersion = ApiVersion::new(1, 42);

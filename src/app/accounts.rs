@@ -7,14 +7,15 @@ use std::time::Duration;
 use super::error::Error;
 use super::node_control::ClientCertificate;
 use super::{App, Read, Requester, admit};
+use crate::domain::access::audit::AuditLimits;
 use crate::domain::access::{
     AccessKey, AccessSpec, Account, ClaimGrant, Entitlement, IdentityProvider, KeyKind,
     MAX_KEY_LIFETIME, Permission, RoleGrant,
 };
-use crate::domain::audit::AuditLimits;
 use crate::domain::cluster::{CertificateAuthority, ClusterSpec};
 use crate::domain::secret::Sensitive;
-use crate::domain::{Cluster, Format, base64};
+use crate::domain::text::base64;
+use crate::domain::{Cluster, Format};
 use crate::env::crypto;
 use crate::state::{Change, Object, Precondition, State};
 

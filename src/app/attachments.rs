@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 
 use super::node_control::{ControlError, LocalNodeState};
 use super::{App, Caller, Error};
-use crate::domain::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::domain::network::BRIDGE_PREFIX;
+use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 
 /// The predefined networks of every engine.
 const PREDEFINED_NETWORKS: [&str; 4] = ["default", "bridge", "host", "none"];

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::{App, Error, lookup};
 use crate::domain::Format;
-use crate::domain::audit::AuditEvent;
+use crate::domain::access::audit::AuditEvent;
 use crate::env::Instant;
 use crate::state::{Change, View};
 

@@ -7,9 +7,9 @@ use super::error::{Code, Error};
 use super::node_control::{InitRequest, JoinRequest, LeaveMode, LocalNodeState};
 use super::{App, Read, Requester};
 use crate::domain::certificate::AcmeSpec;
+use crate::domain::cluster::unlock::UnlockKeyRotation;
 use crate::domain::cluster::{ClusterSpec, TrustBundle};
 use crate::domain::node::Availability;
-use crate::domain::unlock::UnlockKeyRotation;
 use crate::domain::{Cluster, Format, Node, NodeId, Revision, SpecPolicy, UnlockKey};
 use crate::state::{Change, Object, Precondition, View};
 

@@ -10,7 +10,7 @@ use super::error::{Error, ErrorKind};
 use super::{App, Caller, Requester};
 use crate::domain::access::Permission;
 use crate::domain::container::RegistryAuth;
-use crate::domain::registry::registry_of;
+use crate::domain::container::registry::registry_of;
 use crate::domain::{Format, ServiceId, ServiceSpec, SpecVersion};
 use crate::state::{Change, Object, Precondition, State};
 

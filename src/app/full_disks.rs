@@ -9,7 +9,7 @@ use super::usage::UsageSource;
 use super::volumes::space;
 use super::{App, Error, images};
 use crate::domain::NodeId;
-use crate::domain::usage::{UsageKind, UsageQuery};
+use crate::domain::node::usage::{UsageKind, UsageQuery};
 use crate::env::Instant;
 use crate::state::View;
 

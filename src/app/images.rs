@@ -10,7 +10,7 @@ use super::{App, Caller, Error, lookup};
 use crate::domain::NodeId;
 use crate::domain::access::Permission;
 use crate::domain::node::Reachability;
-use crate::domain::stored_image::{ImageKeepReason, StoredImage};
+use crate::domain::node::stored_image::{ImageKeepReason, StoredImage};
 use crate::state::View;
 
 /// The maximum number of engines that are queried concurrently.

@@ -9,7 +9,7 @@ use super::admit::{require_networks_format, resolve};
 use super::error::{Code, Error};
 use super::{App, Read, Requester, lookup, services};
 use crate::domain::admission::MountScope;
-use crate::domain::instance::{
+use crate::domain::service::instance::{
     CheckAction, ExternalInstance, IMAGE, INSTANCES_MAX, InstanceCheck, Registration,
 };
 use crate::domain::{Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};

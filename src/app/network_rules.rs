@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::error::Error;
 use super::{App, Read, Requester, admit, lookup};
-use crate::domain::network_rule::{NetworkRule, RULES_MAX, RulePeer};
+use crate::domain::network::rule::{NetworkRule, RULES_MAX, RulePeer};
 use crate::domain::{Format, Service};
 use crate::state::{Change, Object, Precondition};
 

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::io::DuplexStream;
 
-use crate::domain::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::domain::cluster::{CertificateAuthority, ClusterSpec, RootRotation};
 use crate::domain::node::Availability;
+use crate::domain::node::usage::{ProxyTraffic, Usage};
 use crate::domain::secret::Sensitive;
-use crate::domain::usage::{ProxyTraffic, Usage};
+use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::domain::{Cluster, NodeId, Position, TaskState, Timestamp};
 use crate::{health, raft};
 

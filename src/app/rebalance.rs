@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::error::Error;
 use super::{App, Read, Requester, admit};
-use crate::domain::placement::labels::REBALANCE;
+use crate::domain::service::placement::labels::REBALANCE;
 use crate::domain::{Format, Service, ServiceId};
 use crate::state::rebalance::TaskMove;
 use crate::state::{Change, Object, Precondition};

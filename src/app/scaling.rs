@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::error::{Code, Error};
 use super::slots::{self, ContainerTargetKind, SlotAction};
 use super::{App, Read, Requester, admit, instances, lookup, services};
-use crate::domain::autoscale::Autoscale;
+use crate::domain::service::autoscale::Autoscale;
 use crate::domain::{Format, Nanos, Service, ServiceSpec, SpecVersion};
 use crate::state::{Change, Object, Precondition};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::error::{Code, Error, ErrorKind};
 use super::{App, Read, Requester, admit, lookup, services};
-use crate::domain::slot_command::SlotCommandKind;
+use crate::domain::service::slot_command::SlotCommandKind;
 use crate::domain::task::Slot;
 use crate::domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState};
 use crate::state::{Change, Object, Precondition, State};

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 use crate::dispatcher::Dispatcher;
-use crate::domain::usage::{NodeUsage, UsageQuery};
+use crate::domain::node::usage::{NodeUsage, UsageQuery};
 
 /// A source of the resource usage of nodes and tasks.
 #[async_trait]

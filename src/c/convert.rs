@@ -12,7 +12,7 @@ use crate::client::stack::files::service_spec_from_compose;
 use crate::client::{Error, ServiceInfo, image};
 use crate::domain::ServiceSpec;
 use crate::domain::container::{Healthcheck, MountKind};
-use crate::domain::policy::RestartCondition;
+use crate::domain::service::policy::RestartCondition;
 use crate::domain::service::{DEPENDS_ON, Protocol};
 
 /// Returns a service's name without its application's prefix, as it appears in the Compose file.

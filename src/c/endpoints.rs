@@ -8,7 +8,7 @@ use super::types::{
     containerv_lb_algorithm, containerv_load_balancer, containerv_service_endpoint,
 };
 use crate::client::{Error, Registration, ServiceEndpoint};
-use crate::domain::endpoint::BalanceAlgorithm;
+use crate::domain::network::endpoint::BalanceAlgorithm;
 use crate::values::units;
 
 /// A load balancing algorithm as passed from C. A C enum can hold any integer, which would be undefined behavior for a

@@ -10,8 +10,8 @@ use super::text::units;
 use crate::client::ApiPath;
 use crate::client::reply;
 use crate::domain::Nanos;
-use crate::domain::alert::{Alert, FiringAlert};
-use crate::domain::duration;
+use crate::domain::cluster::alert::{Alert, FiringAlert};
+use crate::domain::text::duration;
 use crate::values::UsageError;
 use crate::values::number;
 

@@ -13,7 +13,7 @@ use super::os;
 use super::shell::Shell;
 use super::text::rows::{Row, TableLayout, explicit_format};
 use crate::client::ApiPath;
-use crate::domain::audit::{AuditEvent, AuditLimits};
+use crate::domain::access::audit::{AuditEvent, AuditLimits};
 
 /// The interval at which `--follow` polls for new records.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,7 +14,7 @@ use super::volume;
 use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
-use crate::domain::duration;
+use crate::domain::text::duration;
 use crate::domain::{Nanos, TaskState};
 
 /// The interval at which the node's tasks are polled.

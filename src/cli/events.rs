@@ -12,7 +12,7 @@ use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::Timestamp;
-use crate::domain::duration::DurationSyntax;
+use crate::domain::text::duration::DurationSyntax;
 use crate::template::{MissingField, Template};
 use crate::values::UsageError;
 

@@ -15,7 +15,7 @@ pub(crate) fn values(text: &str) {
     drop(files::parse(text));
     drop(mount::parse(text));
     drop(number::duration(text));
-    drop(crate::domain::duration::parse_extended(text));
+    drop(crate::domain::text::duration::parse_extended(text));
     drop(number::bytes(text));
     drop(number::cpus(text));
     drop(number::ratio(text));

@@ -11,7 +11,7 @@ use super::os;
 use super::shell::Shell;
 use crate::client::{ApiError, ApiPath, auth};
 use crate::domain::container::RegistryAuth;
-use crate::domain::registry::{display_name, registry_named};
+use crate::domain::container::registry::{display_name, registry_named};
 use crate::values::UsageError;
 
 /// The maximum size of a password read from standard input, in bytes.

@@ -13,7 +13,7 @@ use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::network::ENCRYPTED;
-use crate::domain::network_rule::RuleVerdict;
+use crate::domain::network::rule::RuleVerdict;
 use crate::values::env::pairs;
 use rules::{DeniedConnectionsArgs, PolicyTestArgs, RuleArgs, RulesArgs};
 

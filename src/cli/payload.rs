@@ -12,8 +12,8 @@ use super::text::units;
 use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
-use crate::domain::base64;
 use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
+use crate::domain::text::base64;
 use crate::values::env::pairs;
 
 /// Whether a payload is a secret or a config.

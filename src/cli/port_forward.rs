@@ -16,7 +16,7 @@ use super::os;
 use super::shell::Shell;
 use crate::client::log_frames::FrameDecoder;
 use crate::client::{ApiPath, Client};
-use crate::domain::media_type::MULTIPLEXED_STREAM;
+use crate::domain::text::media_type::MULTIPLEXED_STREAM;
 
 /// The size of the read buffer, in bytes.
 const READ_BUFFER_BYTES: usize = 64 << 10;

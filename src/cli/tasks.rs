@@ -11,7 +11,7 @@ use super::text::units;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::client::{ApiPath, Client, is_not_found};
-use crate::domain::companion::{AuxiliaryRole, Companion};
+use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
 use crate::domain::service::PortConfig;
 use crate::domain::{TaskStatus, Timestamp};
 use crate::template::capital;

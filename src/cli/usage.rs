@@ -12,7 +12,7 @@ use super::shell::{Shell, StdoutKind};
 use super::text::rows::{Row, TableLayout};
 use super::text::units;
 use crate::client::ApiPath;
-use crate::domain::autoscale::ServiceUsage;
+use crate::domain::service::autoscale::ServiceUsage;
 
 /// The interval between two updates of the display.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

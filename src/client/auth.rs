@@ -15,7 +15,7 @@ use tokio::process::Command;
 use super::os;
 use crate::domain::ServiceSpec;
 use crate::domain::container::RegistryAuth;
-use crate::domain::registry::{self, DockerConfig, HelperOutput};
+use crate::domain::container::registry::{self, DockerConfig, HelperOutput};
 
 /// The timeout of a credential helper, which may prompt the user to unlock a keychain.
 const CREDENTIAL_HELPER_TIMEOUT: Duration = Duration::from_secs(10);

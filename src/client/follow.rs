@@ -9,7 +9,7 @@ use super::os::{self, Moment};
 use super::progress::{self, ServiceProgress};
 use super::progress_deadline::ProgressDeadline;
 use super::{ApiPath, Client, reply};
-use crate::domain::policy::UpdatePolicy;
+use crate::domain::service::policy::UpdatePolicy;
 use crate::values::units;
 
 /// The interval at which a service's state is polled, as in Docker's client.

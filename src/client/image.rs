@@ -234,7 +234,7 @@ mod tests {
         replace(&mut spec, "other:1".to_owned());
         assert_eq!(
             spec.task_template.placement,
-            Some(crate::domain::placement::Placement::default())
+            Some(crate::domain::service::placement::Placement::default())
         );
         assert!(spec.extra.is_empty());
     }

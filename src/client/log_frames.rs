@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
 
-use crate::domain::companion::LABEL_CONTAINER;
-use crate::domain::url;
+use crate::domain::container::auxiliary::LABEL_CONTAINER;
+use crate::domain::text::url;
 
 /// The maximum frame size in bytes. A larger length means that the stream has another format.
 const MAX_FRAME_BYTES: usize = 16 * 1024 * 1024;

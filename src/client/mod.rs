@@ -55,7 +55,7 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::domain::url;
+use crate::domain::text::url;
 use address::Address;
 use connection::{ConnectError, ConnectionPool, HttpConnection};
 use tls::TlsEndpoint;
@@ -69,7 +69,7 @@ pub use calls::stacks::{DeployReport, StackDeploy, StackInfo};
 pub use error::Error;
 
 pub use crate::domain::ServiceSpec;
-pub use crate::domain::instance::Registration;
+pub use crate::domain::service::instance::Registration;
 
 /// An earlier name of [`LogOptions`].
 #[deprecated(note = "use `LogOptions`")]

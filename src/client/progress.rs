@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::reply;
 use crate::domain::node::{NodeStatus, Reachability};
-use crate::domain::progress::{
+use crate::domain::service::progress::{
     DesiredSlots, SlotCounts, SlotState, SlotTask, has_slot_on, slot_states,
 };
 use crate::domain::{Node, ServiceSpec, TaskState, Timestamp};
@@ -222,7 +222,7 @@ pub(crate) fn bar(slot: &SlotProgress, columns: usize) -> String {
 mod tests {
     use super::*;
     use crate::domain::node::Availability;
-    use crate::domain::policy::RestartCondition;
+    use crate::domain::service::policy::RestartCondition;
 
     fn service(replicas: Option<u64>) -> reply::ApiService {
         let mode = replicas.map_or_else(

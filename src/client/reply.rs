@@ -2,13 +2,13 @@
 
 use serde::Deserialize;
 
-use crate::domain::alert::FiringAlert;
-use crate::domain::autoscale::Autoscale;
 use crate::domain::cluster::ClusterSpec;
-use crate::domain::companion::Companion;
+use crate::domain::cluster::alert::FiringAlert;
+use crate::domain::container::auxiliary::Companion;
 use crate::domain::node::{Description, NodeSpec};
 use crate::domain::secret::PayloadSpec;
 use crate::domain::service::PortConfig;
+use crate::domain::service::autoscale::Autoscale;
 use crate::domain::{Labels, ServiceSpec};
 
 /// The version of an object, for optimistic locking.

@@ -14,9 +14,9 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::dispatcher::Dispatcher;
-use crate::domain::alert::{AlertKey, FiringAlert};
-use crate::domain::autoscale::ServiceUsage;
-use crate::domain::usage::{UsageKind, UsageQuery};
+use crate::domain::cluster::alert::{AlertKey, FiringAlert};
+use crate::domain::node::usage::{UsageKind, UsageQuery};
+use crate::domain::service::autoscale::ServiceUsage;
 use crate::domain::{Cluster, Format, ServiceId, TaskState, Timestamp};
 use crate::env::{Env, ExponentialBackoff, Instant, Scope, crypto};
 use crate::health::alerts::{self, AlertEvaluator, UsageSample};

@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 use super::node::NodeHandle;
 use crate::api::ControlError;
 use crate::dispatcher::AttachError;
-use crate::domain::attachment::{AttachmentAddress, AttachmentRequest};
+use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::transport::Channels;
 use crate::wire::node::attachments_client::AttachmentsClient;
 use crate::wire::node::{AttachRequest, DetachRequest};

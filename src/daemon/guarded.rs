@@ -8,7 +8,7 @@ use anyhow::anyhow;
 use super::settings::NODE_PORT;
 use crate::domain::cluster::DATA_PATH_PORT;
 use crate::domain::network::Subnet6;
-use crate::domain::network_rule::{ProtectedDestinations, RulePeer};
+use crate::domain::network::rule::{ProtectedDestinations, RulePeer};
 use crate::domain::service::Protocol;
 
 /// The cloud metadata services, which expose the host's credentials: all link-local addresses, those of Alibaba, Azure

@@ -19,7 +19,7 @@ use super::settings::BackupSchedule;
 use crate::api::LocalState;
 use crate::ca;
 use crate::dispatcher::Dispatcher;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::domain::{Autolock, RaftId};
 use crate::env::{Env, Scope, files};
 use crate::identity::SharedIdentity;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::dispatcher::{self, Dispatcher};
 use crate::domain::NodeId;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::env::{Env, Scope};
 use crate::leader::{
     self, AgentReports, DialManager, LeaseSender, LeaseTable, LeaseTransport, LoadTable,

@@ -20,10 +20,10 @@ use crate::api::{
     Recovery, RestoreRequest, RunMode,
 };
 use crate::dns;
-use crate::domain::attachment::{AttachmentAddress, AttachmentRequest};
+use crate::domain::cluster::unlock::UnlockKeyRotation;
 use crate::domain::cluster::{CertificateAuthority, Cluster, DATA_PATH_PORT, RootRotation};
 use crate::domain::node::{Membership, Reachability, Role};
-use crate::domain::unlock::UnlockKeyRotation;
+use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::domain::{Autolock, ClusterId, NetworkId, NodeId, Timestamp, UnlockKey};
 use crate::identity::{self, authority, bootstrap_cluster, token};
 use crate::raft::Store;

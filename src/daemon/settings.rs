@@ -14,9 +14,9 @@ use serde::Deserialize;
 use super::guarded;
 use crate::agent::NodePolicy;
 use crate::domain::SpecPolicy;
-use crate::domain::duration::DurationSyntax;
-use crate::domain::network_rule::ProtectedDestinations;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
+use crate::domain::network::rule::ProtectedDestinations;
+use crate::domain::text::duration::DurationSyntax;
 use crate::env::disk::LogStorageFormat;
 
 /// The TCP port between nodes (IANA: "docker swarm").

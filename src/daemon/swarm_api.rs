@@ -1,4 +1,4 @@
-//! Exposes the swarm's API inside containers (`domain/swarm_api`).
+//! Exposes the swarm's API inside containers (`domain/access/swarm_api`).
 //!
 //! ```text
 //!   container ─▶ api/viewer.sock ─ swarm relay ─▶ api/viewer.here ─ this daemon ─▶ a manager's API
@@ -22,8 +22,8 @@ use super::node::NodeHandle;
 use crate::agent;
 use crate::api::RemoteApi;
 use crate::domain::access::AccessRole;
-use crate::domain::assignment::{AssignmentItem, AssignmentSet};
-use crate::domain::swarm_api::socket;
+use crate::domain::access::swarm_api::socket;
+use crate::domain::node::assignment::{AssignmentItem, AssignmentSet};
 use crate::env::{Scope, files};
 use crate::raft::Store;
 

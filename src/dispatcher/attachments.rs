@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tonic::{Request, Response, Status};
 
-use crate::domain::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::domain::network::NetworkAttachmentSpec;
+use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::domain::{Format, Network, NodeId, Service, ServiceId, ServiceSpec, Task, TaskState};
 use crate::env::Env;
 use crate::raft::{ProposeError, Store};

@@ -13,7 +13,7 @@ use files::AuditFiles;
 pub use files::AuditStorage;
 
 use super::tunnels::NodeTunnels;
-use crate::domain::audit::AuditRecord;
+use crate::domain::access::audit::AuditRecord;
 use crate::env::{Env, LogThrottle, Scope};
 use crate::leader::DialManager;
 use crate::raft::Store;

@@ -8,7 +8,7 @@ use prost::Message;
 use super::tunnels::NodeTunnels;
 use super::volumes::RestoreOptions;
 use crate::domain::NodeId;
-use crate::domain::backup_name::BackupName;
+use crate::domain::backup::name::BackupName;
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::line_request::Kind as Request;
 use crate::wire::node::{BackupListing, BackupPage, DumpOutput, DumpRestore, LineRequest};

@@ -8,8 +8,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Dispatcher, OUTBOX_CAPACITY, Settings, session, start};
 use crate::domain::cluster::CertificateAuthority;
+use crate::domain::cluster::timing::Timing;
 use crate::domain::node::Role;
-use crate::domain::timing::Timing;
 use crate::domain::{Cluster, ClusterId, Format, NodeId, SessionId};
 use crate::env::{Env, Scope};
 use crate::identity::{NodeIdentity, authority};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::UsageBroker;
-use crate::domain::usage::{UsageKind, UsageQuery};
+use crate::domain::node::usage::{UsageKind, UsageQuery};
 use crate::env::Env;
 use crate::leader::LoadTable;
 use crate::raft::Store;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::domain::{Format, NodeId, Revision, SessionId};
 use crate::env::{Env, Instant, Outcome, Scope};
 use crate::leader::{LeaseRenewal, LeaseResponse, LeaseSender};

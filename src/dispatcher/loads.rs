@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::UsageBroker;
-use crate::domain::autoscale::ServiceUsage;
-use crate::domain::usage::{NodeUsage, UsageKind, UsageQuery};
+use crate::domain::node::usage::{NodeUsage, UsageKind, UsageQuery};
+use crate::domain::service::autoscale::ServiceUsage;
 use crate::domain::{ServiceId, Task, TaskState, Timestamp};
 use crate::env::Env;
 use crate::leader::{LoadTable, autoscaled_services};

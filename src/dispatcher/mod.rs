@@ -51,7 +51,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::domain::NodeId;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::env::{Env, Scope};
 use crate::identity::NodeIdentity;
 use crate::leader::{DialManager, LeaseSender, LoadTable};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use tonic::Status;
 
-use crate::domain::nat;
+use crate::domain::network::nat;
 use crate::domain::node::Description;
 use crate::domain::volume::VOLUMES_MAX;
 use crate::domain::{Format, Node, NodeId};

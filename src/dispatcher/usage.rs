@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
 use super::tunnels::{NodeTunnels, SendOutcome};
-use crate::domain::usage::{NodeUsage, UsageQuery};
+use crate::domain::node::usage::{NodeUsage, UsageQuery};
 use crate::domain::{Format, NodeId};
 use crate::env::Env;
 use crate::leader::DialManager;
@@ -187,7 +187,7 @@ impl usage_server::Usage for UsageBroker {
 mod tests {
     use super::*;
     use crate::dispatcher::fuzz::{agent, alone};
-    use crate::domain::usage::Usage;
+    use crate::domain::node::usage::Usage;
     use crate::domain::{Task, TaskState, Timestamp};
     use crate::env::Scope;
     use crate::state::fixtures::{node, node_id, placed, service, task_id, version};

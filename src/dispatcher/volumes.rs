@@ -8,9 +8,9 @@ use prost::Message as _;
 use tokio::sync::mpsc;
 
 use super::tunnels::NodeTunnels;
-use crate::domain::claim::SupersededCopy;
 use crate::domain::container::RegistryAuth;
-use crate::domain::data_set::DataSet;
+use crate::domain::volume::claim::SupersededCopy;
+use crate::domain::volume::data_set::DataSet;
 use crate::domain::{Labels, NodeId};
 use crate::env::Scope;
 use crate::transport::{Tunnel, TunnelError, TunnelReceiver, TunnelSender};

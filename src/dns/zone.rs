@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use crate::domain::endpoint::{Endpoint, EndpointSet};
+use crate::domain::network::endpoint::{Endpoint, EndpointSet};
 use crate::domain::network::{DualSubnet, Subnet};
 use crate::domain::service::PortConfig;
 use crate::domain::task::Slot;

@@ -1,6 +1,7 @@
 //! Role-based access control (RBAC): user and service accounts, their role grants, and the credentials with which they
 //! authenticate. Root needs no account on a manager's Unix socket.
 
+pub mod audit;
 mod deploy;
 mod grant;
 mod issuer;
@@ -8,6 +9,7 @@ mod jwt;
 mod key;
 mod login;
 mod provider;
+pub mod swarm_api;
 
 use std::fmt;
 use std::time::Duration;
@@ -24,10 +26,11 @@ pub use provider::{
     ClaimGrant, Credential, Entitlement, FederatedIdentity, IdentityProvider, is_secure_url,
 };
 
-use super::audit::AuditLimits;
+use super::access::audit::AuditLimits;
 use super::container::null_default;
 use super::secret::Sensitive;
-use super::{Extra, Labels, Timestamp, base64};
+use super::text::base64;
+use super::{Extra, Labels, Timestamp};
 
 /// The maximum number of accounts in a cluster. All accounts are stored in one replicated object.
 pub const ACCOUNTS_MAX: usize = 100;

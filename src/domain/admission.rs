@@ -20,7 +20,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::backup_plan::is_bucket;
+use super::backup::plan::is_bucket;
 use super::container::{ContainerSpec, Mount, MountKind, null_default};
 use super::labels::{BACKUP_PASSPHRASE_FILE, BACKUP_TO};
 use super::validate::InvalidField;

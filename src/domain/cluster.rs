@@ -1,5 +1,10 @@
 //! The cluster object: its spec, CA, join tokens and data format.
 
+pub mod alert;
+pub mod format;
+pub mod timing;
+pub mod unlock;
+
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -7,8 +12,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::access::AccessSpec;
-use super::alert::{Alert, FiringAlert};
 use super::certificate::AcmeSpec;
+use super::cluster::alert::{Alert, FiringAlert};
 use super::container::null_default;
 use super::node::NodeSpec;
 use super::route::ProxySpec;

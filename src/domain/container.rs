@@ -1,6 +1,12 @@
 //! The spec of a container: image, command, environment, mounts, health check, secrets (Docker:
 //! `ContainerSpec`).
 
+pub mod auxiliary;
+pub mod hook;
+pub mod probe;
+pub mod registry;
+pub mod resources;
+
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize};

@@ -1,5 +1,10 @@
 //! Overlay networks, their subnets, and each node's gateway in them.
 
+pub mod endpoint;
+pub mod nat;
+pub mod rule;
+pub mod tunnel;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,15 +1,19 @@
 //! A node: a machine enrolled in the cluster.
 
+pub mod assignment;
+pub mod stored_image;
+pub mod usage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use super::container::resources::Resources;
 use super::container::{is_false, null_default};
-use super::image_volume::ImageVolumes;
-use super::resources::Resources;
-use super::tunnel::TunnelEndpoint;
+use super::network::tunnel::TunnelEndpoint;
 use super::volume::ReportedVolume;
+use super::volume::image_volume::ImageVolumes;
 use super::{Extra, Labels, Meta, NodeId, RaftId, Revision, Timestamp};
 
 /// A machine enrolled in the cluster.

@@ -1,5 +1,7 @@
 //! Secrets and configs: small files for containers.
 
+pub mod reference;
+
 use std::fmt;
 use std::sync::Arc;
 

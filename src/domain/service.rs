@@ -1,26 +1,40 @@
 //! A service: its spec as the user wrote it, the versions of the spec, and its recorded state.
 
+pub mod autoscale;
+pub mod cron;
+pub(super) mod ignored_settings;
+pub mod instance;
+pub mod job;
+pub mod mode;
+pub mod once;
+pub mod placement;
+pub mod policy;
+pub mod progress;
+pub mod scaling_schedule;
+pub mod slot_command;
+pub mod versions;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::admission::MountScope;
-use super::autoscale::{Autoscale, AutoscaleState};
-use super::companion::Companion;
+use super::container::auxiliary::Companion;
+use super::container::resources::ResourceRequirements;
 use super::container::{Healthcheck, RegistryAuth, null_default};
-use super::instance::ExternalInstance;
-use super::job::CronJobHistory;
 use super::meta::prune_empty;
-pub use super::mode::Mode;
 use super::network::NetworkAttachmentSpec;
-use super::network_rule::NetworkRule;
-use super::placement::Placement;
-use super::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
-use super::resources::ResourceRequirements;
-use super::slot_command::SlotCommand;
+use super::network::rule::NetworkRule;
+use super::service::autoscale::{Autoscale, AutoscaleState};
+use super::service::instance::ExternalInstance;
+use super::service::job::CronJobHistory;
+pub use super::service::mode::Mode;
+use super::service::placement::Placement;
+use super::service::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
+use super::service::slot_command::SlotCommand;
+use super::service::versions::VersionHealth;
 use super::task::TaskAddress;
-use super::versions::VersionHealth;
 use super::{Extra, Labels, Meta, Nanos, ServiceId, Timestamp, container::ContainerSpec};
 
 /// The label with the full names of the services that a service depends on, separated by spaces.

@@ -4,15 +4,18 @@
 //! copies the spec. `node` is set once; `status` only rises in the order of [`TaskState`]; a dead
 //! task is replaced, never restarted.
 
+pub mod attachment;
+pub mod condition;
+
 use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::data_set::TaskVolume;
 use super::service::{PortConfig, VersionNumber};
-use super::task_condition::TaskCondition;
+use super::task::condition::TaskCondition;
+use super::volume::data_set::TaskVolume;
 use super::{Meta, NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
 /// The label that each container of the cluster has, with the id of the container's node.

@@ -12,14 +12,14 @@ use std::collections::BTreeSet;
 
 use super::certificate::AcmeSpec;
 use super::cluster::ClusterSpec;
+use super::container::resources::ResourceRequirements;
 use super::labels::LabelFamily;
-use super::mode::JobSize;
 use super::node::NodeSpec;
-use super::placement::{Constraint, Placement};
-use super::policy::UpdatePolicy;
-use super::resources::ResourceRequirements;
 use super::route::ProxySpec;
 use super::secret::{CONFIG_BYTES_MAX, PayloadSpec, SECRET_BYTES_MAX, TEMPLATING};
+use super::service::mode::JobSize;
+use super::service::placement::{Constraint, Placement};
+use super::service::policy::UpdatePolicy;
 use super::service::{EndpointMode, EndpointSpec, Mode, PublishMode, TaskTemplate};
 use super::{Extra, Nanos, ServiceSpec, SpecPolicy};
 

@@ -1,5 +1,11 @@
 //! The volumes of a node, as the node reports them, and their names.
 
+pub mod claim;
+pub mod copy;
+pub mod data_set;
+pub mod image_volume;
+pub mod mount;
+
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -7,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::container::is_false;
 use super::node::{Availability, Reachability};
 use super::task::Slot;
-use super::volume_copy::CopyMarker;
+use super::volume::copy::CopyMarker;
 use super::{Labels, Node, Timestamp};
 
 /// The label of a volume or service that sets its volume affinity: `bind`, `prefer`, `free` or `shared`.

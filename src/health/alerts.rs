@@ -13,10 +13,10 @@ use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
 use super::reported;
 use super::services::{crash_loop, service_health};
-use crate::domain::alert::{Alert, AlertKey, AlertMetric, AlertSubject, FiringAlert};
-use crate::domain::autoscale::{Autoscale, ServiceUsage};
+use crate::domain::cluster::alert::{Alert, AlertKey, AlertMetric, AlertSubject, FiringAlert};
 use crate::domain::node::Reachability;
-use crate::domain::usage::NodeUsage;
+use crate::domain::node::usage::NodeUsage;
+use crate::domain::service::autoscale::{Autoscale, ServiceUsage};
 use crate::domain::{Cluster, Node, NodeId, Service, ServiceId, Timestamp};
 use crate::state::State;
 
@@ -279,7 +279,7 @@ pub(super) fn alarms(cluster: &Cluster) -> Vec<Alarm> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::usage::{Disk, Usage};
+    use crate::domain::node::usage::{Disk, Usage};
     use crate::domain::{Nanos, TaskState};
     use crate::state::Precondition;
     use crate::state::fixtures::{commit, node, node_id, placed, put, service_id, small};

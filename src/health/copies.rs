@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
-use crate::domain::backup_plan::BackupPlan;
+use crate::domain::backup::plan::BackupPlan;
 use crate::domain::volume::{BackupState, short_duration, volume_name};
 use crate::domain::{Task, TaskState, Timestamp};
 use crate::state::State;

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::backup_plan::BackupPlan;
-use crate::domain::claim::VolumePresence;
-use crate::domain::progress::has_slot_on;
+use crate::domain::backup::plan::BackupPlan;
+use crate::domain::service::progress::has_slot_on;
 use crate::domain::task::Slot;
+use crate::domain::volume::claim::VolumePresence;
+use crate::domain::volume::copy::CopyKind;
 use crate::domain::volume::{DataNodeUnavailable, volume_name};
-use crate::domain::volume_copy::CopyKind;
 use crate::domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp, VolumeClaim};
 use crate::state::State;
 use crate::state::data::copies::{CurrentCopy, VolumeClaimView};

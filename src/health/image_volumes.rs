@@ -3,7 +3,7 @@
 
 use super::alarm::{Alarm, AlarmName};
 use crate::domain::ServiceSpec;
-use crate::domain::image_volume::ImageVolumes;
+use crate::domain::volume::image_volume::ImageVolumes;
 use crate::state::State;
 
 /// Returns the `VOLUME` paths that nodes have reported for the images of a spec.

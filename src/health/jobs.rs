@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::job::JobSchedule;
+use crate::domain::service::job::JobSchedule;
 use crate::domain::{Service, Timestamp};
 use crate::state::State;
 
@@ -51,8 +51,8 @@ pub(super) fn problem(state: &State, service: &Service, now: Timestamp) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::job::{CronJobHistory, CronJobRun, LABEL_SCHEDULE};
-    use crate::domain::mode::Mode;
+    use crate::domain::service::job::{CronJobHistory, CronJobRun, LABEL_SCHEDULE};
+    use crate::domain::service::mode::Mode;
     use crate::domain::{Cluster, Format, ServiceId, ServiceSpec};
     use crate::state::Precondition;
     use crate::state::fixtures::{cluster, commit, create, put, small};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::progress::{
+use crate::domain::service::progress::{
     DesiredSlots, SlotCounts, SlotState, SlotTask, has_slot_on, slot_states,
 };
 use crate::domain::task::Slot;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::alarm::{Alarm, AlarmName};
 use super::services::service_health;
-use crate::domain::registry::{display_name, is_auth_error, registry_of};
+use crate::domain::container::registry::{display_name, is_auth_error, registry_of};
 use crate::state::State;
 
 /// Returns an alarm for each registry that denies image pulls for services with missing tasks.

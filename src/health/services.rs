@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::images;
 use super::progress::progress_with_slots;
-use crate::domain::instance::InstanceHealth;
-use crate::domain::progress::{SlotCounts, SlotState};
 use crate::domain::service::UpdateState;
+use crate::domain::service::instance::InstanceHealth;
+use crate::domain::service::progress::{SlotCounts, SlotState};
 use crate::domain::{Service, Task, TaskState, Timestamp};
 use crate::state::State;
 

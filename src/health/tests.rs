@@ -7,9 +7,9 @@ use super::services::service_health;
 use super::*;
 use crate::domain::cluster::{CertificateAuthority, RootRotation, TrustBundle};
 use crate::domain::node::{ManagerStatus, Membership, Reachability, Role};
-use crate::domain::policy::{RestartCondition, RestartPolicy};
-use crate::domain::progress::SlotCounts;
 use crate::domain::secret::Sensitive;
+use crate::domain::service::policy::{RestartCondition, RestartPolicy};
+use crate::domain::service::progress::SlotCounts;
 use crate::domain::service::{Mode, TaskTemplate, UpdateState, UpdateStatus};
 use crate::domain::{
     Cluster, Format, Node, RaftId, Service, ServiceSpec, Task, TaskState, TaskStatus, Timestamp,

@@ -3,8 +3,8 @@
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
 use crate::domain::Node;
+use crate::domain::network::tunnel::WireGuardBackend;
 use crate::domain::node::Membership;
-use crate::domain::tunnel::WireGuardBackend;
 use crate::state::State;
 
 /// Describes how many networks are encrypted, and by which implementation; `None` if no network is.

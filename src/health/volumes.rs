@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::facts::name_of;
-use crate::domain::claim::{VolumeClaimRole, VolumePresence};
 use crate::domain::task::Slot;
+use crate::domain::volume::claim::{VolumeClaimRole, VolumePresence};
+use crate::domain::volume::copy::CopyKind;
 use crate::domain::volume::{DataNodeUnavailable, ReportedVolume};
-use crate::domain::volume_copy::CopyKind;
 use crate::domain::{NodeId, TaskState, Timestamp, VolumeClaim};
 use crate::state::State;
 

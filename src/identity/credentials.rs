@@ -12,7 +12,8 @@ use super::{Certificate, Identity, IdentityError, NodeIdentity, NodeKey};
 use crate::domain::cluster::CertificateAuthority;
 use crate::domain::node::Role;
 use crate::domain::secret::Sensitive;
-use crate::domain::{Cluster, ClusterId, NodeId, Timestamp, base64};
+use crate::domain::text::base64;
+use crate::domain::{Cluster, ClusterId, NodeId, Timestamp};
 use crate::env::crypto::EncryptionKey;
 use crate::env::{Clock, OsEntropy, files};
 

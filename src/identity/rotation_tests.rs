@@ -8,9 +8,10 @@ use std::time::Duration;
 use rustls::{ClientConnection, ServerConnection};
 
 use super::*;
+use crate::domain::Cluster;
 use crate::domain::cluster::{CertificateAuthority, TrustBundle};
 use crate::domain::secret::Sensitive;
-use crate::domain::{Cluster, base64};
+use crate::domain::text::base64;
 use crate::env::crypto::EncryptionKey;
 use crate::env::{Clock, Env};
 use crate::state::fixtures;

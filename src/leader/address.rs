@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::env::Env;
 use crate::raft::RaftGroup;
 

@@ -14,7 +14,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::domain::ServiceId;
-use crate::domain::instance::{CheckResult, ExternalInstance, InstanceCheck, InstanceCheckReport};
+use crate::domain::service::instance::{
+    CheckResult, ExternalInstance, InstanceCheck, InstanceCheckReport,
+};
 use crate::env::{Env, Instant, Scope};
 use crate::raft::Store;
 use crate::state::State;
@@ -161,7 +163,7 @@ impl HealthChecks {
 mod tests {
     use super::*;
     use crate::domain::container::Healthcheck;
-    use crate::domain::instance::Registration;
+    use crate::domain::service::instance::Registration;
     use crate::domain::{Format, Service, Timestamp};
     use crate::state::fixtures::{commit, create, service_id, small};
 

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
-use crate::domain::autoscale::{Autoscale, ServiceUsage, scale_down_window as low_since};
-use crate::domain::usage::Usage;
+use crate::domain::node::usage::Usage;
+use crate::domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window as low_since};
 use crate::domain::{NodeId, ServiceId, Timestamp};
 use crate::env::Instant;
 use crate::state::State;

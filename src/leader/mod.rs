@@ -32,8 +32,8 @@ use std::time::Duration;
 
 use tokio::sync::broadcast::error::RecvError;
 
+use crate::domain::cluster::timing::Timing;
 use crate::domain::service::UpdateState;
-use crate::domain::timing::Timing;
 use crate::domain::{ServiceId, Task, TaskState, Timestamp};
 use crate::env::{Env, InjectedBug, Instant, Scope};
 use crate::planner::{DirtyObjects, ObservedState, Plan, Planner, RaftEffect};

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use super::address::LeaderAddress;
 use super::leases::LeaseEntry;
 use super::loads::LoadEntry;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::domain::{NodeId, ServiceId, Timestamp};
 use crate::env::Instant;
 use crate::planner::{self, Lease, ObservedState, ServiceLoad};

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use super::diagnostics::{Diagnostics, SourcePosition};
 use super::tree::{Map, MappingEntry, TreeNode, Value};
-use crate::domain::spelling::is_misspelling;
+use crate::domain::text::spelling::is_misspelling;
 
 /// A typed reader for the fields of a YAML mapping, which records the keys that were read.
 #[derive(Debug)]

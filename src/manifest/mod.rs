@@ -34,8 +34,8 @@ pub(crate) use kubernetes::KUSTOMIZATIONS;
 pub(crate) use tree::TreeNode;
 
 use crate::domain::ServiceSpec;
-use crate::domain::autoscale::Autoscale;
 use crate::domain::container::RegistryAuth;
+use crate::domain::service::autoscale::Autoscale;
 use crate::values::files::SecretOrConfigRef;
 
 /// The label with the stack's name on all objects of the stack.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::StackService;
 use super::fields::Fields;
 use crate::domain::labels::extensions;
-use crate::domain::network_rule::{LABEL_RULES, NetworkRule};
-use crate::domain::spelling::is_misspelling;
+use crate::domain::network::rule::{LABEL_RULES, NetworkRule};
+use crate::domain::text::spelling::is_misspelling;
 
 /// The top-level keys that hold network policy rules, each with its verdict.
 pub(super) const FIELDS: [(&str, &str); 2] =

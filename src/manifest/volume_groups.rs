@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::StackService;
-use crate::domain::volume_mount::LABEL_DATA_GROUP;
+use crate::domain::volume::mount::LABEL_DATA_GROUP;
 
 /// Adds the label [`LABEL_DATA_GROUP`] to services whose initial placement depends on the volumes of other services.
 pub(super) fn label(services: &mut BTreeMap<String, StackService>) {

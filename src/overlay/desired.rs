@@ -14,10 +14,10 @@ use super::port_proxy::ProxyPorts;
 use super::published::{self, HostPort, PortDestination, PublishedPorts, ReverseProxyPorts};
 use super::rules::{self, FragmentKey, RulesetFragment, RulesetFragments};
 use super::service::LocalService;
-use crate::domain::assignment::OverlayPeer;
-use crate::domain::endpoint::EndpointSet;
+use crate::domain::network::endpoint::EndpointSet;
+use crate::domain::network::rule::ProtectedDestinations;
 use crate::domain::network::{DualSubnet, Subnet};
-use crate::domain::network_rule::ProtectedDestinations;
+use crate::domain::node::assignment::OverlayPeer;
 use crate::domain::service::Protocol;
 use crate::domain::{AssignmentSet, Network, NetworkId, NodeId, ServiceId, Table, TaskId};
 

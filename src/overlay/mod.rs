@@ -45,9 +45,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::domain::network::DualSubnet;
-use crate::domain::network_rule::ProtectedDestinations;
+use crate::domain::network::rule::ProtectedDestinations;
+use crate::domain::network::tunnel::TunnelEndpoint;
 use crate::domain::node::TakenPorts;
-use crate::domain::tunnel::TunnelEndpoint;
 use crate::domain::{AssignmentSet, NodeId, TaskId};
 use crate::env::{Env, Outcome, Scope};
 use conntrack::PendingScan;

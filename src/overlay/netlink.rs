@@ -27,7 +27,7 @@ use super::plan::{
 };
 use super::return_path::{return_route_message, rule_message};
 use super::veth::is_external_interface;
-use crate::domain::tunnel::WireGuardBackend;
+use crate::domain::network::tunnel::WireGuardBackend;
 use crate::env::Scope;
 
 const ENOENT: i32 = 2;

@@ -16,7 +16,7 @@ mod wireguard;
 
 use super::desired::{DesiredNetwork, NetworkSegment, ServiceChange, changed};
 pub(super) use crate::domain::network::mac_of;
-use crate::domain::tunnel::WireGuardBackend;
+use crate::domain::network::tunnel::WireGuardBackend;
 pub(super) use op::{LinkOp, describe};
 pub(super) use return_path::{ReturnRoute, RoutingRule};
 pub use wireguard::encryption_overhead;

@@ -10,8 +10,8 @@ use super::port_proxy::{ProxiedPort, ProxyPorts};
 use super::rules::BalancedService;
 use super::service::LocalService;
 use crate::domain::AssignmentSet;
-use crate::domain::endpoint::EndpointSet;
-use crate::domain::network_rule::{ConnectionPeer, ProtectedDestinations, decide};
+use crate::domain::network::endpoint::EndpointSet;
+use crate::domain::network::rule::{ConnectionPeer, ProtectedDestinations, decide};
 use crate::domain::node::TakenPorts;
 use crate::domain::service::{PortConfig, Protocol, PublishMode};
 

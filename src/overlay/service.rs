@@ -9,8 +9,8 @@ use super::plan::{Mac, mac_of};
 use super::published::ports;
 use super::rules::{self, BalancedService, RulesetFragment};
 use crate::domain::TaskId;
-use crate::domain::endpoint::EndpointSet;
 use crate::domain::network::DualSubnet;
+use crate::domain::network::endpoint::EndpointSet;
 
 /// A service on a network, as seen from this node.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use super::job;
 use super::pass::PlanningPass;
 use super::restart::{SlotTaskNeed, ended_before_start, slot_need};
 use super::service_plan::{PlannedTask, ServicePlan};
-use crate::domain::job::{CronJobHistory, CronJobRun, JobSchedule, OverlapPolicy};
+use crate::domain::service::job::{CronJobHistory, CronJobRun, JobSchedule, OverlapPolicy};
 use crate::domain::task::Slot;
 use crate::domain::{TaskState, Timestamp};
 

@@ -7,12 +7,12 @@
 use super::facts::SpecProperties;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan};
-use crate::domain::claim::{VolumeClaimRole, VolumePresence};
-use crate::domain::data_set::DataOrigin;
 use crate::domain::node::{Availability, Reachability};
-use crate::domain::policy::UpdateOrder;
+use crate::domain::service::policy::UpdateOrder;
 use crate::domain::task::Slot;
-use crate::domain::volume_mount::{NodeBoundVolume, VolumeAffinity};
+use crate::domain::volume::claim::{VolumeClaimRole, VolumePresence};
+use crate::domain::volume::data_set::DataOrigin;
+use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Format, NodeId, Service, ServiceSpec, Task, TaskState};
 use crate::state::data::copies::VolumeClaimView;
 

@@ -19,7 +19,7 @@ use super::restart::next_attempt_time;
 use super::service_plan::{ADDED, ServicePlan};
 use super::update_slots::starts_first;
 use crate::domain::node::{Availability, Reachability};
-use crate::domain::policy::RestartCondition;
+use crate::domain::service::policy::RestartCondition;
 use crate::domain::task::Slot;
 use crate::domain::{Node, Task, TaskState};
 

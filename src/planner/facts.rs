@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::domain::service::VersionNumber;
-use crate::domain::versions::TaskSpecDifference;
-use crate::domain::volume_mount::NodeBoundSource;
+use crate::domain::service::versions::TaskSpecDifference;
+use crate::domain::volume::mount::NodeBoundSource;
 use crate::domain::{ServiceSpec, SpecVersion};
 use crate::state::View;
 use crate::state::filter::NodeRequirements;

@@ -13,9 +13,9 @@ use super::restart::{ended_before_start, next_attempt_time_for};
 use super::service_plan::{PlannedTask, ServicePlan, ended_itself};
 use super::update::check_references_exist;
 use super::update_slots::{accepts_new_task, starts_first};
-use crate::domain::policy::RestartCondition;
+use crate::domain::service::policy::RestartCondition;
+use crate::domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use crate::domain::service::{UpdateState, UpdateStatus};
-use crate::domain::versions::MANUAL_ROLLBACK_MESSAGE;
 use crate::domain::{Task, TaskState, Timestamp};
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {

@@ -6,8 +6,8 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use crate::domain::node::{Availability, Reachability};
+use crate::domain::service::versions::VersionHealth;
 use crate::domain::service::{EndpointMode, UpdateState, VersionNumber};
-use crate::domain::versions::VersionHealth;
 use crate::domain::{
     Format, Node, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState,
 };

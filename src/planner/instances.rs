@@ -35,7 +35,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::instance::{
+    use crate::domain::service::instance::{
         ExternalInstance, InstanceCheckReport, InstanceHealth, Registration,
     };
     use crate::domain::{Format, Nanos, Service, Timestamp};

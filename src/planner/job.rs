@@ -13,8 +13,8 @@ use super::restart::{SlotTaskNeed, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
 use super::vacancies::{self, VacantSlots};
 use crate::domain::TaskState;
-use crate::domain::job::CronJobHistory;
-use crate::domain::mode::JobSize;
+use crate::domain::service::job::CronJobHistory;
+use crate::domain::service::mode::JobSize;
 use crate::domain::task::Slot;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {

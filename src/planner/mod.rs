@@ -60,10 +60,10 @@ pub use dirty::{DirtyObjects, DirtySet};
 use pass::{PlannerCache, PlanningPass};
 use service_plan::ServicePlan;
 
-use crate::domain::autoscale::ServiceUsage;
-use crate::domain::instance::InstanceCheckReport;
-use crate::domain::timing::Timing;
-use crate::domain::usage::Usage;
+use crate::domain::cluster::timing::Timing;
+use crate::domain::node::usage::Usage;
+use crate::domain::service::autoscale::ServiceUsage;
+use crate::domain::service::instance::InstanceCheckReport;
 use crate::domain::{Format, NodeId, RaftId, Revision, ServiceId, Timestamp};
 use crate::state::{Change, ObjectKey, View};
 

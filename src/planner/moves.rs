@@ -5,7 +5,7 @@ use super::drain::create_successor;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan, TaskOrigin};
 use super::update_slots::{is_active, policy};
-use crate::domain::slot_command::{SlotCommand, SlotCommandKind};
+use crate::domain::service::slot_command::{SlotCommand, SlotCommandKind};
 use crate::domain::{Task, TaskState};
 
 /// Whether a task stops once its successor on another node works.

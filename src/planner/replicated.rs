@@ -10,7 +10,7 @@ use super::pass::PlanningPass;
 use super::restart::{SlotTaskNeed, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
 use super::vacancies::{self, VacantSlots};
-use crate::domain::placement::label_value;
+use crate::domain::service::placement::label_value;
 use crate::domain::task::Slot;
 use crate::domain::{Node, NodeId, TaskState};
 

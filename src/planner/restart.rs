@@ -12,8 +12,8 @@ use super::data::{has_active_writer, must_leave};
 use super::fallback::is_rolling_back_failed_update;
 use super::pass::PlanningPass;
 use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
-use crate::domain::policy::{RestartCondition, RestartPolicy};
 use crate::domain::service::VersionNumber;
+use crate::domain::service::policy::{RestartCondition, RestartPolicy};
 use crate::domain::task::Slot;
 use crate::domain::{Task, TaskState, Timestamp};
 

@@ -7,7 +7,7 @@
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
 use crate::domain::Timestamp;
-use crate::domain::autoscale::{Autoscale, AutoscaleState};
+use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let policy = plan.service.autoscale.as_ref().filter(|_| !plan.service.removing);

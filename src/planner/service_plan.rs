@@ -9,10 +9,10 @@ use super::facts::SpecProperties;
 use super::fence::Fences;
 use super::pass::PlanningPass;
 use super::vacancies::VacantSlots;
-use crate::domain::policy::UpdateOrder;
 use crate::domain::service::VersionNumber;
+use crate::domain::service::policy::UpdateOrder;
+use crate::domain::service::versions::TaskSpecDifference;
 use crate::domain::task::{RestartStreak, Slot};
-use crate::domain::versions::TaskSpecDifference;
 use crate::domain::{
     Meta, NodeId, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus, Timestamp,
 };

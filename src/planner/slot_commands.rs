@@ -11,7 +11,7 @@ use super::restart::initial_desired_state;
 use super::service_plan::{ADDED, PlannedTask, ServicePlan};
 use super::update_slots::accepts_new_task;
 use crate::domain::TaskState;
-use crate::domain::slot_command::SlotCommandKind;
+use crate::domain::service::slot_command::SlotCommandKind;
 use crate::domain::task::Slot;
 
 /// Applies pending slot commands. This step runs before those that count slots, so that a scale-down removes the

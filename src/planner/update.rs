@@ -24,9 +24,9 @@ use super::update_slots::{
     SlotUpdate, classify_slots, has_served_long_enough, is_active, is_starting, policy,
     starts_first,
 };
-use crate::domain::policy::{FailureAction, UpdateOrder};
+use crate::domain::service::policy::{FailureAction, UpdateOrder};
+use crate::domain::service::versions::{MANUAL_ROLLBACK_MESSAGE, VersionHealth, is_one_version};
 use crate::domain::service::{UpdateState, UpdateStatus};
-use crate::domain::versions::{MANUAL_ROLLBACK_MESSAGE, VersionHealth, is_one_version};
 use crate::domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState, Timestamp};
 
 /// The maximum number of characters of a failed task's error that go into the update's message.

@@ -14,8 +14,8 @@ use super::global::qualifies;
 use super::pass::PlanningPass;
 use super::restart::{SlotTaskNeed, has_run_once, next_attempt_time, slot_need};
 use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
-use crate::domain::policy::{FailureAction, UpdateOrder, UpdatePolicy};
 use crate::domain::service::UpdateState;
+use crate::domain::service::policy::{FailureAction, UpdateOrder, UpdatePolicy};
 use crate::domain::task::Slot;
 use crate::domain::{Task, TaskState, Timestamp};
 

@@ -8,7 +8,7 @@ use super::service_plan::ServicePlan;
 use super::update_slots::policy;
 use crate::domain::TaskState;
 use crate::domain::service::UpdateState;
-use crate::domain::versions::VersionHealth;
+use crate::domain::service::versions::VersionHealth;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if plan.service.removing || plan.service.trial == VersionHealth::Passed {

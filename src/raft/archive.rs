@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError, EntryId};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
-use crate::domain::{ClusterId, Timestamp, base64};
+use crate::domain::text::base64;
+use crate::domain::{ClusterId, Timestamp};
 use crate::env::Entropy;
 use crate::env::crypto::{self, EncryptionKey, Hasher};
 use crate::state::State;

@@ -22,7 +22,7 @@ use super::store::Store;
 use super::types::TypeConfig;
 use super::types::{LogId, Raft, RaftNode};
 use super::watcher::RaftGroup;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::domain::{NodeId, RaftId};
 use crate::env::crypto::EncryptionKey;
 use crate::env::{Env, Scope};

@@ -26,7 +26,7 @@ use super::peer::{PeerTransport, RaftPeer};
 use super::store::Leadership;
 use super::types::{Raft, TypeConfig};
 use super::watchdog::Watchdog;
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::domain::{NodeId, RaftId};
 use crate::env::{Env, InjectedBug, Instant, LeadershipChange};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
 use crate::domain::certificate::{AcmeStateKind, CERTIFICATE};
-use crate::domain::endpoint::EndpointSet;
+use crate::domain::network::endpoint::EndpointSet;
 use crate::domain::route::canary::{CANARY, Canary, weights};
 use crate::domain::route::{ProxySpec, RouteTable, candidate_names};
 use crate::domain::service::Protocol;

@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::domain::usage::ProxyTraffic;
+use crate::domain::node::usage::ProxyTraffic;
 use crate::domain::{AssignmentSet, NodeId, Position, TaskId};
 use crate::env::{Env, Scope};
 

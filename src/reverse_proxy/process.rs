@@ -22,7 +22,7 @@ use super::config::ProxyConfig;
 use super::protocol::{ProxyCommand, ProxyReport, RouteUsage};
 use super::{Settings, Sources};
 use crate::domain::Position;
-use crate::domain::usage::{ProxyTraffic, RouteTraffic};
+use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
 use crate::env::{Env, ExponentialBackoff};
 
 /// The backoff between restarts of a failing proxy process.

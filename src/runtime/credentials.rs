@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use crate::domain::container::RegistryAuth;
-use crate::domain::registry::{DockerConfig, HelperOutput, is_auth_error, registry_of};
+use crate::domain::container::registry::{DockerConfig, HelperOutput, is_auth_error, registry_of};
 use crate::env::Env;
 
 /// Timeout for a credential helper: some call a cloud service.

@@ -15,9 +15,9 @@ use super::{
     spec,
 };
 use crate::domain::Network;
+use crate::domain::container::resources::{GenericResource, Resources};
 use crate::domain::network::BRIDGE_LABEL;
 use crate::domain::node::{Description, EngineDescription, Platform, Plugin};
-use crate::domain::resources::{GenericResource, Resources};
 use crate::domain::service::{PortConfig, Protocol, PublishMode};
 
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";

@@ -9,9 +9,9 @@ use bollard::models::{ContainerCreateBody, HostConfigLogConfig};
 
 use super::{ContainerPlan, pause};
 use crate::domain::ServiceSpec;
-pub use crate::domain::companion::LABEL_CONTAINER as LABEL;
-use crate::domain::companion::engine_name;
 use crate::domain::container::ContainerSpec;
+pub use crate::domain::container::auxiliary::LABEL_CONTAINER as LABEL;
+use crate::domain::container::auxiliary::engine_name;
 
 /// The name of the pause container within its task. No sidecar or init container can have this name.
 pub const PAUSE_CONTAINER: &str = "(network)";

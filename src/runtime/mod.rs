@@ -37,11 +37,11 @@ use self::command::{CommandEvent, StreamedCommand};
 pub use self::error::Error;
 pub use self::volume::EngineVolume;
 use crate::domain::container::RegistryAuth;
-use crate::domain::hook::HookCommand;
-use crate::domain::instance::CheckResult;
+use crate::domain::container::hook::HookCommand;
 use crate::domain::network::{DualSubnet, Subnet};
 use crate::domain::node::Description;
 use crate::domain::service::PortConfig;
+use crate::domain::service::instance::CheckResult;
 use crate::domain::task::ContainerStatus;
 use crate::domain::{Config, Labels, Network, Secret, ServiceSpec, Task, TaskId, Timestamp};
 

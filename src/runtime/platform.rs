@@ -10,7 +10,7 @@ use std::path::Path;
 use serde::Deserialize;
 
 use crate::domain::node::Platform;
-use crate::domain::placement::normal_arch;
+use crate::domain::service::placement::normal_arch;
 
 /// The folder where the kernel lists interpreters for programs of other architectures (such as
 /// QEMU).

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use super::Error;
 use super::request::{connection_error, response_error, send};
 use crate::domain::container::RegistryAuth;
-use crate::domain::url;
+use crate::domain::text::url;
 use crate::env::{Clock, Scope};
 
 /// Maximum number of bytes of a progress line that are read; a normal line has a few hundred.

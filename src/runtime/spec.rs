@@ -18,13 +18,14 @@ use serde::de::DeserializeOwned;
 
 use super::template::expand;
 use super::{ContainerPlan, Error, NetworkPlan, group};
-use crate::domain::attachment;
+use crate::domain::access::swarm_api::{SOCKET, socket};
 use crate::domain::container::{
     self, ContainerSpec, FileTarget, Healthcheck, MountKind, SecretReference,
 };
 use crate::domain::network::mac_of;
-use crate::domain::swarm_api::{SOCKET, socket};
-use crate::domain::{Extra, Nanos, Task, TaskId, base64};
+use crate::domain::task::attachment;
+use crate::domain::text::base64;
+use crate::domain::{Extra, Nanos, Task, TaskId};
 pub use sources::{BindSource, bind_sources, volume_names, writable_mounts};
 
 pub use crate::domain::task::LABEL_NODE;

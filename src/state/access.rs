@@ -7,8 +7,8 @@ use crate::domain::access::{
     Account, NO_LABELS, Permission, SHARED, STACK, stack_of, stack_owns_name,
 };
 use crate::domain::labels::NAMESPACE_PREFIX;
-use crate::domain::placement::Constraint;
 use crate::domain::service::VersionNumber;
+use crate::domain::service::placement::Constraint;
 use crate::domain::task::Slot;
 use crate::domain::volume::volume_name;
 use crate::domain::{Labels, Network, Service, ServiceId, ServiceSpec};

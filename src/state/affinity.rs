@@ -7,8 +7,8 @@ use super::State;
 use super::filter::NodeRequirements;
 use crate::domain::access::stack_of;
 use crate::domain::node::Availability;
-use crate::domain::placement::labels::{PREFER, priority_of};
-use crate::domain::placement::{Constraint, label_value, spread_key};
+use crate::domain::service::placement::labels::{PREFER, priority_of};
+use crate::domain::service::placement::{Constraint, label_value, spread_key};
 use crate::domain::{Node, Service, ServiceId, ServiceSpec, SpecVersion};
 
 /// An index of the affinity and anti-affinity constraints between all services.

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use super::View;
 use super::endpoints::EndpointIndex;
-use crate::domain::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
-use crate::domain::backup_plan::BackupPlan;
-use crate::domain::endpoint::EndpointsChange;
+use crate::domain::backup::plan::BackupPlan;
+use crate::domain::network::endpoint::EndpointsChange;
+use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
 use crate::domain::{
     AssignmentSet, Meta, NetworkId, NodeId, Position, SpecVersion, Task, TaskState, TaskStatus,
 };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::State;
-use crate::domain::audit::AuditRecord;
+use crate::domain::access::audit::AuditRecord;
 
 /// The number of records kept in the state. It bounds how far a manager may fall behind while its disk is slow or while
 /// it restarts.

@@ -7,8 +7,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::{Change, Object, ObjectKey, State};
+use crate::domain::access::audit::AuditEvent;
 use crate::domain::access::{Account, IdentityProvider, stack_of};
-use crate::domain::audit::AuditEvent;
 use crate::domain::cluster::ClusterSpec;
 use crate::domain::container::{Mount, MountKind};
 use crate::domain::service::PortConfig;
@@ -459,7 +459,7 @@ mod tests {
         assert!(
             commit(&mut state, vec![Change::Delete { key, expect: Precondition::Any }]).0.is_err()
         );
-        let forged = Object::Audit(Arc::new(crate::domain::audit::AuditRecord {
+        let forged = Object::Audit(Arc::new(crate::domain::access::audit::AuditRecord {
             text: "c".to_owned(),
             ..(*first).clone()
         }));

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::domain::audit::AuditRecord;
+use crate::domain::access::audit::AuditRecord;
 use crate::domain::node::Description;
 use crate::domain::service::VersionNumber;
 use crate::domain::{
@@ -80,7 +80,7 @@ pub enum Change {
     /// A record for the audit log. If it follows other changes that had no effect, as in a repeated request, it is
     /// skipped.
     Note {
-        /// An [`AuditEvent`](crate::domain::audit::AuditEvent) as JSON.
+        /// An [`AuditEvent`](crate::domain::access::audit::AuditEvent) as JSON.
         text: String,
     },
 }

@@ -11,12 +11,14 @@ use std::sync::Arc;
 
 use self::reachability::{EndpointRole, EndpointRoles};
 use super::{Table, View};
-use crate::domain::assignment::{AssignmentItemKey, OverlayPeer};
 use crate::domain::certificate;
 use crate::domain::cluster::DATA_PATH_PORT;
-use crate::domain::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, vip_port_mappings};
-use crate::domain::nat::{self, NatEndpoint};
+use crate::domain::network::endpoint::{
+    BalanceAlgorithm, Endpoint, EndpointSet, vip_port_mappings,
+};
+use crate::domain::network::nat::{self, NatEndpoint};
 use crate::domain::node::Reachability;
+use crate::domain::node::assignment::{AssignmentItemKey, OverlayPeer};
 use crate::domain::route::{ProxySpec, TraefikLabelOwner};
 use crate::domain::task::TaskAddress;
 use crate::domain::{

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::State;
 use super::filter::UnfitReason;
 use super::fit::{CapacityEstimator, ResourceKind, ResourceRequests};
-use crate::domain::placement::labels::{SKEW, TOLERATE};
 use crate::domain::service::Protocol;
+use crate::domain::service::placement::labels::{SKEW, TOLERATE};
 use crate::domain::task::Slot;
 use crate::domain::{Node, Service, ServiceSpec};
 

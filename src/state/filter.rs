@@ -12,8 +12,8 @@ pub use self::reasons::{UnfitCause, UnfitReason};
 use super::State;
 use super::fit::{NodeAllocation, ResourceRequests};
 use crate::domain::node::{Availability, Reachability};
-use crate::domain::placement::Constraint;
-use crate::domain::placement::labels::PlacementLabels;
+use crate::domain::service::placement::Constraint;
+use crate::domain::service::placement::labels::PlacementLabels;
 use crate::domain::{Format, NetworkId, Node, ServiceId, ServiceSpec};
 
 /// The requirements that a version of a service has of its nodes.

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use super::State;
 use super::affinity::{ServiceAffinity, TopologySpread};
 use super::filter::{CandidateNode, NodeRequirements, UnfitReason};
-use crate::domain::companion::AuxiliaryRole;
-use crate::domain::resources::{GenericResource, Reservations, ResourceRequirements, Resources};
+use crate::domain::container::auxiliary::AuxiliaryRole;
+use crate::domain::container::resources::{
+    GenericResource, Reservations, ResourceRequirements, Resources,
+};
 use crate::domain::service::{Protocol, VersionNumber};
 use crate::domain::{NetworkId, Node, NodeId, Service, ServiceId, ServiceSpec};
 
@@ -474,8 +476,8 @@ impl State {
 mod tests {
     use super::*;
     use crate::domain::TaskState;
-    use crate::domain::placement::Placement;
-    use crate::domain::resources::{Reservations, ResourceRequirements};
+    use crate::domain::container::resources::{Reservations, ResourceRequirements};
+    use crate::domain::service::placement::Placement;
     use crate::state::Precondition;
     use crate::state::fixtures::{
         commit, create, node, placed, put, service, service_id, small, version,

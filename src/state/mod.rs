@@ -49,7 +49,7 @@ pub use crate::domain::Table;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::domain::audit::AuditRecord;
+use crate::domain::access::audit::AuditRecord;
 use crate::domain::service::{Protocol, VersionNumber};
 use crate::domain::{
     ClaimId, Cluster, Config, ConfigId, Network, NetworkId, NetworkNode, Node, NodeId, Position,

@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::State;
-use crate::domain::network_rule::{
+use crate::domain::network::rule::{
     ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, RulePeer, RulePort, decide,
     rules_from_labels,
 };
 use crate::domain::service::PortConfig;
-use crate::domain::spelling::is_misspelling;
+use crate::domain::text::spelling::is_misspelling;
 use crate::domain::{Service, ServiceSpec, route};
 
 /// The result of checking a connection against the network policy.

@@ -7,7 +7,7 @@ use std::fmt;
 
 use super::State;
 use crate::domain::certificate::{ACME_SERVER, AcmeSecretKind, AcmeStateKind, SiteCertificate};
-use crate::domain::payload_reference::PayloadReference;
+use crate::domain::secret::reference::PayloadReference;
 use crate::domain::{Config, Secret, Timestamp};
 
 /// A user of a secret or config, which would stop working if it were removed.

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use super::State;
 use super::fit::CapacityEstimator;
-use crate::domain::placement::label_value;
-use crate::domain::placement::labels::PlacementStrategy;
-use crate::domain::policy::RestartCondition;
 use crate::domain::service::UpdateState;
+use crate::domain::service::placement::label_value;
+use crate::domain::service::placement::labels::PlacementStrategy;
+use crate::domain::service::policy::RestartCondition;
 use crate::domain::task::Slot;
-use crate::domain::volume_mount::VolumeAffinity;
+use crate::domain::volume::mount::VolumeAffinity;
 use crate::domain::{Node, NodeId, Service, ServiceId, ServiceSpec};
 
 /// A proposed move of a task to another node, to balance the cluster.

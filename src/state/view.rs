@@ -8,7 +8,7 @@ use super::rows::index_name;
 use crate::domain::node::{ManagerStatus, Membership};
 use crate::domain::route::TraefikLabelOwner;
 use crate::domain::service::VersionNumber;
-use crate::domain::versions::TaskSpecDifference;
+use crate::domain::service::versions::TaskSpecDifference;
 use crate::domain::{
     Config, Format, Network, NetworkId, NetworkNode, Node, NodeId, Secret, Service, ServiceId,
     ServiceSpec, SpecVersion, Task, TaskId,

@@ -1,7 +1,7 @@
 //! Parses durations, sizes, CPUs and other numbers.
 
 use crate::domain::Nanos;
-use crate::domain::duration::{DurationSyntax, multiply_decimal};
+use crate::domain::text::duration::{DurationSyntax, multiply_decimal};
 
 /// Parses a duration in Go's format: `1h30m`, `1.5s`, `300ms`; negative durations are refused.
 ///

@@ -1,9 +1,9 @@
 //! Parses placement preferences, generic resources and networks.
 
 use super::csv;
+use crate::domain::container::resources::GenericResource;
 use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::placement::{Preference, SpreadOver};
-use crate::domain::resources::GenericResource;
+use crate::domain::service::placement::{Preference, SpreadOver};
 
 /// Parses a placement preference such as `spread=node.labels.zone`.
 ///

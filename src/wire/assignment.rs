@@ -7,8 +7,8 @@ use prost::Message as _;
 
 use super::parts::{encode_id, id, invalid_field, required};
 use super::{DecodeError, types};
-use crate::domain::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
-use crate::domain::endpoint::EndpointsChange;
+use crate::domain::network::endpoint::EndpointsChange;
+use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
 use crate::domain::{ConfigId, NetworkId, NodeId, Position, SecretId, ServiceId, TaskId};
 use crate::state::assignment::SharedAssignmentDiff;
 

@@ -1,7 +1,7 @@
 //! Converts the network addresses of standalone containers to and from messages.
 
 use super::{DecodeError, node};
-use crate::domain::attachment::{AttachmentAddress, AttachmentRequest};
+use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 
 impl From<&AttachmentRequest> for node::WantedPlace {
     fn from(it: &AttachmentRequest) -> Self {

@@ -3,7 +3,7 @@
 use super::parts::invalid_field;
 use super::{DecodeError, types};
 use crate::domain::Timestamp;
-use crate::domain::audit::AuditRecord;
+use crate::domain::access::audit::AuditRecord;
 
 impl From<&AuditRecord> for types::AuditRecord {
     fn from(it: &AuditRecord) -> Self {

@@ -8,13 +8,13 @@ use super::parts::{
 };
 use super::task::{encode_slot, ports, slot};
 use super::{DecodeError, types};
-use crate::domain::assignment::OverlayPeer;
 use crate::domain::cluster::DATA_PATH_PORT;
-use crate::domain::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
-use crate::domain::nat::NatEndpoint;
+use crate::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
+use crate::domain::network::nat::NatEndpoint;
+use crate::domain::network::tunnel::TunnelKey;
 use crate::domain::network::{Subnet, Subnet6};
+use crate::domain::node::assignment::OverlayPeer;
 use crate::domain::service::{EndpointMode, PortConfig, Protocol};
-use crate::domain::tunnel::TunnelKey;
 use crate::domain::{Network, NetworkId, NetworkNode, NodeId, ServiceId, TaskId};
 
 numbered!(EndpointMode { Vip = 0, Dnsrr = 1 });

@@ -11,14 +11,14 @@ use super::parts::{
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
 use crate::domain::admission::MountScope;
-use crate::domain::autoscale::{Autoscale, AutoscaleState};
-use crate::domain::instance::{ExternalInstance, InstanceHealth};
-use crate::domain::job::{CronJobHistory, CronJobRun};
-use crate::domain::schedule::ScalingSchedule;
 use crate::domain::secret::Sensitive;
+use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
+use crate::domain::service::instance::{ExternalInstance, InstanceHealth};
+use crate::domain::service::job::{CronJobHistory, CronJobRun};
+use crate::domain::service::scaling_schedule::ScalingSchedule;
+use crate::domain::service::slot_command::{SlotCommand, SlotCommandKind};
+use crate::domain::service::versions::VersionHealth;
 use crate::domain::service::{JobRun, UpdateState, UpdateStatus};
-use crate::domain::slot_command::{SlotCommand, SlotCommandKind};
-use crate::domain::versions::VersionHealth;
 use crate::domain::{
     Config, ConfigId, Nanos, NodeId, Secret, SecretId, Service, ServiceId, SpecVersion, Timestamp,
 };

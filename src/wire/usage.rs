@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::parts::{WireEnum, encode_id, id, numbered, time_opt};
 use super::{DecodeError, types};
-use crate::domain::usage::{
+use crate::domain::node::usage::{
     Disk, NodeUsage, RouteTraffic, Usage, UsageKind, UsageQuery, UsageTotals,
 };
 use crate::domain::{NodeId, ServiceId, TaskId, Timestamp};

@@ -3,11 +3,11 @@
 use super::parts::{WireEnum, encode_id, id, id_opt, invalid_field, meta, numbered};
 use super::task::{encode_slot, slot};
 use super::{DecodeError, types};
-use crate::domain::claim::{
+use crate::domain::volume::claim::{
     MaintenanceOperation, StandbyCopy, SupersededCopy, VolumeClaimRole, VolumeCutover,
     VolumeMaintenance, VolumePresence,
 };
-use crate::domain::data_set::{DataSet, TaskVolume};
+use crate::domain::volume::data_set::{DataSet, TaskVolume};
 use crate::domain::{ClaimId, NodeId, Timestamp, VolumeClaim};
 
 numbered!(VolumeClaimRole { Replaceable = 1, Reader = 2, Writer = 3 });

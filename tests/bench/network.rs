@@ -20,10 +20,10 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use swarm::dns::NodeRecords;
-use swarm::domain::assignment::{AssignmentDiff, AssignmentItem, OverlayPeer};
-use swarm::domain::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
 use swarm::domain::network::Subnet;
-use swarm::domain::network_rule::ProtectedDestinations;
+use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
+use swarm::domain::network::rule::ProtectedDestinations;
+use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem, OverlayPeer};
 use swarm::domain::service::EndpointMode;
 use swarm::domain::task::Slot;
 use swarm::domain::{

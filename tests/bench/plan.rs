@@ -15,17 +15,17 @@ use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
 
-use swarm::domain::assignment::AssignmentDiff;
 use swarm::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
 use swarm::domain::container::Mount;
+use swarm::domain::container::resources::{Reservations, ResourceRequirements};
 use swarm::domain::network::{NetworkAttachmentSpec, Subnet};
+use swarm::domain::node::assignment::AssignmentDiff;
+use swarm::domain::node::usage::Usage;
 use swarm::domain::node::{Description, NodeStatus, Reachability, Role};
-use swarm::domain::placement::Placement;
-use swarm::domain::placement::labels::PRIORITY;
-use swarm::domain::resources::{Reservations, ResourceRequirements};
 use swarm::domain::secret::Sensitive;
+use swarm::domain::service::placement::Placement;
+use swarm::domain::service::placement::labels::PRIORITY;
 use swarm::domain::service::{EndpointSpec, Mode, PortConfig, PublishMode, TaskTemplate};
-use swarm::domain::usage::Usage;
 use swarm::domain::volume::ReportedVolume;
 use swarm::domain::{
     Cluster, ClusterId, Format, Meta, Network, NetworkId, Node, NodeId, Position, Service,

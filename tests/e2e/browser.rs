@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use serde_json::{Value, json};
-use swarm::domain::base64;
+use swarm::domain::text::base64;
 
 use crate::lab::{Lab, state};
 

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm::domain::container::resources::Resources;
+use swarm::domain::node::usage::{NodeUsage, Usage};
 use swarm::domain::node::{Availability, Description, EngineDescription, Platform};
-use swarm::domain::resources::Resources;
-use swarm::domain::usage::{NodeUsage, Usage};
 use swarm::domain::{Format, TaskId, TaskState, TaskStatus};
 use swarm::env::{Env, Scope};
 use swarm::identity::SharedIdentity;

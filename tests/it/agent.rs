@@ -14,11 +14,11 @@ use async_trait::async_trait;
 use serde_json::json;
 use swarm::agent::{self, Handle, LeaveKind, OverlayDriver};
 use swarm::domain::admission::MountScope;
-use swarm::domain::assignment::AssignmentItem;
+use swarm::domain::cluster::timing::Timing;
 use swarm::domain::network::Subnet;
+use swarm::domain::node::assignment::AssignmentItem;
 use swarm::domain::secret::{PayloadSpec, Sensitive};
 use swarm::domain::task::{RestartStreak, Slot, TaskAddress};
-use swarm::domain::timing::Timing;
 use swarm::domain::{
     AssignmentSet, Meta, Network, NetworkId, NetworkNode, NodeId, Position, Secret, SecretId,
     ServiceId, SpecVersion, Task, TaskId, TaskState, TaskStatus, Timestamp,

@@ -16,8 +16,8 @@ use lab::{
 };
 use swarm::dns;
 use swarm::domain::AssignmentSet;
-use swarm::domain::assignment::{AssignmentItem, OverlayPeer};
-use swarm::domain::endpoint::{BalanceAlgorithm, EndpointSet};
+use swarm::domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
+use swarm::domain::node::assignment::{AssignmentItem, OverlayPeer};
 use swarm::domain::service::{PortConfig, Protocol};
 use swarm::domain::task::TaskAddress;
 use swarm::env::{Env, Scope};

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use swarm::domain::cluster::CertificateAuthority;
+use swarm::domain::cluster::timing::Timing;
 use swarm::domain::node::{Node, Role};
-use swarm::domain::timing::Timing;
 use swarm::domain::{ClusterId, NodeId, RaftId};
 use swarm::env::disk::LogStorageFormat;
 use swarm::env::{Env, Scope, SystemDevice};

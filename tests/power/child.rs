@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use swarm::domain::cluster::timing::Timing;
 use swarm::domain::secret::PayloadSpec;
-use swarm::domain::timing::Timing;
 use swarm::domain::{Config, ConfigId, Meta, NodeId, RaftId};
 use swarm::env::disk::{LogDisk, LogRecord, LogStorageFormat, OpenError};
 use swarm::env::{Env, Faults, InjectedBug, Scope, StorageDevice, SystemDevice, files};

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use swarm::domain::node::Availability;
 use swarm::domain::service::Protocol;
 use swarm::domain::task::Slot;
-use swarm::domain::volume_mount::VolumeAffinity;
+use swarm::domain::volume::mount::VolumeAffinity;
 use swarm::domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState};
 use swarm::planner::{DirtyObjects, ObservedState, Plan, plan};
 use swarm::state::{Change, State, View};
@@ -154,7 +154,7 @@ fn slot_holds(
     let start_first = state.specs.range((service, 0)..=(service, u64::MAX)).any(|(_, it)| {
         let configs = [&it.spec.update_config, &it.spec.rollback_config];
         let orders = configs.map(|config| config.as_ref().and_then(|it| it.order));
-        orders.contains(&Some(swarm::domain::policy::UpdateOrder::StartFirst))
+        orders.contains(&Some(swarm::domain::service::policy::UpdateOrder::StartFirst))
     });
     let moves = state.service(service).is_some_and(|it| it.moves_to(slot).is_some());
     assert!(

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarm::domain::cluster::timing::Timing;
 use swarm::domain::task::Slot;
-use swarm::domain::timing::Timing;
 use swarm::domain::{NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
 use swarm::planner::Lease;
 use swarm::state::State;

@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
+use swarm::domain::container::resources::{Reservations, ResourceRequirements};
 use swarm::domain::network::NetworkAttachmentSpec;
 use swarm::domain::node::{Availability, Description, NodeSpec};
-use swarm::domain::once::LABEL_ONCE;
-use swarm::domain::placement::Placement;
-use swarm::domain::policy::{FailureAction, RestartPolicy, UpdateOrder, UpdatePolicy};
-use swarm::domain::resources::{Reservations, ResourceRequirements};
+use swarm::domain::service::once::LABEL_ONCE;
+use swarm::domain::service::placement::Placement;
+use swarm::domain::service::policy::{FailureAction, RestartPolicy, UpdateOrder, UpdatePolicy};
+use swarm::domain::service::slot_command::SlotCommandKind;
 use swarm::domain::service::{EndpointSpec, Mode, PortConfig, PublishMode};
-use swarm::domain::slot_command::SlotCommandKind;
 use swarm::domain::{Nanos, ServiceSpec, Task, TaskState};
 
 use super::world::{Behaviour, World};

@@ -3,15 +3,15 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use swarm::domain::autoscale::Autoscale;
+use swarm::domain::container::resources::{Reservations, ResourceRequirements};
 use swarm::domain::container::{PullOptions, RegistryAuth};
 use swarm::domain::node::{Membership, Reachability};
-use swarm::domain::once::LABEL_ONCE;
-use swarm::domain::placement::{Placement, Preference, SpreadOver};
-use swarm::domain::policy::{
+use swarm::domain::service::autoscale::Autoscale;
+use swarm::domain::service::once::LABEL_ONCE;
+use swarm::domain::service::placement::{Placement, Preference, SpreadOver};
+use swarm::domain::service::policy::{
     FailureAction, RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy,
 };
-use swarm::domain::resources::{Reservations, ResourceRequirements};
 use swarm::domain::service::{EndpointSpec, Mode, PortConfig, PublishMode};
 use swarm::domain::task::Slot;
 use swarm::domain::{Format, Nanos, NodeId, RaftId, ServiceSpec, Task, TaskId, TaskState};

@@ -1,6 +1,6 @@
 //! The commands of scenarios that are about tasks.
 
-use swarm::domain::slot_command::SlotCommandKind;
+use swarm::domain::service::slot_command::SlotCommandKind;
 use swarm::domain::task::Slot;
 use swarm::domain::{Task, TaskId, TaskState};
 

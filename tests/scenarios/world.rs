@@ -5,14 +5,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm::domain::autoscale::{Autoscale, ServiceUsage, scale_down_window};
 use swarm::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, FormerManager};
 use swarm::domain::network::Subnet;
 use swarm::domain::node::{Description, NodeSpec, NodeStatus};
 use swarm::domain::secret::Sensitive;
-use swarm::domain::slot_command::SlotCommandKind;
+use swarm::domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window};
+use swarm::domain::service::slot_command::SlotCommandKind;
+use swarm::domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm::domain::task::Slot;
-use swarm::domain::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm::domain::{
     Cluster, ClusterId, Format, Meta, Network, NetworkId, Node, NodeId, Position, RaftId, Service,
     ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState, TaskStatus, Timestamp,

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swarm::domain::timing::Timing;
+use swarm::domain::cluster::timing::Timing;
 use swarm::domain::{NodeId, RaftId, Timestamp};
 use swarm::env::{Clock, Env, Faults, Instant, Machine, Scope};
 use swarm::raft::{self, CompactionPolicy, Error, Handle, Settings};

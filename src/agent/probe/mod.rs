@@ -1,4 +1,4 @@
-//! Runs the probes of one task (`domain/probe`) and publishes their results.
+//! Runs the probes of one task (`domain/container/probe`) and publishes their results.
 //!
 //! The attempts of a task run one after another, and begin at a random moment. A starting program is probed soon and then
 //! at growing intervals, so that its readiness is detected quickly; failures count at most once per configured interval.
@@ -12,8 +12,8 @@ use std::time::Duration;
 pub(super) use request::probe_once;
 use tokio::sync::watch;
 
-use crate::domain::probe::{Probe, ProbeHandler, ProbeKind, ProbeStreak, Probes};
-use crate::domain::task_condition::{TaskCondition, overdue_reason};
+use crate::domain::container::probe::{Probe, ProbeHandler, ProbeKind, ProbeStreak, Probes};
+use crate::domain::task::condition::{TaskCondition, overdue_reason};
 use crate::domain::{TaskId, TaskState, TaskStatus};
 use crate::env::{Env, Instant, Scope};
 use crate::runtime::{Error, Runtime};

@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use crate::domain::probe::{Probe, ProbeHandler};
+use crate::domain::container::probe::{Probe, ProbeHandler};
 use crate::env::Env;
 use crate::transport::{connect_tls_unverified, grpc_health};
 
@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
     use crate::domain::ServiceSpec;
-    use crate::domain::probe::Probes;
+    use crate::domain::container::probe::Probes;
 
     fn probe(handler: &str) -> Probe {
         let labels = [("", handler), (".header.X-Key", "k")];

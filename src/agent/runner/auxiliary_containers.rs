@@ -8,7 +8,7 @@ use super::{Runner, RunnerControl};
 use crate::agent::auxiliary::{self, AuxiliaryAction};
 use crate::agent::step::ObservedContainer;
 use crate::agent::worker::TaskAssignment;
-use crate::domain::companion::Companion;
+use crate::domain::container::auxiliary::Companion;
 use crate::domain::{TaskCondition, TaskState};
 use crate::env::{ExponentialBackoff, Instant};
 use crate::runtime::group::PAUSE_CONTAINER;

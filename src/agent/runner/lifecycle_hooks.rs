@@ -8,7 +8,7 @@ use super::operations::grace_period;
 use crate::agent::hooks::{self, HookTarget};
 use crate::agent::step::ObservedContainer;
 use crate::agent::worker::TaskAssignment;
-use crate::domain::hook::Hooks;
+use crate::domain::container::hook::Hooks;
 use crate::domain::{TaskCondition, TaskState};
 use crate::runtime::{Container, ContainerPhase, Error, spec};
 

@@ -7,7 +7,7 @@ use super::lifecycle_hooks::TaskHooks;
 use crate::agent::probe::{ProbeStage, ProbeStatus, ProbedTask, Prober};
 use crate::agent::step::{ObservedContainer, TaskGoal};
 use crate::agent::worker::{TaskAssignment, TaskInputs};
-use crate::domain::probe::{ProbeKind, Probes};
+use crate::domain::container::probe::{ProbeKind, Probes};
 use crate::domain::{TaskCondition, TaskState, TaskStatus};
 use crate::runtime::{ContainerHealth, ContainerPhase, spec};
 

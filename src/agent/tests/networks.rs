@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::*;
-use crate::domain::endpoint::{BalanceAlgorithm, EndpointSet};
+use crate::domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
 use crate::domain::network::{NetworkNode, Subnet};
 use crate::domain::service::EndpointMode;
 use crate::domain::task::TaskAddress;

@@ -1,7 +1,7 @@
 //! Tests of at-most-once tasks on a node that is partitioned from the cluster.
 
 use super::*;
-use crate::domain::once::LABEL_ONCE;
+use crate::domain::service::once::LABEL_ONCE;
 use crate::wire::node::Welcome;
 
 /// A running at-most-once task, and a manager that acknowledges heartbeats.

@@ -12,7 +12,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::agent::{AgentDeps, Handle, NodePolicy, OverlayDriver, Settings, start};
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus};
 use crate::env::{Env, Scope};
 use crate::overlay::{ApplyReport, ReconcileDepth};

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::files::{UsageFiles, encode};
 use crate::domain::Timestamp;
-use crate::domain::usage::{NodeUsage, UsageTotals};
+use crate::domain::node::usage::{NodeUsage, UsageTotals};
 use crate::env::{AppendOnlyFile, StorageDevice};
 
 const HOUR: u64 = 3_600_000_000_000;

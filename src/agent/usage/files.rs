@@ -10,7 +10,7 @@ use std::time::Duration;
 use prost::Message as _;
 
 use crate::domain::Timestamp;
-use crate::domain::usage::NodeUsage;
+use crate::domain::node::usage::NodeUsage;
 use crate::env::{AppendOnlyFile, StorageDevice};
 use crate::wire::types;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::files::{UsageFiles, encode};
 use crate::domain::Timestamp;
-use crate::domain::usage::NodeUsage;
+use crate::domain::node::usage::NodeUsage;
 use crate::env::{AppendOnlyFile, StorageDevice};
 
 /// Time that one file covers.

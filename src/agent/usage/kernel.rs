@@ -7,8 +7,8 @@
 
 use std::path::Path;
 
+use crate::domain::node::usage::{Disk, Usage};
 use crate::domain::task::ContainerStatus;
-use crate::domain::usage::{Disk, Usage};
 use crate::env::Machine;
 
 /// Nanoseconds per tick of `/proc/stat`: the kernel reports 100 ticks a second to user space.

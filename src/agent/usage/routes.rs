@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::usage::{ProxyTraffic, RouteTraffic};
+use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
 use crate::env::Instant;
 
 /// The length of the sliding window.

@@ -23,7 +23,7 @@ use self::request::{
 use super::pack::EncodedBackup;
 use super::storage::{BackupReader, StoredFile, blocking};
 use super::tree::VolumeError;
-use crate::domain::backup_name::UNVERIFIED;
+use crate::domain::backup::name::UNVERIFIED;
 use crate::env::{Env, Scope};
 
 /// Part sizes and counts of multipart uploads: not all servers accept uneven parts, and some allow 1,000 parts, others

@@ -10,7 +10,7 @@ use super::pack::{BackupDecoder, BackupEncoder, EncodedBackup};
 use super::shell::RunningCommand;
 use super::storage::{BackupReader, failed_at};
 use super::tree::{MARKER_FILE, VolumeError, VolumeTree};
-use crate::domain::backup_name::BackupKind;
+use crate::domain::backup::name::BackupKind;
 use crate::env::Entropy;
 use crate::env::crypto::Hasher;
 use crate::runtime::command::CommandEvent;

@@ -8,7 +8,7 @@ use prost::Message as _;
 
 use super::tree::{MARKER_FILE, VolumeError};
 use super::{VolumeManager, encoded, marker};
-use crate::domain::volume_copy::{CopyKind, CopyMarker};
+use crate::domain::volume::copy::{CopyKind, CopyMarker};
 use crate::domain::{Labels, Timestamp};
 use crate::env::files;
 use crate::transport::{TunnelError, TunnelReceiver, TunnelSender};

@@ -11,9 +11,9 @@ use super::pack::BackupDecoder;
 use super::storage::{BackupStorage, blocking, failed_at};
 use super::tree::VolumeError;
 use crate::domain::admission::MountAccess;
-use crate::domain::backup_choice::backup_to_restore;
-use crate::domain::backup_name::{BackupKind, UNVERIFIED};
-use crate::domain::backup_plan::is_bucket;
+use crate::domain::backup::choice::backup_to_restore;
+use crate::domain::backup::name::{BackupKind, UNVERIFIED};
+use crate::domain::backup::plan::is_bucket;
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::{BackupListing, BackupPage, VolumeArchive, VolumeRestore};
 

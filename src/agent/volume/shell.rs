@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::VolumeManager;
 use super::tree::VolumeError;
-use crate::domain::backup_container::{ServiceSelector, TaskContainerName, command_containers};
+use crate::domain::backup::container::{ServiceSelector, TaskContainerName, command_containers};
 use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
 
 /// Maximum number of bytes of a command's standard error that an error message quotes.

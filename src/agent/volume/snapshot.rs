@@ -9,7 +9,7 @@ use super::scratch::ScratchPurpose;
 use super::tree::{VolumeError, VolumeTree};
 use super::{VolumeManager, encoded, marker, refused};
 use crate::domain::Labels;
-use crate::domain::volume_copy::CopyMarker;
+use crate::domain::volume::copy::CopyMarker;
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeArchive, VolumeSnapshot};

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use super::bucket::ObjectStore;
 use super::pack::EncodedBackup;
 use super::tree::VolumeError;
-use crate::domain::backup_name::{BackupName, UNVERIFIED};
-use crate::domain::backup_plan::is_bucket;
-use crate::domain::retention::{RetentionPolicy, expired_backups};
+use crate::domain::backup::name::{BackupName, UNVERIFIED};
+use crate::domain::backup::plan::is_bucket;
+use crate::domain::backup::retention::{RetentionPolicy, expired_backups};
 use crate::env::{Env, Scope, files};
 
 /// A reader of the raw bytes of a stored backup.

@@ -13,7 +13,7 @@ use super::marker;
 use super::source::CopySource;
 use super::target::CopyTarget;
 use super::tree::{ExistingPathKind, MARKER_FILE, VolumeTree};
-use crate::domain::volume_copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
+use crate::domain::volume::copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
 use crate::env::SystemClock;
 use crate::runtime::RootUserMapping;
 use crate::wire::node::volume_frame::Kind as Frame;

@@ -21,7 +21,7 @@ use crate::app::logins::code_flow::{
     self, AuthorizationRequest, AuthorizationResponse, LOGIN_TIMEOUT,
 };
 use crate::domain::access::PendingLogin;
-use crate::domain::base64;
+use crate::domain::text::base64;
 use crate::env::crypto;
 
 const COOKIE: &str = "__Host-swarm-login";

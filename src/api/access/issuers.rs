@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::app::logins::issuers::{OidcClient, TokenResponse};
 use crate::app::node_control::NodeControl;
 use crate::domain::access::{DiscoveryDocument, IdentityProvider, JwtClaims, PendingLogin};
-use crate::domain::{base64, url};
+use crate::domain::text::{base64, url};
 
 /// The node services that the API needs: [`NodeControl`] plus HTTP requests to identity providers.
 pub trait ApiControl: NodeControl {

@@ -39,12 +39,12 @@ use crate::app::accounts::digest;
 use crate::app::audit::Actor;
 use crate::app::logins::{exchange, key_id};
 use crate::app::{Caller, ReadConsistency};
+use crate::domain::access::swarm_api::LABEL_API;
 use crate::domain::access::{
     AccessRole, AccessSpec, Account, AccountOrigin, AuthenticationError, Credential, KeyKind,
     Permission, RoleGrant, is_jwt,
 };
-use crate::domain::base64;
-use crate::domain::swarm_api::LABEL_API;
+use crate::domain::text::base64;
 use crate::state::View;
 
 /// The listener through which a request arrived, which determines how it is authenticated.

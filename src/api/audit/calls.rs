@@ -5,7 +5,7 @@ use http::{Method, Uri};
 
 use super::super::task_containers;
 use crate::app::audit::Actor;
-use crate::domain::audit::AuditEvent;
+use crate::domain::access::audit::AuditEvent;
 use crate::state::View;
 
 /// The path suffixes of requests that read or write inside a container, each with its audit action.

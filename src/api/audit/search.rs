@@ -12,7 +12,7 @@ use super::super::extract::{self, ApiRequest};
 use crate::app::accounts;
 use crate::dispatcher::AuditVerification;
 use crate::domain::Timestamp;
-use crate::domain::audit::{AuditEvent, AuditLimits, AuditRecord};
+use crate::domain::access::audit::{AuditEvent, AuditLimits, AuditRecord};
 
 /// The default number of records in a response; the constant below is the maximum.
 const DEFAULT_LIMIT: usize = 1_000;

@@ -4,8 +4,9 @@ use serde_json::{Map, Value, json};
 
 use super::{common_members, put, spec_value, value};
 use crate::api::schemas;
+use crate::domain::Cluster;
 use crate::domain::cluster::RAFT_DEFAULTS;
-use crate::domain::{Cluster, base64};
+use crate::domain::text::base64;
 use crate::env::crypto;
 
 /// The cluster as `GET /info` shows it; `GET /swarm` adds the join tokens.

@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use super::{common_members, put, spec_value};
 use crate::api::schemas;
-use crate::domain::{Config, Secret, base64};
+use crate::domain::text::base64;
+use crate::domain::{Config, Secret};
 
 /// A secret as `GET /secrets/{id}` shows it: never its data.
 pub(in crate::api) fn secret(secret: &Secret) -> Value {

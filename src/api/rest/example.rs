@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use crate::api::{convert, map, usage as usages};
 use crate::domain::container::Healthcheck;
-use crate::domain::instance::Registration;
 use crate::domain::node::Role;
+use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery};
+use crate::domain::service::instance::Registration;
 use crate::domain::task::{ContainerStatus, RestartStreak, Slot};
-use crate::domain::usage::{NodeUsage, Usage, UsageQuery};
 use crate::domain::{
     Format, Labels, Meta, Nanos, Node, NodeId, Revision, Service, ServiceId, ServiceSpec, Task,
     TaskId, TaskState, TaskStatus, Timestamp,

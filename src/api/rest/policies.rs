@@ -13,7 +13,7 @@ use crate::api::extract::{self, ApiRequest};
 use crate::api::{lookup, schemas};
 use crate::app::scaling;
 use crate::domain::Service;
-use crate::domain::autoscale::Autoscale;
+use crate::domain::service::autoscale::Autoscale;
 
 /// `GET /api/scaling/policies`.
 pub(in crate::api) async fn list(

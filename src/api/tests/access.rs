@@ -113,7 +113,7 @@ async fn a_viewer_sees_all_but_secrets_and_changes_nothing() {
     }
     // The token also works as the password of Basic authentication.
     let token = viewer.strip_prefix("Bearer ").unwrap();
-    let basic = crate::domain::base64::encode(format!("x:{token}").as_bytes());
+    let basic = crate::domain::text::base64::encode(format!("x:{token}").as_bytes());
     let response =
         api.remote_request(&format!("Basic {basic}"), Method::GET, "/nodes", &Value::Null).await;
     assert_eq!(response.status, StatusCode::OK);

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
 use super::*;
-use crate::domain::url::escape;
+use crate::domain::text::url::escape;
 
 /// The oldest and the newest API version that the mock engine supports.
 type Range = (&'static str, &'static str);

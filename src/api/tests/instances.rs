@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::domain::instance::InstanceHealth;
+use crate::domain::service::instance::InstanceHealth;
 
 #[tokio::test]
 async fn instances_are_registered_listed_and_deregistered() {

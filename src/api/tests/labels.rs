@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::*;
-use crate::domain::versions::TaskSpecDifference;
+use crate::domain::service::versions::TaskSpecDifference;
 use crate::manifest::{ClientEnvironment, Diagnostics, StackRequest, load};
 
 const MANIFEST_WITH_VOLUMES: &str = "

@@ -42,16 +42,16 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::use_cases::app_without_engine;
 use super::*;
-use crate::domain::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, RootRotation};
+use crate::domain::container::resources::Resources;
 use crate::domain::network::Subnet;
+use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery};
 use crate::domain::node::{
     Description, ManagerStatus, Membership, NodeSpec, NodeStatus, Platform, Reachability, Role,
 };
-use crate::domain::resources::Resources;
 use crate::domain::secret::Sensitive;
+use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use crate::domain::task::{ContainerStatus, RestartStreak, Slot, TaskAddress};
-use crate::domain::usage::{NodeUsage, Usage, UsageQuery};
 use crate::domain::{
     Cluster, ClusterId, Meta, Network, NetworkId, Node, NodeId, RaftId, Service, ServiceId, Task,
     TaskId, TaskState, TaskStatus, Timestamp,
@@ -519,7 +519,7 @@ impl TestApi {
             usage: Arc::<MockSources>::clone(&logs),
             dispatcher: watch::channel(None).1,
             engine: folder.path().join("engine.sock"),
-            guarded: crate::domain::network_rule::ProtectedDestinations::default(),
+            guarded: crate::domain::network::rule::ProtectedDestinations::default(),
         };
         let settings =
             Settings { socket: folder.path().join("api.sock"), group: None, metrics: None };

@@ -5,7 +5,7 @@ mod exposition;
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::domain::usage::{ProxyTraffic, RouteTraffic};
+use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
 use crate::health::{CertificateValidity, LogDiskSpace};
 use exposition::{Kind, parse};
 
@@ -185,7 +185,7 @@ async fn monitoring_listener_serves_only_metrics_and_health() {
         usage: Arc::<MockSources>::clone(&api.logs),
         dispatcher: watch::channel(None).1,
         engine: PathBuf::from("/nonexistent"),
-        guarded: crate::domain::network_rule::ProtectedDestinations::default(),
+        guarded: crate::domain::network::rule::ProtectedDestinations::default(),
     };
     let settings = |name: &str| Settings {
         socket: folder.path().join(name),

@@ -215,7 +215,7 @@ async fn ping_version_and_health_always_respond() {
 #[tokio::test]
 async fn backup_is_written_verified_and_restored() {
     let api = TestApi::manager().await;
-    let passphrase = |text: &str| crate::domain::base64::encode(text.as_bytes());
+    let passphrase = |text: &str| crate::domain::text::base64::encode(text.as_bytes());
     let req = async |path: &str, secret: &str, body: Vec<u8>| {
         let request = Request::post(path).header("host", "docker");
         let request = request.header("x-swarm-passphrase", passphrase(secret));

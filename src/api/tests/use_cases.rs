@@ -7,7 +7,7 @@ use crate::api::access::HttpOidcClient;
 use crate::app::images::ImageStores;
 use crate::app::{self, App, LocalEngine};
 use crate::dispatcher::Dispatcher;
-use crate::domain::stored_image::StoredImage;
+use crate::domain::node::stored_image::StoredImage;
 
 /// An engine without networks and images.
 #[derive(Debug)]

@@ -15,8 +15,9 @@ use crate::app::volumes::backups::{self, RestoreVolumeRequest};
 use crate::app::volumes::dumps;
 use crate::app::volumes::stored_backups::{self, BackupSource, reading_node};
 use crate::dispatcher::{BackupOptions, DumpLoadCommand};
-use crate::domain::backup_plan::timeout_seconds;
-use crate::domain::{NodeId, base64};
+use crate::domain::NodeId;
+use crate::domain::backup::plan::timeout_seconds;
+use crate::domain::text::base64;
 use crate::state::View;
 
 /// `POST /x/v1/volumes/{name}/backup`.

@@ -10,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::api::error::Error;
 use crate::app::volumes::steps::{ProgressEvent, ProgressReceiver};
 use crate::dispatcher::{OutputChunk, TransferPassKind};
-use crate::domain::base64;
+use crate::domain::text::base64;
 
 /// Streams progress events to the client as they occur.
 pub(super) fn stream_progress(events: ProgressReceiver) -> Response {

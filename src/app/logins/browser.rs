@@ -9,8 +9,9 @@ use super::{audit_failed_login, current_access, decrypt, encrypt, key_id, random
 use crate::app::accounts::digest;
 use crate::app::audit::Actor;
 use crate::app::{App, Error, ErrorKind};
+use crate::domain::Timestamp;
 use crate::domain::access::{AccessSpec, BrowserSession, Credential, KeyKind};
-use crate::domain::{Timestamp, base64};
+use crate::domain::text::base64;
 use crate::env::Entropy;
 
 /// How long a browser session lasts.

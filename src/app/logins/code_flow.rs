@@ -9,11 +9,12 @@ use super::browser::{self, SessionCredentials};
 use super::{audit_failed_login, current_access, decrypt, encrypt, key_id, random_string};
 use crate::app::audit::Actor;
 use crate::app::{App, Error, accounts};
+use crate::domain::Timestamp;
 use crate::domain::access::{
     AccessSpec, Credential, DiscoveryDocument, FederatedIdentity, IdentityProvider, Jwt, JwtClaims,
     JwtValidation, PendingLogin,
 };
-use crate::domain::{Timestamp, base64};
+use crate::domain::text::base64;
 use crate::env::crypto;
 
 /// How long a user may take to log in at the identity provider.

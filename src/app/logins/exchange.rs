@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::{current_access, decrypt, encrypt};
 use crate::app::{App, Error, ErrorKind};
+use crate::domain::Timestamp;
 use crate::domain::access::{AccessSpec, AuthenticationError, Credential};
-use crate::domain::{Timestamp, base64};
+use crate::domain::text::base64;
 
 /// The prefix of exchanged tokens.
 pub(crate) const TOKEN_PREFIX: &str = "sws_";

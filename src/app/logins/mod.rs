@@ -11,9 +11,10 @@ pub(crate) mod issuers;
 use super::accounts::{self, digest};
 use super::audit::Actor;
 use super::{App, Error};
+use crate::domain::Timestamp;
+use crate::domain::access::audit::AuditEvent;
 use crate::domain::access::{AccessSpec, Credential, EncryptedSessionState};
-use crate::domain::audit::AuditEvent;
-use crate::domain::{Timestamp, base64};
+use crate::domain::text::base64;
 use crate::env::Entropy;
 use crate::env::crypto::{self, EncryptionKey};
 

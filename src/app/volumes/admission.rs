@@ -6,7 +6,7 @@ use crate::domain::ServiceSpec;
 use crate::domain::route::canary::{CANARY, Canary};
 use crate::domain::task::Slot;
 use crate::domain::volume::LABEL_DATA;
-use crate::domain::volume_mount::VolumeAffinity;
+use crate::domain::volume::mount::VolumeAffinity;
 use crate::health::data::waiting_reasons;
 use crate::state::State;
 use crate::state::data::placer::VolumePlacer;

@@ -12,10 +12,10 @@ use crate::dispatcher::BackupOptions;
 use crate::domain::NodeId;
 use crate::domain::access::Permission;
 use crate::domain::admission::MountAccess;
-use crate::domain::backup_name::BackupKind;
-use crate::domain::backup_plan::is_bucket;
-use crate::domain::data_set::DataSet;
-use crate::domain::retention::RetentionPolicy;
+use crate::domain::backup::name::BackupKind;
+use crate::domain::backup::plan::is_bucket;
+use crate::domain::backup::retention::RetentionPolicy;
+use crate::domain::volume::data_set::DataSet;
 use crate::state::View;
 
 /// Resolves the node of an operation: the node that the user named, or else the node with the volume.

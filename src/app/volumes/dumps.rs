@@ -7,7 +7,7 @@ use super::stored_backups::choose;
 use crate::app::{App, Caller, Error};
 use crate::dispatcher::DumpLoadCommand;
 use crate::domain::access::Permission;
-use crate::domain::backup_name::BackupKind;
+use crate::domain::backup::name::BackupKind;
 use crate::state::View;
 
 /// Starts to stream a dump to a command, or to the client if there is no command.

@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::users::{tasks_using, tie_of, yields_to_maintenance};
 use super::{moves, put_claims};
 use crate::app::{App, Error, Requester};
-use crate::domain::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
 use crate::domain::node::{Reachability, Role};
-use crate::domain::volume_mount::VolumeAffinity;
+use crate::domain::volume::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
+use crate::domain::volume::mount::VolumeAffinity;
 use crate::domain::{NodeId, VolumeClaim};
 use crate::state::{State, View};
 

@@ -23,10 +23,10 @@ use super::users::tasks_using;
 use crate::app::admit::require_format;
 use crate::app::{App, Error, Requester};
 use crate::dispatcher::{CopyRole, TransferPassKind, TunnelError, VolumeTransfer};
-use crate::domain::claim::{
+use crate::domain::container::RegistryAuth;
+use crate::domain::volume::claim::{
     MaintenanceOperation, SupersededCopy, VolumeCutover, VolumeMaintenance,
 };
-use crate::domain::container::RegistryAuth;
 use crate::domain::{Format, Node, NodeId, TaskState, VolumeClaim};
 use crate::state::data::group::VolumeGroup;
 use crate::state::{Change, State};

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use super::users::qualified_name;
 use crate::app::Error;
-use crate::domain::claim::VolumeClaimRole;
-use crate::domain::data_set::DataSet;
 use crate::domain::service::UpdateState;
 use crate::domain::task::Slot;
-use crate::domain::volume_copy::CopyKind;
-use crate::domain::volume_mount::{NodeBoundVolume, VolumeAffinity};
+use crate::domain::volume::claim::VolumeClaimRole;
+use crate::domain::volume::copy::CopyKind;
+use crate::domain::volume::data_set::DataSet;
+use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Node, NodeId, Task, VolumeClaim};
 use crate::state::State;
 use crate::state::data::copies::{CurrentCopy, VolumeClaimView};

@@ -7,7 +7,7 @@ use super::put_claims;
 use super::steps::ProgressSender;
 use super::transfers::Transfer;
 use crate::app::{App, Error, Read, Requester};
-use crate::domain::claim::StandbyCopy;
+use crate::domain::volume::claim::StandbyCopy;
 use crate::domain::{NodeId, Timestamp, VolumeClaim};
 use crate::state::{Change, State};
 

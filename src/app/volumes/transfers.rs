@@ -16,8 +16,8 @@ use crate::dispatcher::{
     CopyRole, TransferPassKind, TransferProgress, TransferRequest, TunnelError, VolumeTransfer,
 };
 use crate::domain::access::Permission;
-use crate::domain::claim::StandbyCopy;
 use crate::domain::container::RegistryAuth;
+use crate::domain::volume::claim::StandbyCopy;
 use crate::domain::{Node, NodeId};
 use crate::state::{State, View};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::app::Error;
 use crate::domain::container::MountKind;
+use crate::domain::volume::mount::VolumeAffinity;
 use crate::domain::volume::volume_name;
-use crate::domain::volume_mount::VolumeAffinity;
 use crate::domain::{Node, NodeId, ServiceSpec, Task};
 use crate::state::State;
 

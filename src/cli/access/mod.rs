@@ -20,7 +20,7 @@ use super::shell::Shell;
 use super::text::rows::{Row, TableLayout};
 use crate::client::ApiPath;
 use crate::domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
-use crate::domain::duration::DurationSyntax;
+use crate::domain::text::duration::DurationSyntax;
 
 /// `swarm user`.
 #[derive(Debug, Subcommand)]

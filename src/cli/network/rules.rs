@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::client::ApiPath;
-use crate::domain::network_rule::{
+use crate::domain::network::rule::{
     NetworkRule, RulePeer, RulePort, RuleVerdict, parse_destination,
 };
 

@@ -44,7 +44,7 @@ pub(super) fn lines(node: &ApiNode, nodes: &[ApiNode]) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::domain::NodeId;
-    use crate::domain::tunnel::{TunnelEndpoint, TunnelKey};
+    use crate::domain::network::tunnel::{TunnelEndpoint, TunnelKey};
 
     fn node(number: u8) -> ApiNode {
         let mut node =

@@ -11,8 +11,9 @@ use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::client::ApiPath;
 use crate::client::reply;
+use crate::domain::Timestamp;
 use crate::domain::certificate::{BY_ACME, CERTIFICATE, check_pem};
-use crate::domain::{Timestamp, base64};
+use crate::domain::text::base64;
 use crate::manifest::text_of_any_size;
 
 /// The maximum size of the imported file, in bytes.

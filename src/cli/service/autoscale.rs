@@ -10,9 +10,11 @@ use crate::cli::usage::UsageResponse;
 use crate::client::ApiPath;
 use crate::client::reply;
 use crate::domain::Nanos;
-use crate::domain::autoscale::{Autoscale as Policy, ScaleRecommendation, UtilizationBasis};
-use crate::domain::duration;
-use crate::domain::schedule::ScalingSchedule;
+use crate::domain::service::autoscale::{
+    Autoscale as Policy, ScaleRecommendation, UtilizationBasis,
+};
+use crate::domain::service::scaling_schedule::ScalingSchedule;
+use crate::domain::text::duration;
 use crate::values::UsageError;
 use crate::values::number;
 

@@ -10,9 +10,9 @@ use crate::client::reply::ApiService;
 use crate::client::reply::{CreateResponse, UpdateResponse};
 use crate::client::{ApiPath, is_not_found};
 use crate::domain::ServiceSpec;
-use crate::domain::mode::Mode;
 use crate::domain::route::canary::{CANARY, Canary, percent};
 use crate::domain::route::{ROUTE, has_routing_labels};
+use crate::domain::service::mode::Mode;
 use crate::values::UsageError;
 
 /// The value of `--canary`.

@@ -8,7 +8,7 @@ use super::once::AtMostOnceFlag;
 use super::probes::ProbeFlags;
 use super::schedule::ScheduleFlags;
 use crate::domain::container::{ContainerSpec, Healthcheck};
-use crate::domain::policy::{
+use crate::domain::service::policy::{
     FailureAction, RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy,
 };
 use crate::domain::service::{EndpointMode, LogDriver, Mode, TaskTemplate};

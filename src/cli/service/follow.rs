@@ -22,8 +22,8 @@ use crate::client::follow::{
 };
 use crate::client::observer::Observer;
 use crate::client::progress::{self, ServiceProgress};
-use crate::domain::duration;
 use crate::domain::service::Mode;
+use crate::domain::text::duration;
 use crate::domain::{Nanos, ServiceSpec};
 
 /// The daemon's message for an update without further details.

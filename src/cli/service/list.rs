@@ -13,7 +13,7 @@ use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::Timestamp;
-use crate::domain::progress::SlotCounts;
+use crate::domain::service::progress::SlotCounts;
 use crate::domain::service::{PortConfig, PublishMode};
 
 /// `swarm service inspect`.

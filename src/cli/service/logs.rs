@@ -16,7 +16,7 @@ use crate::cli::text::units;
 use crate::client::log_frames::{FrameDecoder, LogFrame, TaskLine, Timestamps};
 use crate::client::reply;
 use crate::client::{ApiPath, ResponseStream, combine_failures, is_not_found};
-use crate::domain::companion::LABEL_CONTAINER;
+use crate::domain::container::auxiliary::LABEL_CONTAINER;
 use crate::values::UsageError;
 
 /// `swarm service logs`.

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::domain::ServiceSpec;
-use crate::domain::once::LABEL_ONCE;
+use crate::domain::service::once::LABEL_ONCE;
 use crate::values::UsageError;
 
 /// The `--once` flag, which requests at-most-once execution of each replica.

@@ -3,11 +3,11 @@
 use super::schedule;
 use crate::cli::text::units;
 use crate::client::reply;
+use crate::domain::container::probe::Probes;
+use crate::domain::container::resources::ResourceRequirements;
 use crate::domain::container::{ContainerSpec, MountKind};
-use crate::domain::job::JobSchedule;
-use crate::domain::policy::{RestartPolicy, UpdatePolicy};
-use crate::domain::probe::Probes;
-use crate::domain::resources::ResourceRequirements;
+use crate::domain::service::job::JobSchedule;
+use crate::domain::service::policy::{RestartPolicy, UpdatePolicy};
 use crate::domain::service::{EndpointMode, Mode, PublishMode};
 use crate::domain::{Labels, Nanos, ServiceSpec, Timestamp};
 
@@ -279,7 +279,7 @@ fn restart_policy(page: &mut PrettyText, policy: &RestartPolicy) {
     let window = policy.window.filter(|window| window.0 > 0);
     // Docker's client shows this section only where the policy differs from the default.
     let plain = policy.condition.unwrap_or_default()
-        == crate::domain::policy::RestartCondition::Any
+        == crate::domain::service::policy::RestartCondition::Any
         && policy.delay.is_none_or(|delay| delay == RestartPolicy::DEFAULT_DELAY)
         && attempts == 0
         && window.is_none();

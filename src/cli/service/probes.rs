@@ -3,8 +3,8 @@
 use clap::Args;
 
 use crate::domain::Labels;
-use crate::domain::probe::{HEADER, ProbeHandler, ProbeKind, SETTINGS};
-use crate::domain::spelling::is_misspelling;
+use crate::domain::container::probe::{HEADER, ProbeHandler, ProbeKind, SETTINGS};
+use crate::domain::text::spelling::is_misspelling;
 
 /// The probe flags of `service create` and `service update`.
 #[derive(Args, Clone, Debug, Default)]

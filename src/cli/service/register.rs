@@ -8,8 +8,8 @@ use crate::client::ApiPath;
 use crate::client::reply;
 use crate::domain::Nanos;
 use crate::domain::container::Healthcheck;
-use crate::domain::duration;
-use crate::domain::instance::Registration;
+use crate::domain::service::instance::Registration;
+use crate::domain::text::duration;
 use crate::values::UsageError;
 use crate::values::env;
 

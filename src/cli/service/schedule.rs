@@ -12,11 +12,11 @@ use crate::client::ApiPath;
 use crate::client::follow::AwaitedChange;
 use crate::client::reply::{ApiRun, ApiService};
 use crate::client::service_actions;
-use crate::domain::job::{
+use crate::domain::service::job::{
     JobSchedule, LABEL_DEADLINE, LABEL_OVERLAP, LABEL_SCHEDULE, LABEL_SUSPENDED, LABEL_TIMEOUT,
     LABEL_TIMEZONE,
 };
-use crate::domain::mode::Mode;
+use crate::domain::service::mode::Mode;
 use crate::domain::{Labels, Timestamp};
 
 /// The cron job flags of `service create` and `service update`.

@@ -21,12 +21,12 @@ use crate::client::image;
 use crate::client::reply;
 use crate::client::{ApiPath, is_not_found};
 use crate::domain::ServiceSpec;
+use crate::domain::container::resources::GenericResource;
 use crate::domain::container::{
     ConfigReference, ContainerSpec, FileTarget, HostDevice, Mount, SecretReference, Ulimit,
 };
 use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::placement::Preference;
-use crate::domain::resources::GenericResource;
+use crate::domain::service::placement::Preference;
 use crate::domain::service::{PortConfig, Protocol, TaskTemplate};
 use crate::values::UsageError;
 use crate::values::files::SecretOrConfigRef;

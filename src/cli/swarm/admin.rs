@@ -12,10 +12,10 @@ use crate::cli::shell::Shell;
 use crate::client::ApiPath;
 use crate::client::reply;
 use crate::domain::Nanos;
+use crate::domain::access::swarm_api::{ENGINE, LABEL_API};
 use crate::domain::cluster::ClusterSpec;
-use crate::domain::placement::labels::{PLACEMENT, REBALANCE};
 use crate::domain::route::ProxySpec;
-use crate::domain::swarm_api::{ENGINE, LABEL_API};
+use crate::domain::service::placement::labels::{PLACEMENT, REBALANCE};
 use crate::values::UsageError;
 use crate::values::number;
 

@@ -14,8 +14,8 @@ use super::start;
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::client::ApiPath;
-use crate::domain::base64;
 use crate::domain::node::Availability;
+use crate::domain::text::base64;
 use crate::values::UsageError;
 
 /// The request header that carries the backup's passphrase.

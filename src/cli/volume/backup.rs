@@ -8,7 +8,7 @@ use super::steps::follow;
 use crate::cli::shell::Shell;
 use crate::cli::swarm::recovery::{PASSPHRASE_HEADER, PassphraseSource};
 use crate::client::{ApiPath, ResponseStream};
-use crate::domain::base64;
+use crate::domain::text::base64;
 
 /// `swarm volume backup`.
 #[derive(Args, Clone, Debug)]

@@ -6,7 +6,7 @@ use super::backup::volume_route;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::cli::text::units;
-use crate::domain::backup_list::{ListedBackup, VolumeBackupList};
+use crate::domain::backup::list::{ListedBackup, VolumeBackupList};
 
 const BACKUPS: TableLayout = TableLayout {
     template: "{{.Time}}\t{{.Size}}\t{{.Kind}}\t{{.Node}}\t{{.DataSet}}\t{{.Current}}\t{{.Path}}",

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use crate::cli::shell::OutputStreams;
 use crate::client::ResponseStream;
-use crate::domain::base64;
+use crate::domain::text::base64;
 
 const CONNECTION_LOST: &str = "the connection to the daemon was lost before the end of the dump";
 

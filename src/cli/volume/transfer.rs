@@ -10,7 +10,7 @@ use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::client::{ApiError, ApiPath};
 use crate::domain::Nanos;
-use crate::domain::duration;
+use crate::domain::text::duration;
 use crate::domain::volume::short_duration;
 use crate::values::number;
 

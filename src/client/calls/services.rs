@@ -3,7 +3,7 @@
 use crate::client::filters::FilterArgs;
 use crate::client::{ApiPath, Client, Error, follow, reply, service_actions};
 use crate::domain::ServiceSpec;
-use crate::domain::instance::Registration;
+use crate::domain::service::instance::Registration;
 
 /// A service with its spec and its current status.
 #[derive(Clone, Debug, Default)]

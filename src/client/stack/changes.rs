@@ -8,8 +8,8 @@ use super::plan::{LABEL_FILE_REPLICAS, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY};
 use super::scaling::{LABEL_AUTOSCALE, LABEL_PREVIOUS_AUTOSCALE};
 use crate::client::image::RESOLVED_DIGEST_FIELD;
 use crate::domain::ServiceSpec;
-use crate::domain::policy::UpdatePolicy;
 use crate::domain::service::DEPENDS_ON;
+use crate::domain::service::policy::UpdatePolicy;
 use crate::values::units;
 
 /// A field that differs. A value is `None` where the field is absent.

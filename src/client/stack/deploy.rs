@@ -14,8 +14,9 @@ use super::{checks, rollback, routes, scaling, stack_filter, wildcard};
 use crate::client::filters::FilterArgs;
 use crate::client::observer::Session;
 use crate::client::{ApiError, ApiPath, Client, auth, image, reply};
+use crate::domain::ServiceSpec;
 use crate::domain::container::RegistryAuth;
-use crate::domain::{ServiceSpec, base64};
+use crate::domain::text::base64;
 use crate::manifest::{DependencyCondition, IMAGE, NAMESPACE, Stack, StackSecretOrConfig};
 
 /// When image tags are resolved to digests in the registry.

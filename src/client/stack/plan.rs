@@ -15,9 +15,9 @@ use super::wildcard;
 use crate::client::image::tagged;
 use crate::client::reply;
 use crate::domain::container::ConfigReference;
-use crate::domain::payload_reference::PayloadReference;
+use crate::domain::secret::reference::PayloadReference;
 use crate::domain::service::DEPENDS_ON;
-use crate::domain::versions::TaskSpecDifference;
+use crate::domain::service::versions::TaskSpecDifference;
 use crate::domain::{ConfigId, Labels, SecretId, ServiceSpec};
 use crate::manifest::{self, NAMESPACE, Stack, StackSecretOrConfig};
 use crate::values::files::SecretOrConfigRef;
@@ -176,7 +176,7 @@ fn payloads(
         let mut body = json!({
             "Name": version,
             "Labels": labels,
-            "Data": crate::domain::base64::encode(&payload.data),
+            "Data": crate::domain::text::base64::encode(&payload.data),
         });
         if let Some(driver) = &payload.template_driver {
             body["Templating"] = json!({ "Name": driver });

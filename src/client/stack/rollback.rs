@@ -13,7 +13,7 @@ use super::{changes, show};
 use crate::client::observer::Session;
 use crate::client::{ApiPath, reply};
 use crate::domain::ServiceSpec;
-use crate::domain::versions::TaskSpecDifference;
+use crate::domain::service::versions::TaskSpecDifference;
 
 /// Returns the number of the deployment that last changed a spec.
 pub(crate) fn deploy_number(spec: &ServiceSpec) -> u64 {

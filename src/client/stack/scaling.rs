@@ -8,7 +8,7 @@ use super::rollback::deploy_number;
 use crate::client::reply;
 use crate::client::{ApiPath, Client};
 use crate::domain::ServiceSpec;
-use crate::domain::autoscale::Autoscale;
+use crate::domain::service::autoscale::Autoscale;
 use crate::manifest::StackService;
 
 /// The label with the file's autoscaling policy at the last deployment.

@@ -12,7 +12,8 @@ use super::plan::{
 use super::scaling::ScalingChange;
 use super::{routes, show};
 use crate::client::reply;
-use crate::domain::{SpecPolicy, base64};
+use crate::domain::SpecPolicy;
+use crate::domain::text::base64;
 use crate::manifest::{self, ClientEnvironment, Diagnostics, Stack, StackRequest};
 
 fn stack(text: &str) -> Stack {

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::domain::alert::{Alert, AlertMetric, AlertSubject};
+use crate::domain::cluster::alert::{Alert, AlertMetric, AlertSubject};
 use crate::state::fixtures::{cluster, put};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use prost::Message as _;
 
 use crate::domain::Timestamp;
-use crate::domain::audit::{AuditLimits, AuditRecord};
+use crate::domain::access::audit::{AuditLimits, AuditRecord};
 use crate::env::crypto::EncryptionKey;
 use crate::env::{AppendOnlyFile, Env};
 use crate::wire::manager::AuditReply;

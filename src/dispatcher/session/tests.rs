@@ -4,8 +4,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
 use crate::dispatcher::fuzz::{alone, leaderless_after, with_authority, worker};
+use crate::domain::cluster::timing::Timing;
 use crate::domain::node::Description;
-use crate::domain::timing::Timing;
 use crate::env::{Env, Scope};
 use crate::raft::Store;
 use crate::state::fixtures::{cluster, node, node_id};

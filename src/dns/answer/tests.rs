@@ -2,8 +2,8 @@
 
 use super::super::zone::tests::{ME, ip, set, task};
 use super::*;
-use crate::domain::assignment::AssignmentItem;
-use crate::domain::endpoint::Endpoint;
+use crate::domain::network::endpoint::Endpoint;
+use crate::domain::node::assignment::AssignmentItem;
 use crate::domain::task::Slot;
 use std::collections::BTreeMap;
 use std::sync::Arc;

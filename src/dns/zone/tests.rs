@@ -3,8 +3,8 @@
 use super::*;
 use std::sync::Arc;
 
-use crate::domain::assignment::{AssignmentItem, OverlayPeer};
-use crate::domain::endpoint::BalanceAlgorithm;
+use crate::domain::network::endpoint::BalanceAlgorithm;
+use crate::domain::node::assignment::{AssignmentItem, OverlayPeer};
 use crate::domain::service::{EndpointMode, PortConfig, PublishMode, VersionNumber};
 use crate::domain::task::{RestartStreak, Slot, TaskAddress};
 use crate::domain::{

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::domain::container::{ContainerSpec, Mount, MountKind};
 use crate::domain::labels::{LabelTarget, deployer_may_set, suggestion};
-use crate::domain::network_rule::rules_from_labels;
+use crate::domain::network::rule::rules_from_labels;
 use crate::domain::route::ROUTE_PAGE;
 use crate::domain::route::canary::{CANARY, Canary};
 use crate::domain::service::PortConfig;

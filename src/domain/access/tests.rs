@@ -262,7 +262,7 @@ fn provider_urls_must_be_secure() {
 #[test]
 fn tokens_are_parsed_or_rejected() {
     let part = |value: serde_json::Value| {
-        let text = crate::domain::base64::encode_url(value.to_string().as_bytes());
+        let text = crate::domain::text::base64::encode_url(value.to_string().as_bytes());
         text.trim_end_matches('=').to_owned()
     };
     let of = |header, claims| format!("{}.{}.c2ln", part(header), part(claims));

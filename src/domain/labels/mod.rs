@@ -13,7 +13,7 @@ pub use rules::{FormatRequirement, LabelPermission, LabelTarget, TaskReplacement
 pub use table::*;
 pub use warnings::suggestion;
 
-use super::duration::is_unreadable_before_format_5;
+use super::text::duration::is_unreadable_before_format_5;
 use super::{Format, Labels, ServiceSpec};
 
 /// One label of a family.

@@ -1,15 +1,16 @@
 //! The rules of each label family. No match here has a wildcard arm.
 
 use super::{LabelFamily, SCHEDULE_DEADLINE, TIMEOUT};
-use crate::domain::backup_plan::BackupPlan;
+use crate::domain::access::swarm_api;
+use crate::domain::backup::plan::BackupPlan;
 use crate::domain::cluster::ClusterSpec;
-use crate::domain::endpoint::{BalanceAlgorithm, vip_port_mappings};
-use crate::domain::hook::Hooks;
-use crate::domain::job::JobSchedule;
-use crate::domain::network_rule::rules_from_labels;
-use crate::domain::placement::labels::{PlacementLabels, PlacementStrategy};
-use crate::domain::probe::Probes;
-use crate::domain::{Format, ServiceSpec, swarm_api};
+use crate::domain::container::hook::Hooks;
+use crate::domain::container::probe::Probes;
+use crate::domain::network::endpoint::{BalanceAlgorithm, vip_port_mappings};
+use crate::domain::network::rule::rules_from_labels;
+use crate::domain::service::job::JobSchedule;
+use crate::domain::service::placement::labels::{PlacementLabels, PlacementStrategy};
+use crate::domain::{Format, ServiceSpec};
 
 /// A kind of object that has labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

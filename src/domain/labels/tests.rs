@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::domain::mode::Mode;
-use crate::domain::versions::TaskSpecDifference;
+use crate::domain::service::mode::Mode;
+use crate::domain::service::versions::TaskSpecDifference;
 use crate::domain::{Service, ServiceId, Timestamp};
 
 fn service(labels: &Value) -> ServiceSpec {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::{LabelFamily, LabelTarget, NAMESPACE_PREFIX, reserved_keys};
 use crate::domain::ServiceSpec;
-use crate::domain::probe::ProbeKind;
-use crate::domain::spelling::nearest;
+use crate::domain::container::probe::ProbeKind;
+use crate::domain::text::spelling::nearest;
 
 /// The placeholder for a kind of probe in a key of the table.
 const KIND_PLACEHOLDER: &str = "KIND";

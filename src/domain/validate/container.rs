@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::{ValidationResult, ensure, image, is_set, wrong};
 use crate::domain::Nanos;
 use crate::domain::admission::normalise;
-use crate::domain::backup_plan::BackupPlan;
+use crate::domain::backup::plan::BackupPlan;
 use crate::domain::container::{
     ConfigReference, ContainerSpec, FileTarget, Healthcheck, HostDevice, Mount, MountKind,
     SecretReference, Ulimit,

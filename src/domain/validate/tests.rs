@@ -1,12 +1,12 @@
 //! Tests of which specs are accepted, and of the error messages for those that are not.
 
 use super::*;
+use crate::domain::container::resources::{Limits, Reservations};
 use crate::domain::container::{
     ConfigReference, ContainerSpec, FileTarget, Healthcheck, HostDevice, Mount, MountKind,
     SecretReference, Ulimit,
 };
 use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::resources::{Limits, Reservations};
 use crate::domain::service::{PortConfig, Protocol};
 use crate::domain::{ConfigId, SecretId};
 

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::domain::node::Reachability;
 use crate::domain::volume::ReportedVolume;
-use crate::domain::volume_copy::CopyMarker;
+use crate::domain::volume::copy::CopyMarker;
 use crate::domain::{ClaimId, VolumeClaim};
 use crate::state::fixtures::{commit, create, node, placed, put, service_id, small, version};
 use crate::state::{Change, Object, Precondition};

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-use crate::domain::instance::{CheckAction, CheckResult, InstanceCheck};
+use crate::domain::service::instance::{CheckAction, CheckResult, InstanceCheck};
 use crate::env::Env;
 use crate::env::process::ProcessGroupGuard;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::companion::{AuxiliaryRole, Companion};
+use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
 use crate::domain::labels::extensions;
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::{MappingEntry, TreeNode};

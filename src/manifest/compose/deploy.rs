@@ -2,13 +2,15 @@
 
 use serde_json::{Value, json};
 
-use crate::domain::autoscale::Autoscale;
-use crate::domain::duration::parse_extended;
+use crate::domain::container::resources::{
+    GenericResource, Limits, Reservations, ResourceRequirements,
+};
 use crate::domain::labels::extensions;
-use crate::domain::placement::{Placement, Preference, SpreadOver};
-use crate::domain::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
-use crate::domain::resources::{GenericResource, Limits, Reservations, ResourceRequirements};
+use crate::domain::service::autoscale::Autoscale;
+use crate::domain::service::placement::{Placement, Preference, SpreadOver};
+use crate::domain::service::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
 use crate::domain::service::{EndpointSpec, Mode};
+use crate::domain::text::duration::parse_extended;
 use crate::domain::{Nanos, ServiceSpec};
 use crate::manifest::fields::Fields;
 use crate::values::{number, placement};

@@ -2,7 +2,7 @@
 
 use super::service::command;
 use crate::domain::Labels;
-use crate::domain::hook::{HookActionSpec, HookKind, to_label_value};
+use crate::domain::container::hook::{HookActionSpec, HookKind, to_label_value};
 use crate::domain::labels::extensions;
 use crate::manifest::fields::Fields;
 

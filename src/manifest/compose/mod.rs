@@ -33,7 +33,7 @@ use super::tree::TreeNode;
 use super::{
     ClientEnvironment, DependencyCondition, Diagnostics, Stack, StackService, network_policy,
 };
-use crate::domain::policy::{RestartCondition, RestartPolicy};
+use crate::domain::service::policy::{RestartCondition, RestartPolicy};
 
 /// Returns the merged files in a form that Docker's client also accepts.
 pub(super) fn portable(root: &TreeNode, outside: &ClientEnvironment<'_>) -> TreeNode {

@@ -7,11 +7,11 @@ use super::objects::{DeclaredObjects, with_stack_label};
 use super::references::references;
 use super::{auxiliary_containers, deploy, hooks, mounts, portable};
 use crate::domain::ServiceSpec;
+use crate::domain::access::swarm_api::{LABEL_API, SOCKET, is_socket};
 use crate::domain::container::{ContainerSpec, DnsConfig, Healthcheck, HostDevice, Ulimit};
 use crate::domain::labels::extensions;
 use crate::domain::network::NetworkAttachmentSpec;
 use crate::domain::service::{EndpointMode, EndpointSpec, LogDriver, PortConfig, PublishMode};
-use crate::domain::swarm_api::{LABEL_API, SOCKET, is_socket};
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::{TreeNode, Value};
 use crate::manifest::{

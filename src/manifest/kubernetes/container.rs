@@ -8,9 +8,9 @@ use super::{lifecycle, load, probe, resource, sysctl, unused_fields, volume};
 use serde_json::json;
 
 use crate::domain::Labels;
-use crate::domain::companion::AuxiliaryRole;
 use crate::domain::container::ContainerSpec;
-use crate::domain::resources::ResourceRequirements;
+use crate::domain::container::auxiliary::AuxiliaryRole;
+use crate::domain::container::resources::ResourceRequirements;
 use crate::domain::service::{PortConfig, Protocol, PublishMode};
 use crate::manifest::NAMESPACE;
 use crate::manifest::fields::{Fields, flag};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{probe, unused_fields};
 use crate::domain::Labels;
-use crate::domain::hook::{HookActionSpec, HookKind, to_label_value};
+use crate::domain::container::hook::{HookActionSpec, HookKind, to_label_value};
 use crate::manifest::fields::Fields;
 
 /// Reads `postStart` and `preStop`.

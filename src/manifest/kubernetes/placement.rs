@@ -2,7 +2,7 @@
 
 use super::unused_fields;
 use crate::domain::Labels;
-use crate::domain::placement::{Placement, Preference, SpreadOver};
+use crate::domain::service::placement::{Placement, Preference, SpreadOver};
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::{TreeNode, Value};
 

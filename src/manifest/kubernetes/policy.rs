@@ -9,7 +9,7 @@ use super::object::KubeObject;
 use super::unused_fields;
 use super::workload::Workload;
 use crate::domain::Labels;
-use crate::domain::network_rule::{NetworkRule, RulePeer, RulePort, RuleVerdict};
+use crate::domain::network::rule::{NetworkRule, RulePeer, RulePort, RuleVerdict};
 use crate::domain::service::Protocol;
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::{TreeNode, Value};

@@ -1,7 +1,7 @@
 //! The CPU and memory requests and limits of a container.
 
 use super::{quantity, unused_fields};
-use crate::domain::resources::{Limits, Reservations, ResourceRequirements};
+use crate::domain::container::resources::{Limits, Reservations, ResourceRequirements};
 use crate::domain::validate::{MEMORY_MIN, NANO_CPUS_MIN};
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::TreeNode;

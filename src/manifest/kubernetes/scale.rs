@@ -4,8 +4,8 @@ use super::object::KubeObject;
 use super::workload::Workload;
 use super::{quantity, unused_fields};
 use crate::domain::Nanos;
-use crate::domain::autoscale::Autoscale;
-use crate::domain::resources::ResourceRequirements;
+use crate::domain::container::resources::ResourceRequirements;
+use crate::domain::service::autoscale::Autoscale;
 use crate::manifest::fields::Fields;
 
 /// Sets the autoscaling policy of the workload that an autoscaler targets.
@@ -108,8 +108,8 @@ struct UtilizationBaseline {
 impl UtilizationBaseline {
     fn of(
         resources: Option<&ResourceRequirements>,
-        limit: fn(&crate::domain::resources::Limits) -> i64,
-        reserved: fn(&crate::domain::resources::Reservations) -> i64,
+        limit: fn(&crate::domain::container::resources::Limits) -> i64,
+        reserved: fn(&crate::domain::container::resources::Reservations) -> i64,
     ) -> Self {
         let limit = resources.and_then(|it| it.limits.as_ref()).map_or(0, limit);
         let reserved = resources.and_then(|it| it.reservations.as_ref()).map_or(0, reserved);

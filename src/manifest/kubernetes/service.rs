@@ -7,7 +7,7 @@ use super::object::{KubeObject, ObjectStore};
 use super::workload::Workload;
 use super::{external_endpoints, unused_fields};
 use crate::domain::Labels;
-use crate::domain::endpoint::BalanceAlgorithm;
+use crate::domain::network::endpoint::BalanceAlgorithm;
 use crate::domain::service::{EndpointMode, PortConfig, Protocol, PublishMode};
 use crate::manifest::fields::Fields;
 

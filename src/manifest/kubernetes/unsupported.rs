@@ -2,7 +2,7 @@
 
 use super::object::KubeObject;
 use super::workload::{self, Workload};
-use crate::domain::spelling::is_misspelling;
+use crate::domain::text::spelling::is_misspelling;
 use crate::manifest::tree::TreeNode;
 
 /// Kinds other than workloads that the conversion reads.

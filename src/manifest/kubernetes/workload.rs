@@ -7,7 +7,7 @@ use super::pod::{self, Pod};
 use super::volume::PodVolume;
 use super::{claim, unused_fields};
 use crate::domain::labels::{PROBE_READINESS, PROBE_READINESS_DEADLINE, SCHEDULE, TIMEOUT};
-use crate::domain::policy::{RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy};
+use crate::domain::service::policy::{RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy};
 use crate::domain::service::{EndpointMode, EndpointSpec, Mode};
 use crate::domain::{Labels, Nanos, ServiceSpec};
 use crate::manifest::diagnostics::SourcePosition;

@@ -1,13 +1,13 @@
 //! Plans for missing, correct and surplus links and entries.
 
 use super::*;
-use crate::domain::assignment::{AssignmentItem, AssignmentItemKey, OverlayPeer};
-use crate::domain::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
 use crate::domain::network::Subnet;
-use crate::domain::network_rule::ProtectedDestinations;
+use crate::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
+use crate::domain::network::rule::ProtectedDestinations;
+use crate::domain::network::tunnel::TunnelKey;
+use crate::domain::node::assignment::{AssignmentItem, AssignmentItemKey, OverlayPeer};
 use crate::domain::service::{EndpointMode, VersionNumber};
 use crate::domain::task::{RestartStreak, Slot};
-use crate::domain::tunnel::TunnelKey;
 use crate::domain::{AssignmentSet, Network, NodeId, Task, TaskState, TaskStatus, Timestamp};
 use crate::domain::{Labels, Meta};
 use crate::domain::{NetworkId, NetworkNode, ServiceId, TaskId};

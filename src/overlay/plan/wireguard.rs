@@ -6,7 +6,7 @@
 //!
 //! The VXLANs of encrypted networks have the same addresses as the others, but their own UDP port. Packets to that port
 //! are routed into the tunnel, and rejected if there is none; nftables drops them on every other interface. A node behind
-//! NAT has an address inside the tunnel (`domain/nat`), and packets to that address are routed the same way.
+//! NAT has an address inside the tunnel (`domain/network/nat`), and packets to that address are routed the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,9 +14,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::{DesiredNetwork, KernelState, LINK_GROUP, LinkKind, LinkOp, NetworkSegment};
-use crate::domain::assignment::OverlayPeer;
-use crate::domain::nat::is_tunnel_address;
-use crate::domain::tunnel::TunnelKey;
+use crate::domain::network::nat::is_tunnel_address;
+use crate::domain::network::tunnel::TunnelKey;
+use crate::domain::node::assignment::OverlayPeer;
 use crate::domain::{AssignmentSet, NodeId};
 
 /// The name of the tunnel's interface.

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use crate::domain::network::rule::RulePort;
 use crate::domain::network::{DualSubnet, Subnet};
-use crate::domain::network_rule::RulePort;
 
 /// The largest address range that is expanded into individual addresses.
 const MAX_EXPANDED_RANGE: usize = 4_096;

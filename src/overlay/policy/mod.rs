@@ -22,12 +22,12 @@ use super::desired::{DesiredNetwork, ServiceChange, ServiceKey};
 use super::published::{PortDestination, host_port, ports};
 use super::rules::{FragmentKey, RulesetFragment, RulesetFragments};
 use super::service::LocalService;
-use crate::domain::assignment::OverlayPeer;
-use crate::domain::network::{DualSubnet, Subnet, Subnet6};
-use crate::domain::network_rule::{
+use crate::domain::network::rule::{
     ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, RulePeer, RulePort,
     RuleVerdict, decide,
 };
+use crate::domain::network::{DualSubnet, Subnet, Subnet6};
+use crate::domain::node::assignment::OverlayPeer;
 use crate::domain::service::Protocol;
 use crate::domain::{AssignmentSet, NetworkId, ServiceId};
 

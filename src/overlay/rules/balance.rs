@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use super::{ChainRules, RulesetFragment};
 use crate::domain::ServiceId;
-use crate::domain::endpoint::{BalanceAlgorithm, VipPortMappings};
 use crate::domain::network::DualSubnet;
+use crate::domain::network::endpoint::{BalanceAlgorithm, VipPortMappings};
 use crate::domain::service::Protocol;
 
 /// The number of hash buckets for balancing by source address. When a task is added or removed, only its own buckets

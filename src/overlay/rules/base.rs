@@ -19,7 +19,7 @@ use super::super::published::{PortDestination, proxied_of};
 use super::super::veth::VethPorts;
 use super::dual_stack::{self, ARRIVAL, BRIDGE_SETS, GUARD};
 use super::{ChainRules, RulesetFragment, ipv6};
-use crate::domain::nat::TUNNEL_ADDRESS_RANGES;
+use crate::domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
 /// The mark of packets that arrived through a tunnel. No gateway has this number as its address.
 const FROM_TUNNEL_MARK: &str = "0x73770001";

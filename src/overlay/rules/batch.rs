@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use super::super::nfnetlink::{encode, message};
 use super::balance::{BalanceRule, SEED};
 use super::{ChainRules, RulesetSteps, TABLE};
-use crate::domain::endpoint::BalanceAlgorithm;
+use crate::domain::network::endpoint::BalanceAlgorithm;
 use crate::domain::service::Protocol;
 
 /// The length below which a batch fits the kernel's buffers, and all its attributes their lengths.

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 
 use super::*;
-use crate::domain::endpoint::BalanceAlgorithm;
 use crate::domain::network::DualSubnet;
+use crate::domain::network::endpoint::BalanceAlgorithm;
 use crate::domain::service::Protocol;
 use crate::overlay::published::{PortDestination, PublishedPorts};
 

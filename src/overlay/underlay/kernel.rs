@@ -22,8 +22,8 @@ use rtnetlink::sys::{self, Socket, protocols::NETLINK_GENERIC};
 use super::super::netlink::{RouteSocket, code, failed as refused};
 use super::super::plan::{LINK_GROUP, WIREGUARD_INTERFACE};
 use super::{Error, PeerConfig, PeerStatsByKey, TunnelConfig, failed};
-use crate::domain::nat::{KEEPALIVE_SECONDS, PeerStats};
-use crate::domain::tunnel::TunnelKey;
+use crate::domain::network::nat::{KEEPALIVE_SECONDS, PeerStats};
+use crate::domain::network::tunnel::TunnelKey;
 
 const EOPNOTSUPP: i32 = 95;
 /// How many nodes fit into one message.

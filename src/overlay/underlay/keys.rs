@@ -7,7 +7,7 @@ use boringtun::x25519::{PublicKey, StaticSecret};
 use serde::{Deserialize, Serialize};
 
 use crate::domain::Timestamp;
-use crate::domain::tunnel::TunnelKey;
+use crate::domain::network::tunnel::TunnelKey;
 use crate::env::{Env, files};
 
 /// How long the managers must have announced a key before it is used. A node that is disconnected meanwhile receives it

@@ -3,7 +3,7 @@
 //!
 //! `plan` computes the desired state, and this module reconciles the tunnel with it. A node generates its own key and
 //! keeps it until the host restarts. The other nodes' keys come with the assignments, as do the candidate endpoints of
-//! nodes behind NAT: `domain/nat` decides which endpoint is tried, and `relay` forwards traffic if none works.
+//! nodes behind NAT: `domain/network/nat` decides which endpoint is tried, and `relay` forwards traffic if none works.
 
 mod datagrams;
 mod device;
@@ -28,8 +28,8 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use super::netlink::RouteSocket;
 use super::plan::{PeerPlan, TunnelPlan, WIREGUARD_INTERFACE};
-use crate::domain::nat::{PathSelector, PeerStats};
-use crate::domain::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, WireGuardBackend};
+use crate::domain::network::nat::{PathSelector, PeerStats};
+use crate::domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, WireGuardBackend};
 use crate::env::{Env, Scope, files};
 pub use device::run;
 use keys::{TunnelKeys, TunnelSecret};

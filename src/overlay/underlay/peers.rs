@@ -11,8 +11,8 @@ use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
 
 use super::{PeerStatsByKey, TunnelConfig};
-use crate::domain::nat::{KEEPALIVE_SECONDS, PeerStats};
-use crate::domain::tunnel::TunnelKey;
+use crate::domain::network::nat::{KEEPALIVE_SECONDS, PeerStats};
+use crate::domain::network::tunnel::TunnelKey;
 
 /// The number of low bits of a 32-bit WireGuard index that identify the session; the others identify the peer.
 const SESSION_BITS: u32 = 8;

@@ -24,7 +24,7 @@ use super::TunnelSecret;
 use super::datagrams::{self, PacketBatch, receive};
 use super::device::PACKET_BUFFER_BYTES;
 use super::relay_table::{RelayAction, RelayTable};
-use crate::domain::tunnel::TunnelKey;
+use crate::domain::network::tunnel::TunnelKey;
 use crate::env::{Env, Scope};
 
 /// The file with the relay's private key, in the run directory, which is cleared on reboot.

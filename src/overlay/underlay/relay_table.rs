@@ -10,7 +10,7 @@ use boringtun::noise::{Tunn, TunnResult};
 use boringtun::x25519::PublicKey;
 
 use super::peers::{OwnKey, is_for, mac_verifier};
-use crate::domain::tunnel::TunnelKey;
+use crate::domain::network::tunnel::TunnelKey;
 
 /// How long a session may be idle. WireGuard renews active sessions more often than this.
 const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(300);

@@ -13,7 +13,7 @@ use super::super::plan::{
     FIRST_ROUTING_TABLE, KernelState, RULE_PRIORITY, TunnelRule, WIREGUARD_INTERFACE,
 };
 use super::super::{Error, netlink};
-use crate::domain::nat::TUNNEL_ADDRESS_RANGES;
+use crate::domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
 /// The priority of the rule that routes into the tunnel. The `unreachable` fallback rule follows it.
 const TUNNEL_RULE_PRIORITY: u32 = RULE_PRIORITY - 2;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::domain::placement::Constraint;
+use crate::domain::service::placement::Constraint;
 use crate::planner::pass::PlanningPass;
 use crate::state::filter::NodeRequirements;
 

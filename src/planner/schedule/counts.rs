@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::candidates::{CandidateNodes, ConstraintIndex};
 use super::{CountScope, FAILURES_WINDOW, TaskGroup, kind};
-use crate::domain::placement::labels::PlacementStrategy;
+use crate::domain::service::placement::labels::PlacementStrategy;
 use crate::domain::{NetworkId, TaskState};
 use crate::planner::facts::SpecProperties;
 use crate::planner::gateways;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use super::filter::rejection;
 use super::{ReservedResources, ServiceTaskCounts, TaskGroup, count_task, kind, node_range};
-use crate::domain::placement::labels::priority_of;
-use crate::domain::policy::RestartCondition;
+use crate::domain::service::placement::labels::priority_of;
+use crate::domain::service::policy::RestartCondition;
 use crate::domain::{NodeId, Service, ServiceSpec, TaskState, Timestamp};
 use crate::planner::facts::SpecProperties;
 use crate::planner::pass::PlanningPass;
@@ -291,8 +291,8 @@ fn victims_on_node(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::placement::labels::PRIORITY;
-    use crate::domain::resources::{Reservations, ResourceRequirements};
+    use crate::domain::container::resources::{Reservations, ResourceRequirements};
+    use crate::domain::service::placement::labels::PRIORITY;
     use crate::planner::{DirtyObjects, ObservedState, PlannerCache, run};
     use crate::state::fixtures::{
         cluster, commit, create, network, node, part, placed, service, service_id, version,

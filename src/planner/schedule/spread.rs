@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use super::score::Scores;
 use crate::domain::Node;
-use crate::domain::placement::label_value;
+use crate::domain::service::placement::label_value;
 use crate::state::affinity::TopologySpread;
 
 /// The rank of a node; smaller is better.

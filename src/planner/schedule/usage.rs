@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::score::room;
-use crate::domain::usage::Usage;
+use crate::domain::node::usage::Usage;
 use crate::domain::{Format, NetworkId, Node, ServiceId, Task, TaskId, Timestamp};
 use crate::planner::pass::{NodeTable, PlanningPass};
 use crate::planner::service_plan::{PlannedTask, ServicePlan, TaskOrigin};

@@ -288,7 +288,7 @@ async fn log_of_a_newer_release_is_refused_with_instructions(kind: LogStorageFor
         raft_id: crate::domain::RaftId(1),
         node: crate::domain::NodeId::default(),
         addr: ([10, 0, 0, 1], 2377).into(),
-        timing: crate::domain::timing::Timing::DEFAULT,
+        timing: crate::domain::cluster::timing::Timing::DEFAULT,
         key: KEY,
         compaction: crate::raft::CompactionPolicy::DEFAULT,
     };

@@ -11,7 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::net::Net;
 use super::{config_change, entry_of, node_change};
-use crate::domain::timing::Timing;
+use crate::domain::cluster::timing::Timing;
 use crate::domain::{ConfigId, Format, NodeId, RaftId, RequestId, Timestamp};
 use crate::env::disk::LogStorageFormat;
 use crate::env::{Env, Scope, SystemDevice};

@@ -12,7 +12,7 @@ use super::metrics::{MetricsRegistry, RouteMetrics};
 use super::middleware::CompiledMiddleware;
 use super::normalize;
 use crate::domain::route::{Middleware, Route, RouteRule, RouteTable, TaskPool, candidate_names};
-use crate::domain::url;
+use crate::domain::text::url;
 
 /// All compiled routes, indexed by host.
 #[derive(Debug, Default)]

@@ -26,7 +26,7 @@ use super::matcher::parse_ip_range;
 use super::normalize;
 use super::pages::{self, LocalResponse, PageFormat, ProxyError, RedirectKind};
 use crate::domain::route::Middleware;
-use crate::domain::url;
+use crate::domain::text::url;
 
 /// One middleware of a route, compiled and ready to run.
 #[derive(Debug)]

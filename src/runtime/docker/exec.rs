@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
 use super::{Act, DockerRuntime, LONG_TIMEOUT, SHORT_TIMEOUT, is_process_of};
-use crate::domain::instance::CheckResult;
+use crate::domain::service::instance::CheckResult;
 use crate::runtime::Error;
 
 /// Maximum number of bytes of a check's output that are reported.

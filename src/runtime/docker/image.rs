@@ -9,9 +9,9 @@ use http_body_util::Empty;
 use super::version::prefix;
 use super::{Act, DockerRuntime, SHORT_TIMEOUT};
 use crate::domain::container::RegistryAuth;
-use crate::domain::image_volume::declared_volumes;
 use crate::domain::node::Platform;
-use crate::domain::url;
+use crate::domain::text::url;
+use crate::domain::volume::image_volume::declared_volumes;
 use crate::runtime::platform::{self, ImageInspect, ImageStatus};
 use crate::runtime::{ContainerPlan, EngineImages, Error, group, pull, request, spec};
 

@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 
 use super::{EngineAvailability, FakeRuntime, HINT_QUEUE_CAPACITY, RecordedCall, scripted_exit};
 use crate::domain::container::RegistryAuth;
-use crate::domain::instance::CheckResult;
+use crate::domain::container::resources::Resources;
 use crate::domain::node::{Description, Platform};
-use crate::domain::resources::Resources;
+use crate::domain::service::instance::CheckResult;
 use crate::domain::task::ContainerStatus;
 use crate::domain::{Labels, Network, Task, TaskId, Timestamp};
 use crate::runtime::{

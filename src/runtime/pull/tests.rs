@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 
 use super::*;
-use crate::domain::url;
+use crate::domain::text::url;
 use crate::env::Env;
 
 /// Pulls from an engine that gives a fixed response; returns the request that the engine received.

@@ -3,9 +3,9 @@
 
 use super::{AuthorizationResult, Authorizer};
 use crate::domain::access::{Permission, SHARED, stack_of, stack_owns_name};
-use crate::domain::placement::Constraint;
 use crate::domain::route::ROUTE_PAGE;
 use crate::domain::route::canary::CANARY;
+use crate::domain::service::placement::Constraint;
 use crate::domain::{Labels, ServiceSpec};
 
 /// An object that a service uses: its kind, its name and its labels.

@@ -5,12 +5,12 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::domain::container::{ConfigReference, SecretReference};
-use crate::domain::nat::{NatEndpoint, RELAY_LABEL, tunnel_address};
 use crate::domain::network::NetworkAttachmentSpec;
+use crate::domain::network::nat::{NatEndpoint, RELAY_LABEL, tunnel_address};
+use crate::domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey};
 use crate::domain::node::Reachability;
 use crate::domain::route::ROUTE_PAGE;
 use crate::domain::service::EndpointMode;
-use crate::domain::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey};
 use crate::domain::{
     Cluster, Node, Position, Revision, Service, ServiceSpec, TaskStatus, Timestamp,
 };
@@ -336,7 +336,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             it.meta.revision = Revision(u64::from(variant));
             AssignmentItem::NetworkNode(Arc::new(it))
         }
-        6 => AssignmentItem::Peer(Arc::new(crate::domain::assignment::OverlayPeer {
+        6 => AssignmentItem::Peer(Arc::new(crate::domain::node::assignment::OverlayPeer {
             node: node_id(id),
             hostname: format!("h{variant}"),
             addr: std::net::IpAddr::from([192, 0, 2, id]),
@@ -348,7 +348,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             relay: None,
             guards: variant % 2 == 0,
         })),
-        _ => AssignmentItem::Endpoints(Arc::new(crate::domain::endpoint::EndpointSet {
+        _ => AssignmentItem::Endpoints(Arc::new(crate::domain::network::endpoint::EndpointSet {
             network: network_id(id),
             service: service_id(1),
             name: format!("e{variant}"),
@@ -357,7 +357,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             ports: Vec::new(),
             endpoints: Vec::new(),
             vip: None,
-            balance: crate::domain::endpoint::BalanceAlgorithm::default(),
+            balance: crate::domain::network::endpoint::BalanceAlgorithm::default(),
             external_addrs: Vec::new(),
             routes: crate::domain::Labels::new(),
             port_mappings: std::collections::BTreeMap::new(),

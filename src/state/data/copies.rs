@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::VolumeClaimTable;
-use crate::domain::claim::{StandbyCopy, SupersededCopy, VolumeClaimRole, VolumePresence};
-use crate::domain::data_set::DataSet;
 use crate::domain::task::Slot;
+use crate::domain::volume::claim::{StandbyCopy, SupersededCopy, VolumeClaimRole, VolumePresence};
+use crate::domain::volume::copy::CopyKind;
+use crate::domain::volume::data_set::DataSet;
+use crate::domain::volume::mount::{NodeBoundSource, VolumeAffinity};
 use crate::domain::volume::{DataNodeUnavailable, ReportedVolume, VOLUMES_MAX};
-use crate::domain::volume_copy::CopyKind;
-use crate::domain::volume_mount::{NodeBoundSource, VolumeAffinity};
 use crate::domain::{NodeId, Task, TaskState, Timestamp, VolumeClaim};
 use crate::state::State;
 

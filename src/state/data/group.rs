@@ -7,7 +7,7 @@ use super::copies::{CurrentCopy, VolumeClaimView};
 use super::placement::SlotRequest;
 use super::placer::VolumePlacer;
 use crate::domain::task::Slot;
-use crate::domain::volume_mount::NodeBoundVolume;
+use crate::domain::volume::mount::NodeBoundVolume;
 use crate::domain::{Node, NodeId, Service, ServiceSpec};
 use crate::state::State;
 use crate::state::affinity::ServiceAffinity;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::copies::{CurrentCopy, InactiveCopy, VolumeClaimView};
 use crate::domain::task::Slot;
 use crate::domain::volume::DataNodeUnavailable;
-use crate::domain::volume_mount::{NodeBoundVolume, VolumeAffinity};
+use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Node, NodeId, ServiceSpec};
 use crate::state::State;
 

@@ -20,9 +20,9 @@ use std::sync::Arc;
 
 use super::copies::{CurrentCopy, InactiveCopy, VolumeClaimView};
 use super::placement::{SlotRequest, VolumePlacement, VolumePlacementError, allows};
-use crate::domain::claim::VolumeClaimRole;
 use crate::domain::task::Slot;
-use crate::domain::volume_mount::{NodeBoundVolume, VolumeAffinity};
+use crate::domain::volume::claim::VolumeClaimRole;
+use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Node, NodeId, ServiceSpec, Task, VolumeClaim};
 use crate::state::State;
 

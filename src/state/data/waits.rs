@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::copies::{CurrentCopy, VolumeClaimView};
 use super::placement::{SlotRequest, VolumePlacement, VolumePlacementError};
 use super::placer::VolumePlacer;
-use crate::domain::claim::MaintenanceOperation;
 use crate::domain::node::Reachability;
 use crate::domain::volume::DataNodeUnavailable;
-use crate::domain::volume_copy::CopyKind;
+use crate::domain::volume::claim::MaintenanceOperation;
+use crate::domain::volume::copy::CopyKind;
 use crate::domain::{NodeId, ServiceSpec, Task, VolumeClaim};
 use crate::state::State;
 

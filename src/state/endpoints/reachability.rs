@@ -83,7 +83,7 @@ fn condition(view: &View, task: &Task) -> HostCondition {
 mod tests {
     use super::*;
     use crate::domain::TaskState;
-    use crate::domain::endpoint::Endpoint;
+    use crate::domain::network::endpoint::Endpoint;
     use crate::state::fixtures::{commit, network_id, node, placed, put, service_id, small};
     use crate::state::{Precondition, State, endpoints};
 

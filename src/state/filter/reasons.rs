@@ -3,9 +3,9 @@
 use std::fmt;
 
 use crate::domain::node::Availability;
-use crate::domain::placement::labels::SKEW;
-use crate::domain::placement::{Constraint, normal_arch};
 use crate::domain::service::Protocol;
+use crate::domain::service::placement::labels::SKEW;
+use crate::domain::service::placement::{Constraint, normal_arch};
 use crate::domain::{Node, ServiceId};
 use crate::state::fit::{NETWORKED_TASKS_MAX, ResourceShortfall, TASKS_MAX};
 

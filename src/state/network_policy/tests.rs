@@ -1,6 +1,6 @@
 //! Tests of network policy checks between the services of a small cluster.
 
-use crate::domain::network_rule::{ProtectedDestinations, parse_destination};
+use crate::domain::network::rule::{ProtectedDestinations, parse_destination};
 use crate::domain::service::{EndpointSpec, PortConfig, PublishMode};
 use crate::domain::{Format, ServiceSpec};
 use crate::state::State;

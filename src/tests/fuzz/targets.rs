@@ -7,9 +7,9 @@ use prost::Message as _;
 
 use super::mutate::InputKind::{self, Bytes, Json, Text};
 use crate::domain::admission::{Grant, normalise};
-use crate::domain::assignment::AssignmentDiff;
 use crate::domain::container::{FileTarget, SecretReference};
-use crate::domain::placement::Constraint;
+use crate::domain::node::assignment::AssignmentDiff;
+use crate::domain::service::placement::Constraint;
 use crate::domain::task::Slot;
 use crate::domain::{
     AssignmentSet, Format, Node, NodeId, Position, SecretId, Service, ServiceSpec, SpecPolicy,

@@ -20,9 +20,9 @@ use crate::app::volumes::transfers::{self, VolumeTransferRequest};
 use crate::app::{Caller, Error, Requester, nodes};
 use crate::dispatcher::BackupOptions;
 use crate::domain::ServiceSpec;
-use crate::domain::mode::Mode;
 use crate::domain::node::{Availability, NodeSpec};
 use crate::domain::route::canary::CANARY;
+use crate::domain::service::mode::Mode;
 
 fn root() -> Requester {
     Requester::daemon()

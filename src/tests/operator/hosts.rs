@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::oracle::{Content, HistoryId, Oracle, Standing, VolumeUse};
-use crate::domain::backup_name::BackupName;
+use crate::domain::backup::name::BackupName;
 use crate::domain::container::Mount;
 use crate::domain::task::ContainerStatus;
+use crate::domain::volume::copy::CopyMarker;
 use crate::domain::volume::{ReportedVolume, volume_name};
-use crate::domain::volume_copy::CopyMarker;
 use crate::domain::{NodeId, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use crate::state::fixtures::node_id;
 use crate::state::{Change, View};

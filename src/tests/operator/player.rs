@@ -12,7 +12,7 @@ use super::rules::Before;
 use super::stack::ServiceFile;
 use crate::app::Error;
 use crate::app::volumes::transfers::TransferMode;
-use crate::domain::claim::VolumePresence;
+use crate::domain::volume::claim::VolumePresence;
 use crate::health::volumes::volumes;
 
 pub(super) struct Operator {

@@ -368,7 +368,7 @@ pub struct Task {
 pub struct TaskVolume {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// as domain/data_set writes it
+    /// as domain/volume/data_set writes it
     #[prost(string, tag = "2")]
     pub data_set: ::prost::alloc::string::String,
     /// the node must not create an empty volume in its place

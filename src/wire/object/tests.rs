@@ -8,7 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::domain::assignment::AssignmentDiff;
+use crate::domain::node::assignment::AssignmentDiff;
 use crate::state::assignment::SharedAssignmentDiff;
 use crate::wire::assignment::encode_shared;
 use any::{change, diff, object, rejection};

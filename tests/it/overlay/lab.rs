@@ -18,10 +18,10 @@ use nix::sys::socket::{
     setsockopt, socket, sockopt,
 };
 use nix::sys::time::{TimeVal, TimeValLike};
-use swarm::domain::assignment::{AssignmentItem, OverlayPeer};
-use swarm::domain::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
 use swarm::domain::network::Subnet;
-use swarm::domain::network_rule::ProtectedDestinations;
+use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
+use swarm::domain::network::rule::ProtectedDestinations;
+use swarm::domain::node::assignment::{AssignmentItem, OverlayPeer};
 use swarm::domain::service::{EndpointMode, SpecVersion};
 use swarm::domain::task::{RestartStreak, Slot, Task, TaskState, TaskStatus};
 use swarm::domain::{

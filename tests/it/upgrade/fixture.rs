@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use swarm::domain::timing::Timing;
+use swarm::domain::cluster::timing::Timing;
 use swarm::domain::{Format, RaftId, Timestamp};
 use swarm::env::{Env, Scope};
 use swarm::raft::{self, CompactionPolicy, PeerError, PeerTransport, RaftPeer, Settings, archive};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use swarm::domain::claim::{
+use swarm::domain::volume::claim::{
     MaintenanceOperation, SupersededCopy, VolumeClaimRole, VolumeMaintenance, VolumePresence,
 };
-use swarm::domain::data_set::{DataSet, TaskVolume};
+use swarm::domain::volume::data_set::{DataSet, TaskVolume};
 use swarm::domain::{NodeId, Task, Timestamp, VolumeClaim};
 use swarm::state::Object;
 use swarm::wire::object::{decode_object, encode_object};

@@ -13,8 +13,8 @@ use std::fmt::Write as _;
 
 use prost::Message as _;
 use swarm::domain::admission::MountScope;
-use swarm::domain::assignment::{AssignmentDiff, AssignmentItem};
-use swarm::domain::endpoint::EndpointsChange;
+use swarm::domain::network::endpoint::EndpointsChange;
+use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem};
 use swarm::domain::{NetworkId, Service, ServiceId, SpecVersion, TaskId};
 use swarm::state::{Change, Object, Rejection};
 use swarm::wire::object::{decode_change, decode_object, encode_change, encode_object};
@@ -72,7 +72,7 @@ fn format_4_claim() -> swarm::domain::VolumeClaim {
         standby: None,
         role: None,
         data_set: None,
-        presence: swarm::domain::claim::VolumePresence::Used,
+        presence: swarm::domain::volume::claim::VolumePresence::Used,
         superseded: Vec::new(),
         maintenance: None,
     }
@@ -144,7 +144,7 @@ fn locked_cluster_encoding_is_stable() {
 fn version_health_check_encoding_is_stable() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
-    let trial = swarm::domain::versions::VersionHealth::Failed;
+    let trial = swarm::domain::service::versions::VersionHealth::Failed;
     let object = Object::Service(std::sync::Arc::new(Service { trial, ..(*service).clone() }));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(&[0x50, 2]), "{bytes:02x?}");
@@ -166,7 +166,7 @@ fn unrestricted_mounts_encoding_is_stable() {
 /// Autoscaling came with format 3: two fields at the end of services.
 #[test]
 fn autoscaling_encoding_is_stable() {
-    use swarm::domain::autoscale::{Autoscale, AutoscaleState};
+    use swarm::domain::service::autoscale::{Autoscale, AutoscaleState};
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
     let start_period = swarm::domain::Nanos(0);
@@ -203,7 +203,7 @@ fn task_restarts_encoding_is_stable() {
 /// names.
 #[test]
 fn external_instance_encoding_is_stable() {
-    use swarm::domain::instance::{ExternalInstance, InstanceHealth, Registration};
+    use swarm::domain::service::instance::{ExternalInstance, InstanceHealth, Registration};
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
     let at = "192.0.2.5:80".parse().unwrap();
@@ -222,17 +222,20 @@ fn external_instance_encoding_is_stable() {
 
     let (_, item) = samples::items().into_iter().find(|(name, _)| *name == "endpoints").unwrap();
     let AssignmentItem::Endpoints(set) = item else { panic!("not a name") };
-    let set = swarm::domain::endpoint::EndpointSet { external_addrs: vec![at], ..(*set).clone() };
+    let set = swarm::domain::network::endpoint::EndpointSet {
+        external_addrs: vec![at],
+        ..(*set).clone()
+    };
     let message = types::EndpointSet::from(&set);
     assert!(message.encode_to_vec().ends_with(b"\x52\x0c192.0.2.5:80"));
-    assert_eq!(swarm::domain::endpoint::EndpointSet::try_from(message), Ok(set));
+    assert_eq!(swarm::domain::network::endpoint::EndpointSet::try_from(message), Ok(set));
 }
 
 /// Autoscaling by requests and by schedule came with format 3: two fields at the end of the policy.
 #[test]
 fn request_and_schedule_autoscaling_encoding_is_stable() {
-    use swarm::domain::autoscale::Autoscale;
-    use swarm::domain::schedule::ScalingSchedule;
+    use swarm::domain::service::autoscale::Autoscale;
+    use swarm::domain::service::scaling_schedule::ScalingSchedule;
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
     let [start, end, timezone] = ["a", "b", "c"].map(str::to_owned);
@@ -251,7 +254,7 @@ fn request_and_schedule_autoscaling_encoding_is_stable() {
 /// Commands for single slots came with format 4: a field at the end of services, and one of tasks.
 #[test]
 fn slot_command_encoding_is_stable() {
-    use swarm::domain::slot_command::SlotCommandKind;
+    use swarm::domain::service::slot_command::SlotCommandKind;
     use swarm::domain::task::Slot;
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
@@ -435,15 +438,15 @@ fn user_defined_network_encoding_is_stable() {
 
     let (_, item) = samples::items().into_iter().find(|(name, _)| *name == "endpoints").unwrap();
     let AssignmentItem::Endpoints(set) = item else { panic!("not a name") };
-    let set = swarm::domain::endpoint::EndpointSet {
+    let set = swarm::domain::network::endpoint::EndpointSet {
         vip: Some([10, 0, 0, 5].into()),
-        balance: swarm::domain::endpoint::BalanceAlgorithm::SourceAddress,
+        balance: swarm::domain::network::endpoint::BalanceAlgorithm::SourceAddress,
         ..(*set).clone()
     };
     let message = types::EndpointSet::from(&set);
     let bytes = message.encode_to_vec();
     assert!(bytes.ends_with(&[0x42, 4, 10, 0, 0, 5, 0x48, 1]), "{bytes:02x?}");
-    assert_eq!(swarm::domain::endpoint::EndpointSet::try_from(message), Ok(set));
+    assert_eq!(swarm::domain::network::endpoint::EndpointSet::try_from(message), Ok(set));
 }
 
 /// Claims on volumes came with format 4: a kind of object.
@@ -464,7 +467,7 @@ fn volume_claim_encoding_is_stable() {
 /// members of descriptions.
 #[test]
 fn multiple_node_addresses_encoding_is_stable() {
-    use swarm::domain::assignment::OverlayPeer;
+    use swarm::domain::node::assignment::OverlayPeer;
     let (_, item) = samples::items().into_iter().find(|(name, _)| *name == "peer").unwrap();
     let AssignmentItem::Peer(peer) = item else { panic!("not a peer") };
     let peer = OverlayPeer { others: vec![[192, 0, 2, 9].into()], ..(*peer).clone() };

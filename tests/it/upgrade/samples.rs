@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use serde_json::json;
 use swarm::domain::admission::MountScope;
-use swarm::domain::assignment::{AssignmentDiff, AssignmentItem, OverlayPeer};
 use swarm::domain::cluster::{AddressPool, CertificateAuthority};
-use swarm::domain::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
-use swarm::domain::job::CronJobHistory;
 use swarm::domain::network::Subnet;
+use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
+use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem, OverlayPeer};
 use swarm::domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Role};
 use swarm::domain::secret::Sensitive;
+use swarm::domain::service::job::CronJobHistory;
+use swarm::domain::service::versions::VersionHealth;
 use swarm::domain::service::{
     EndpointMode, PortConfig, Protocol, PublishMode, UpdateState, UpdateStatus,
 };
 use swarm::domain::task::{ContainerStatus, RestartStreak, Slot, TaskAddress};
-use swarm::domain::versions::VersionHealth;
 use swarm::domain::{
     Cluster, ClusterId, Config, ConfigId, Labels, Meta, Network, NetworkId, NetworkNode, Node,
     NodeId, Position, RaftId, Revision, Secret, SecretId, Service, ServiceId, SpecVersion, Task,

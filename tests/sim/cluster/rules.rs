@@ -31,11 +31,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm::domain::assignment::AssignmentItemKey;
+use swarm::domain::cluster::timing::Timing;
 use swarm::domain::node::Reachability;
-use swarm::domain::policy::UpdateOrder;
+use swarm::domain::node::assignment::AssignmentItemKey;
+use swarm::domain::service::policy::UpdateOrder;
 use swarm::domain::task::Slot;
-use swarm::domain::timing::Timing;
 use swarm::domain::{
     AssignmentSet, NetworkId, NodeId, Position, ServiceId, Task, TaskId, TaskState, Timestamp,
 };

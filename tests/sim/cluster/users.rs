@@ -16,10 +16,11 @@ use swarm::api::{
     LeaveMode, LocalApi, LocalNodeState, LocalState, LogError, LogItem, LogSource, NodeControl,
     NodeDiagnostics, RecoverRequest, Recovery, RestoreRequest, ServiceLogOptions, UsageSource,
 };
-use swarm::domain::attachment::{AttachmentAddress, AttachmentRequest};
 use swarm::domain::cluster::{CertificateAuthority, RootRotation};
-use swarm::domain::usage::{NodeUsage, UsageQuery};
-use swarm::domain::{Cluster, NodeId, Timestamp, base64};
+use swarm::domain::node::usage::{NodeUsage, UsageQuery};
+use swarm::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm::domain::text::base64;
+use swarm::domain::{Cluster, NodeId, Timestamp};
 use swarm::env::{Env, Scope};
 use swarm::raft::Store;
 use tokio::sync::{mpsc, watch};
@@ -196,7 +197,7 @@ pub(crate) fn api(env: &Env, store: Store, me: (NodeId, SocketAddr), scope: &Sco
         usage: Arc::new(NoLogs),
         dispatcher: watch::channel(None).1,
         engine: "/nonexistent".into(),
-        guarded: swarm::domain::network_rule::ProtectedDestinations::default(),
+        guarded: swarm::domain::network::rule::ProtectedDestinations::default(),
     };
     LocalApi::new(deps, scope)
 }

@@ -10,7 +10,7 @@ use rusty_s3::signing::sign;
 
 use super::ObjectStore;
 use crate::agent::volume::tree::VolumeError;
-use crate::domain::base64;
+use crate::domain::text::base64;
 use crate::transport::{HttpResponse, send_request};
 
 const CONTENT_MD5: &str = "content-md5";

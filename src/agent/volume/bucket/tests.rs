@@ -14,8 +14,9 @@ use md5::{Digest as _, Md5};
 
 use super::*;
 use crate::agent::volume::storage::BackupStorage;
-use crate::domain::backup_name::{BackupKind, BackupName};
-use crate::domain::{Timestamp, base64};
+use crate::domain::Timestamp;
+use crate::domain::backup::name::{BackupKind, BackupName};
+use crate::domain::text::base64;
 
 /// Objects in one page of a listing.
 const PAGE: usize = 2;

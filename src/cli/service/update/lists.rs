@@ -2,8 +2,8 @@
 
 use clap::Args;
 
-use crate::domain::placement::Placement;
 use crate::domain::service::TaskTemplate;
+use crate::domain::service::placement::Placement;
 use crate::values::env;
 
 /// The flags that add and remove constraints, host entries, DNS settings and groups.

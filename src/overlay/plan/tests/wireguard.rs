@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use super::*;
-use crate::domain::nat::{self, NatEndpoint};
+use crate::domain::network::nat::{self, NatEndpoint};
 
 fn at(text: &str) -> SocketAddr {
     text.parse().unwrap()

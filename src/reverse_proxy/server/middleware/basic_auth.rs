@@ -11,7 +11,7 @@ use md5::{Digest as _, Md5};
 use super::super::pages::{LocalResponse, ProxyError};
 use super::super::worker::Worker;
 use super::RequestInfo;
-use crate::domain::base64;
+use crate::domain::text::base64;
 use crate::env::crypto;
 
 /// The maximum number of verified credentials that are cached.

@@ -18,7 +18,7 @@ use super::super::matcher::{MatchInput, compile};
 use super::super::pages::{self, LocalResponse, ProxyError, RedirectKind};
 use super::{RequestInfo, path_and_query, request_url};
 use crate::domain::route::{BackendScheme, ForwardAuth};
-use crate::domain::url;
+use crate::domain::text::url;
 
 const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");

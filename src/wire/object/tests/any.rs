@@ -7,34 +7,36 @@ use proptest::option;
 use proptest::prelude::*;
 
 use crate::domain::admission::MountScope;
-use crate::domain::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey, OverlayPeer};
-use crate::domain::autoscale::{Autoscale, AutoscaleState};
-use crate::domain::claim::{
-    MaintenanceOperation, StandbyCopy, SupersededCopy, VolumeClaimRole, VolumeCutover,
-    VolumeMaintenance, VolumePresence,
-};
 use crate::domain::cluster::{
     AddressPool, CertificateAuthority, ClusterSpec, RootRotation, TrustBundle,
 };
-use crate::domain::data_set::{DataOrigin, DataSet, TaskVolume};
-use crate::domain::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
-use crate::domain::instance::{ExternalInstance, InstanceHealth, Registration};
-use crate::domain::job::{CronJobHistory, CronJobRun};
-use crate::domain::nat::NatEndpoint;
+use crate::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
+use crate::domain::network::nat::NatEndpoint;
+use crate::domain::network::tunnel::TunnelKey;
 use crate::domain::network::{Subnet, Subnet6};
+use crate::domain::node::assignment::{
+    AssignmentDiff, AssignmentItem, AssignmentItemKey, OverlayPeer,
+};
 use crate::domain::node::{
     Availability, Description, ManagerStatus, Membership, NodeSpec, NodeStatus, Reachability, Role,
 };
-use crate::domain::policy::UpdatePolicy;
-use crate::domain::schedule::ScalingSchedule;
 use crate::domain::secret::{PayloadSpec, Sensitive};
+use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
+use crate::domain::service::instance::{ExternalInstance, InstanceHealth, Registration};
+use crate::domain::service::job::{CronJobHistory, CronJobRun};
+use crate::domain::service::policy::UpdatePolicy;
+use crate::domain::service::scaling_schedule::ScalingSchedule;
+use crate::domain::service::slot_command::{SlotCommand, SlotCommandKind};
+use crate::domain::service::versions::VersionHealth;
 use crate::domain::service::{
     EndpointMode, JobRun, Mode, PortConfig, Protocol, PublishMode, UpdateState, UpdateStatus,
 };
-use crate::domain::slot_command::{SlotCommand, SlotCommandKind};
 use crate::domain::task::{ContainerStatus, RestartStreak, Slot, TaskAddress};
-use crate::domain::tunnel::TunnelKey;
-use crate::domain::versions::VersionHealth;
+use crate::domain::volume::claim::{
+    MaintenanceOperation, StandbyCopy, SupersededCopy, VolumeClaimRole, VolumeCutover,
+    VolumeMaintenance, VolumePresence,
+};
+use crate::domain::volume::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::{
     ClaimId, Cluster, ClusterId, Config, Extra, Labels, Meta, Nanos, Network, NetworkNode, Node,
     Position, RaftId, Secret, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus,

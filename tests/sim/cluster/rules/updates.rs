@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm::domain::node::{Availability, Reachability};
-use swarm::domain::policy::{UpdateOrder, UpdatePolicy};
 use swarm::domain::service::UpdateState;
+use swarm::domain::service::policy::{UpdateOrder, UpdatePolicy};
 use swarm::domain::task::Slot;
 use swarm::domain::{Position, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
 use swarm::state::View;

@@ -1,0 +1,128 @@
+//! The audit log: who did what, from where, and with which result. Records form a hash chain, so a missing record can be
+//! detected.
+
+use std::collections::BTreeMap;
+
+use ring::digest::{Context, SHA256};
+use serde::{Deserialize, Serialize};
+
+use crate::domain::Timestamp;
+
+/// The maximum length of a record's text, in bytes.
+const TEXT_MAX: usize = 4_000;
+
+/// A record of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditRecord {
+    /// The sequence number, starting at 1.
+    pub number: u64,
+    /// Cluster time.
+    pub at: Timestamp,
+    /// The hash of the record before this one.
+    pub before: [u8; 32],
+    /// The [`AuditEvent`] as JSON. The text is never rewritten, even by later releases.
+    pub text: String,
+}
+
+impl AuditRecord {
+    /// The hash of this record, which covers all earlier records through the hash chain.
+    #[must_use]
+    pub fn hash(&self) -> [u8; 32] {
+        let mut context = Context::new(&SHA256);
+        context.update(&self.before);
+        context.update(&self.number.to_le_bytes());
+        context.update(&self.at.0.to_le_bytes());
+        context.update(self.text.as_bytes());
+        let mut hash = [0; 32];
+        hash.copy_from_slice(context.finish().as_ref());
+        hash
+    }
+}
+
+/// An action recorded in the audit log. Only these fields are recorded, never the whole request: they hold names, and
+/// `values` holds only images, replica counts, ports and mounts.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AuditEvent {
+    /// The account, or the host user for calls on a manager's Unix socket.
+    pub who: String,
+    /// The ID of the key with which the caller authenticated.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub key: String,
+    /// The address from which the call came, or `socket`.
+    pub from: String,
+    /// The name of the manager's host.
+    pub manager: String,
+    /// The action: `create`, `update`, `remove`, `exec`, `login`, …
+    pub action: String,
+    /// The kind of object: `service`, `node`, `user`, …
+    pub what: String,
+    /// The object's name.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    /// The object's stack.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stack: String,
+    /// The names of the changed fields. Added fields are prefixed with `+`, removed ones with `-`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changed: Vec<String>,
+    /// Image, replicas, ports and mounts, if they changed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub values: BTreeMap<String, String>,
+    /// `done`, `refused`, or `begun` if the outcome is unknown.
+    pub result: String,
+}
+
+impl AuditEvent {
+    /// Serializes the event, truncated so that no request can fill the log.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        let text = |event: &Self| serde_json::to_string(event).unwrap_or_default();
+        let whole = text(self);
+        if whole.len() <= TEXT_MAX {
+            return whole;
+        }
+        let short = |it: &String| it.chars().take(200).collect::<String>();
+        let changed = vec![format!("{} members", self.changed.len())];
+        let [name, stack] = [&self.name, &self.stack].map(short);
+        text(&Self { name, stack, changed, values: BTreeMap::new(), ..self.clone() })
+    }
+
+    /// Parses the text of a record, ignoring fields added by newer releases.
+    #[must_use]
+    pub fn read(text: &str) -> Self {
+        serde_json::from_str(text).unwrap_or_default()
+    }
+}
+
+/// The retention limits of the audit log on each manager.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AuditLimits {
+    /// The retention period, in days.
+    pub days: u32,
+    /// The maximum size in megabytes. A full disk would stop the manager.
+    pub megabytes: u32,
+}
+
+impl Default for AuditLimits {
+    fn default() -> Self {
+        Self { days: 400, megabytes: 256 }
+    }
+}
+
+impl AuditLimits {
+    /// Validates the limits. Very small limits would effectively disable the log.
+    ///
+    /// # Errors
+    /// Fails if a limit is out of range.
+    pub fn check(self) -> Result<(), String> {
+        if !(90..=3_660).contains(&self.days) {
+            return Err("Days: the audit log retention must be 90 to 3660 days".to_owned());
+        }
+        if !(64..=65_536).contains(&self.megabytes) {
+            return Err("Megabytes: the audit log size limit must be 64 to 65536 MB".to_owned());
+        }
+        Ok(())
+    }
+}

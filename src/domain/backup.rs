@@ -1,0 +1,8 @@
+//! Backups of volumes: their schedules, file names and retention, and the choice of a backup to restore.
+
+pub mod choice;
+pub mod container;
+pub mod list;
+pub mod name;
+pub mod plan;
+pub mod retention;

@@ -1,0 +1,198 @@
+//! The container in which a dump, a hook or the command that loads a dump runs.
+//!
+//! Several containers of a node may mount one volume, and a stack file gives the volume's labels to all their mounts. The
+//! command belongs to the service that writes the volume: not to a reader, a sidecar, a job or a canary.
+
+use std::collections::BTreeSet;
+
+use super::plan::BackupPlan;
+use crate::domain::access::STACK;
+use crate::domain::container::auxiliary::AuxiliaryRole;
+use crate::domain::container::{Mount, MountKind};
+use crate::domain::route::canary::CANARY;
+use crate::domain::volume::volume_name;
+use crate::domain::{ServiceSpec, Task, TaskId};
+
+/// Selects one of the services that mount a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceSelector<'a> {
+    /// The service with this name, with or without its stack prefix.
+    Named(&'a str),
+    /// The writer whose mount has the backup schedule.
+    Scheduled,
+    /// The writer; among several, the one whose mount has a backup schedule.
+    Writer,
+}
+
+impl<'a> ServiceSelector<'a> {
+    /// Returns `Named` if the user gave a non-empty service name, and this choice otherwise.
+    #[must_use]
+    pub const fn or_named(self, named: &'a str) -> Self {
+        if named.is_empty() { self } else { Self::Named(named) }
+    }
+}
+
+/// Identifies a container of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskContainerName {
+    /// The task.
+    pub task: TaskId,
+    /// The sidecar's name; `None` for the task's main container.
+    pub sidecar: Option<String>,
+}
+
+/// A mount of the volume.
+struct VolumeMount<'a> {
+    task: &'a Task,
+    spec: &'a ServiceSpec,
+    sidecar: Option<&'a str>,
+    mount: &'a Mount,
+}
+
+/// The containers of the selected service, one per task. Empty if none of the tasks mounts the volume.
+///
+/// # Errors
+/// Fails, with advice, if the choice matches no service or several.
+pub fn command_containers<'a>(
+    volume: &str,
+    tasks: impl IntoIterator<Item = (&'a Task, &'a ServiceSpec)>,
+    choice: ServiceSelector<'_>,
+) -> Result<Vec<TaskContainerName>, String> {
+    let mut mounts: Vec<_> =
+        tasks.into_iter().flat_map(|(task, spec)| mounts_of(volume, task, spec)).collect();
+    if mounts.is_empty() && !matches!(choice, ServiceSelector::Named(_)) {
+        return Ok(Vec::new());
+    }
+    let users = services(&mounts);
+    let has_schedule = |it: &VolumeMount<'_>| BackupPlan::of(it.mount).is_some();
+    match choice {
+        ServiceSelector::Named(name) => mounts.retain(|it| is_named(it.spec, name)),
+        ServiceSelector::Scheduled => mounts.retain(|it| is_writer(it) && has_schedule(it)),
+        ServiceSelector::Writer => mounts.retain(is_writer),
+    }
+    prefer(&mut mounts, |it| !it.mount.read_only);
+    prefer(&mut mounts, |it| it.sidecar.is_none());
+    prefer(&mut mounts, has_schedule);
+    let users = users.join(", ");
+    let advice =
+        "name the service for the command with --service, or the label swarm.backup.service";
+    match (services(&mounts).as_slice(), choice) {
+        ([_], _) => {}
+        ([], ServiceSelector::Named(name)) => {
+            return Err(format!("no task of service {name} mounts volume {volume} on this node"));
+        }
+        ([], _) => {
+            return Err(format!(
+                "the service that writes volume {volume} is not among the services that mount \
+                 it on this node ({users}): start it, or {advice}"
+            ));
+        }
+        (several, _) => {
+            let several = several.join(", ");
+            return Err(format!("several services write volume {volume} ({several}): {advice}"));
+        }
+    }
+    let name = |it: &VolumeMount<'_>| TaskContainerName {
+        task: it.task.id,
+        sidecar: it.sidecar.map(str::to_owned),
+    };
+    Ok(mounts.iter().map(name).collect())
+}
+
+fn mounts_of<'a>(volume: &str, task: &'a Task, spec: &'a ServiceSpec) -> Vec<VolumeMount<'a>> {
+    let template = &spec.task_template;
+    let sidecars = template.companions.iter().filter(|it| it.role == AuxiliaryRole::Beside);
+    let sidecars = sidecars.map(|it| (Some(it.name.as_str()), &it.container_spec));
+    let mut found = Vec::new();
+    for (sidecar, container) in std::iter::once((None, &template.container_spec)).chain(sidecars) {
+        let mounts = container.mounts.iter().filter(|it| {
+            it.kind == MountKind::Volume
+                && volume_name(&it.source, &spec.name, task.slot).as_deref() == Some(volume)
+        });
+        found.extend(mounts.map(|mount| VolumeMount { task, spec, sidecar, mount }));
+    }
+    found
+}
+
+fn is_writer(it: &VolumeMount<'_>) -> bool {
+    !it.mount.read_only && !it.spec.mode.is_job() && !it.spec.labels.contains_key(CANARY)
+}
+
+fn is_named(spec: &ServiceSpec, name: &str) -> bool {
+    let in_stack = spec.labels.get(STACK).map(|stack| format!("{stack}_{name}"));
+    spec.name == name || in_stack.as_ref() == Some(&spec.name)
+}
+
+/// Keeps only the preferred mounts, if there are any.
+fn prefer(mounts: &mut Vec<VolumeMount<'_>>, is_better: impl Fn(&VolumeMount<'_>) -> bool) {
+    if mounts.iter().any(&is_better) {
+        mounts.retain(is_better);
+    }
+}
+
+fn services<'a>(mounts: &[VolumeMount<'a>]) -> Vec<&'a str> {
+    let names: BTreeSet<_> = mounts.iter().map(|it| it.spec.name.as_str()).collect();
+    names.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::state::fixtures;
+
+    fn container(mount: &Value) -> Value {
+        let mut all = json!({"Type": "volume", "Source": "data", "Target": "/data"});
+        all.as_object_mut().unwrap().extend(mount.as_object().unwrap().clone());
+        json!({"Image": "a", "Mounts": [all]})
+    }
+
+    fn service(name: &str, mount: &Value) -> Value {
+        let template = json!({"ContainerSpec": container(mount)});
+        json!({"Name": name, "Labels": {STACK: "shop"}, "TaskTemplate": template})
+    }
+
+    /// The service and the sidecar in which a command runs.
+    fn chosen(specs: &[&Value], choice: ServiceSelector<'_>) -> Result<String, String> {
+        let task = |(number, spec): (u8, &&Value)| {
+            let task = fixtures::task(number, number);
+            (task, serde_json::from_value::<ServiceSpec>((*spec).clone()).unwrap())
+        };
+        let tasks: Vec<_> = (1..).zip(specs).map(task).collect();
+        let found = command_containers("data", tasks.iter().map(|it| (&it.0, &it.1)), choice)?;
+        let (_, spec) = tasks.iter().find(|(task, _)| task.id == found[0].task).unwrap();
+        Ok(format!("{}/{}", spec.name, found[0].sidecar.as_deref().unwrap_or_default()))
+    }
+
+    #[test]
+    fn a_command_runs_in_the_main_container_of_the_writer() {
+        let mut db = service("shop_db", &json!({}));
+        db["TaskTemplate"]["Companions"] =
+            json!([{"Name": "metrics", "ContainerSpec": container(&json!({}))}]);
+        let reader = service("reader", &json!({"ReadOnly": true}));
+        let (mut job, mut canary) = (service("job", &json!({})), service("canary", &json!({})));
+        job["Mode"] = json!({"ReplicatedJob": {}});
+        canary["Labels"][CANARY] = json!("shop_db 10%");
+        let writer = ServiceSelector::Writer;
+        assert_eq!(chosen(&[&reader, &job, &canary, &db], writer).unwrap(), "shop_db/");
+        let refused = chosen(&[&reader, &job, &canary], writer).unwrap_err();
+        assert!(refused.contains("(canary, job, reader): start it"), "{refused}");
+        db["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([]);
+        assert_eq!(chosen(&[&db], writer).unwrap(), "shop_db/metrics");
+    }
+
+    #[test]
+    fn among_several_writers_the_schedule_or_the_user_decides() {
+        let schedule = json!({"VolumeOptions": {"Labels": {"swarm.backup.schedule": "@daily"}}});
+        let (db, app) = (service("shop_db", &schedule), service("shop_app", &json!({})));
+        assert_eq!(chosen(&[&app, &db], ServiceSelector::Writer).unwrap(), "shop_db/");
+        let app = service("shop_app", &schedule);
+        let refused = chosen(&[&app, &db], ServiceSelector::Scheduled).unwrap_err();
+        assert!(refused.contains("(shop_app, shop_db)") && refused.contains("--service"));
+        for name in ["db", "shop_db"] {
+            assert_eq!(chosen(&[&app, &db], ServiceSelector::Named(name)).unwrap(), "shop_db/");
+        }
+        assert!(chosen(&[&app], ServiceSelector::Named("db")).is_err());
+    }
+}

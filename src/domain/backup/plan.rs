@@ -1,0 +1,208 @@
+//! A volume's backup schedule, parsed from its labels. The node that runs the service makes the backups; managers detect
+//! overdue ones.
+
+use std::time::Duration;
+
+use super::retention::RetentionPolicy;
+use crate::domain::container::{Mount, MountKind};
+use crate::domain::service::cron::Recurrence;
+use crate::domain::text::duration::DurationSyntax;
+use crate::domain::{ServiceSpec, Timestamp};
+
+/// The prefix of the backup labels.
+const LABEL: &str = crate::domain::labels::BACKUP_PREFIX;
+/// The label that names the secret with the object store's credentials.
+pub(crate) const BACKUP_CREDENTIALS: &str = crate::domain::labels::BACKUP_CREDENTIALS;
+/// The URL prefix of backup destinations in an object store.
+const S3_URL_PREFIX: &str = "s3://";
+/// How late a backup may be before it counts as overdue. Large volumes take a long time.
+const OVERDUE_GRACE_PERIOD: Duration = Duration::from_secs(3 * 3600);
+/// The longest timeout of a command.
+const MAX_COMMAND_TIMEOUT: Duration = Duration::from_secs(720 * 3600);
+
+/// When and how a volume is backed up. An empty string means that the setting is not set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupPlan {
+    /// A cron expression.
+    pub schedule: String,
+    /// The time zone of the schedule.
+    pub timezone: String,
+    /// The destination: a directory on the node, or an `s3://` URL.
+    pub to: String,
+    /// The retention policy for older backups.
+    pub keep: String,
+    /// A command in the service's container whose output is the backup.
+    pub dump: String,
+    /// A hook command that runs in the service's container before the volume is read.
+    pub before: String,
+    /// A hook command that runs in the service's container after the volume is read.
+    pub after: String,
+    /// The path of the passphrase file on the node.
+    pub passphrase_file: String,
+    /// The name of the secret with the object store's credentials.
+    pub credentials: String,
+    /// The service in whose container the commands run.
+    pub service: String,
+    /// How long each command may run, such as `30m`.
+    pub timeout: String,
+}
+
+impl BackupPlan {
+    /// The plan in the labels of a mounted volume, if they have a schedule.
+    #[must_use]
+    pub fn of(mount: &Mount) -> Option<Self> {
+        Self::from_labels(mount).filter(|plan| !plan.schedule.is_empty())
+    }
+
+    /// Parses the backup labels of a mounted volume, whether or not they include a schedule.
+    #[must_use]
+    pub fn from_labels(mount: &Mount) -> Option<Self> {
+        let labels = mount.extra.get("VolumeOptions")?.get("Labels")?.as_object()?;
+        let text = |name: &str| {
+            let value = labels.get(&format!("{LABEL}{name}")).and_then(|it| it.as_str());
+            value.unwrap_or_default().to_owned()
+        };
+        let plan = Self {
+            schedule: text("schedule"),
+            timezone: text("timezone"),
+            to: text("to"),
+            keep: text("keep"),
+            dump: text("dump"),
+            before: text("pre"),
+            after: text("post"),
+            passphrase_file: text("passphrase-file"),
+            credentials: text("credentials"),
+            service: text("service"),
+            timeout: text("timeout"),
+        };
+        (mount.kind == MountKind::Volume).then_some(plan)
+    }
+
+    /// The backup plans of a service's volumes, each with the volume name from the spec.
+    pub fn all(spec: &ServiceSpec) -> impl Iterator<Item = (&str, Self)> {
+        let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
+        mounts.filter_map(|mount| Some((mount.source.as_str(), Self::of(mount)?)))
+    }
+
+    /// Parses the schedule in its time zone.
+    ///
+    /// # Errors
+    /// Fails if the schedule or time zone is invalid.
+    pub fn recurrence(&self) -> Result<Recurrence, String> {
+        let zone = if self.timezone.is_empty() { "UTC" } else { &self.timezone };
+        let times = Recurrence::new(&self.schedule, zone);
+        times.map_err(|reason| format!("{LABEL}schedule or {LABEL}timezone: {reason}"))
+    }
+
+    /// The timeout of each command in seconds; 0 if the labels set none.
+    ///
+    /// # Errors
+    /// Fails if the timeout label is invalid.
+    pub fn timeout_seconds(&self) -> Result<u64, String> {
+        if self.timeout.is_empty() {
+            return Ok(0);
+        }
+        timeout_seconds(&self.timeout).map_err(|reason| format!("{LABEL}timeout: {reason}"))
+    }
+
+    /// Validates the settings that do not depend on the node.
+    ///
+    /// # Errors
+    /// Returns the invalid label and the reason.
+    pub fn check(&self) -> Result<(), String> {
+        self.recurrence()?;
+        self.timeout_seconds()?;
+        self.keep.parse::<RetentionPolicy>().map_err(|reason| format!("{LABEL}keep: {reason}"))?;
+        if !self.to.starts_with('/') && !is_bucket(&self.to) {
+            return Err(format!(
+                "{LABEL}to: expected a directory of the node, such as /mnt/backup, or s3://BUCKET/PREFIX"
+            ));
+        }
+        Ok(())
+    }
+
+    /// The time since which a backup is overdue, given the time of the `last` backup and the time since which the volume
+    /// is `used`.
+    #[must_use]
+    pub fn overdue(&self, last: Timestamp, used: Timestamp, now: Timestamp) -> Option<Timestamp> {
+        let cutoff = now.0.checked_sub(u64::try_from(OVERDUE_GRACE_PERIOD.as_nanos()).ok()?)?;
+        let due = self.recurrence().ok()?.last(Timestamp(cutoff))?;
+        (due > last && due >= used).then_some(due)
+    }
+}
+
+/// Parses the timeout of a dump or a hook.
+///
+/// # Errors
+/// Fails unless the text is a duration from 1s to 720h.
+pub fn timeout_seconds(text: &str) -> Result<u64, String> {
+    let seconds = DurationSyntax::Extended.parse_millis(text).map(|millis| millis.div_ceil(1000));
+    let seconds = seconds.filter(|seconds| (1..=MAX_COMMAND_TIMEOUT.as_secs()).contains(seconds));
+    seconds.ok_or_else(|| format!("{text:?}: expected a duration from 1s to 720h, such as 30m"))
+}
+
+/// Whether a backup destination is in an object store instead of a directory on the node.
+#[must_use]
+pub fn is_bucket(destination: &str) -> bool {
+    destination.starts_with(S3_URL_PREFIX)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn plan(labels: &serde_json::Value) -> Option<BackupPlan> {
+        let options = json!({ "Labels": labels });
+        let mount = json!({
+            "Type": "volume", "Source": "db", "Target": "/data", "VolumeOptions": options,
+        });
+        BackupPlan::of(&serde_json::from_value(mount).unwrap())
+    }
+
+    #[test]
+    fn plan_is_parsed_from_volume_labels() {
+        let labels = |schedule: &str, zone: &str, to: &str| {
+            let (schedule, zone) = (schedule.to_owned(), zone.to_owned());
+            plan(&json!({
+                "swarm.backup.schedule": schedule, "swarm.backup.timezone": zone,
+                "swarm.backup.to": to, "other": "x",
+            }))
+            .unwrap()
+        };
+        assert_eq!(plan(&json!({"swarm.backup.to": "/backup"})), None);
+        assert_eq!(labels("0 3 * * *", "", "/backup").check(), Ok(()));
+        assert_eq!(labels("0 3 * * *", "Europe/Berlin", "s3://b/x").check(), Ok(()));
+        for (wrong, name) in [
+            (labels("0 3 * *", "", "/backup"), "schedule"),
+            (labels("0 3 * * *", "Berlin", "/backup"), "Europe/Berlin"),
+            (labels("0 3 * * *", "", "backup"), "swarm.backup.to"),
+        ] {
+            assert!(wrong.check().unwrap_err().contains(name), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_timeout_is_a_positive_duration() {
+        assert_eq!(["90", "1h30m", "1500ms"].map(timeout_seconds), [90, 5400, 2].map(Ok));
+        for wrong in ["0", "-1s", "soon", "721h"] {
+            let labels =
+                json!({"swarm.backup.schedule": "0 3 * * *", "swarm.backup.timeout": wrong});
+            assert!(plan(&labels).unwrap().check().unwrap_err().contains("swarm.backup.timeout"));
+        }
+    }
+
+    #[test]
+    fn a_backup_is_overdue_hours_after_its_time() {
+        let hour = |hours: u64| {
+            Timestamp(1_797_811_200_000_000_000).after(Duration::from_secs(hours * 3600))
+        };
+        let plan = plan(&json!({"swarm.backup.schedule": "0 3 * * *"})).unwrap();
+        let before = hour(0);
+        assert_eq!(plan.overdue(before, before, hour(5)), None, "it may still be written");
+        assert_eq!(plan.overdue(before, before, hour(7)), Some(hour(3)));
+        assert_eq!(plan.overdue(hour(3), before, hour(7)), None, "it was made");
+        assert_eq!(plan.overdue(before, hour(4), hour(7)), None, "the service is newer");
+    }
+}

@@ -1,0 +1,165 @@
+//! Backup retention: keeps the newest backup of each of the last hours, days, weeks, months and years.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+use super::name::BackupName;
+
+/// A function that maps a timestamp to the name of its period.
+type PeriodName = fn(&str) -> String;
+
+/// The number of backups to keep for each kind of period. If all numbers are zero, every backup is kept.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RetentionPolicy {
+    last: usize,
+    hourly: usize,
+    daily: usize,
+    weekly: usize,
+    monthly: usize,
+    yearly: usize,
+}
+
+/// Reads `daily=7,weekly=4`, or a number of backups.
+impl FromStr for RetentionPolicy {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut keep = Self::default();
+        for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+            let (name, count) = part.split_once('=').unwrap_or(("last", part));
+            let field = match name.trim() {
+                "last" => &mut keep.last,
+                "hourly" => &mut keep.hourly,
+                "daily" => &mut keep.daily,
+                "weekly" => &mut keep.weekly,
+                "monthly" => &mut keep.monthly,
+                "yearly" => &mut keep.yearly,
+                _ => {
+                    return Err(format!(
+                        "keep: {name:?}: expected last, hourly, daily, weekly, monthly or yearly, such as daily=7,weekly=4"
+                    ));
+                }
+            };
+            *field = count.trim().parse().ok().filter(|count| *count > 0).ok_or_else(|| {
+                format!("keep: {count:?} is not a number of backups, as in daily=7,weekly=4")
+            })?;
+        }
+        Ok(keep)
+    }
+}
+
+/// The backups that expire now that `made` is stored. Only backups of the same data set and kind count against each
+/// other, and neither `made` nor the newest one expires.
+#[must_use]
+pub fn expired_backups(
+    made: &BackupName,
+    stored: &[BackupName],
+    keep: &RetentionPolicy,
+) -> Vec<BackupName> {
+    if *keep == RetentionPolicy::default() {
+        return Vec::new();
+    }
+    let mut group: Vec<_> = stored.iter().filter(|it| may_displace(made, it)).collect();
+    group.sort_unstable_by(|a, b| b.cmp(a));
+    let periods: [(usize, PeriodName); 6] = [
+        (keep.last, str::to_owned),
+        (keep.hourly, |stamp| stamp[..13].to_owned()),
+        (keep.daily, |stamp| stamp[..10].to_owned()),
+        (keep.weekly, week),
+        (keep.monthly, |stamp| stamp[..7].to_owned()),
+        (keep.yearly, |stamp| stamp[..4].to_owned()),
+    ];
+    let mut kept = BTreeSet::from([made]);
+    for (count, period) in periods {
+        let mut seen = BTreeSet::new();
+        for backup in &group {
+            if seen.len() < count && seen.insert(period(&backup.time_text())) {
+                kept.insert(backup);
+            }
+        }
+    }
+    group.into_iter().filter(|it| !kept.contains(it)).cloned().collect()
+}
+
+/// Backups of earlier releases name no node, and are grouped with all backups that have no data set.
+fn may_displace(made: &BackupName, other: &BackupName) -> bool {
+    let are_untracked =
+        made.volume == other.volume && made.data_set.is_none() && other.node.is_none();
+    made.kind == other.kind && (made.has_same_data(other) || are_untracked)
+}
+
+/// The number of the week that contains a time; weeks begin on Monday.
+fn week(stamp: &str) -> String {
+    let number = |range: std::ops::Range<usize>| stamp[range].parse::<i64>().unwrap_or_default();
+    let (year, month, day) = (number(0..4), number(5..7), number(8..10));
+    // Days since the first of March of the year 0, as months before March belong to the year before.
+    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
+    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1;
+    // The first of March of the year 0 was a Wednesday.
+    ((days + 2) / 7).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::Timestamp;
+    use crate::domain::backup::name::BackupKind;
+
+    const DAY: u64 = 86_400 * 1_000_000_000;
+    /// Monday, 2026-12-21, at midnight.
+    const MONDAY: u64 = 1_797_811_200 * 1_000_000_000;
+
+    fn backup(days_ago: u64, node: &str, data_set: &str) -> BackupName {
+        let time = Timestamp(MONDAY - days_ago * DAY);
+        BackupName::new("db", time, node, data_set.parse().ok(), BackupKind::Files)
+    }
+
+    #[test]
+    fn the_newest_of_each_period_stays() {
+        let at = |days| backup(days, "a", "new-00000001");
+        let all: Vec<_> = (0..40).map(at).collect();
+        let left = |keep: &str| {
+            let gone = expired_backups(&at(0), &all, &keep.parse().unwrap());
+            all.iter().filter(|it| !gone.contains(it)).cloned().collect::<Vec<_>>()
+        };
+        assert_eq!(left("2"), [at(0), at(1)]);
+        assert_eq!(left("daily=2,weekly=3"), [at(0), at(1), at(8)]);
+        assert_eq!(left("monthly=2"), [at(0), at(21)]);
+        assert_eq!(left("").len(), 40);
+    }
+
+    #[test]
+    fn a_backup_displaces_only_those_of_its_data_set_and_kind() {
+        let before_a_move = backup(3, "a", "new-00000001");
+        let of_an_earlier_release = BackupName { node: None, ..backup(9, "", "") };
+        let stored = [
+            backup(0, "b", "new-00000001"),
+            backup(0, "c", ""),
+            BackupName { kind: BackupKind::Dump, ..backup(1, "b", "new-00000001") },
+            backup(1, "b", "new-00000002"),
+            backup(2, "b", "new-00000002"),
+            backup(2, "d", ""),
+            before_a_move.clone(),
+            of_an_earlier_release.clone(),
+        ];
+        let keep = "1".parse().unwrap();
+        assert_eq!(expired_backups(&stored[0], &stored, &keep), [before_a_move]);
+        assert_eq!(expired_backups(&stored[1], &stored, &keep), [of_an_earlier_release]);
+    }
+
+    #[test]
+    fn a_backup_from_the_future_does_not_displace_the_new_one() {
+        let stored = [backup(0, "a", "new-00000001"), backup(5, "b", "new-00000001")];
+        assert_eq!(expired_backups(&stored[1], &stored, &"1".parse().unwrap()), []);
+    }
+
+    #[test]
+    fn an_invalid_policy_reports_the_expected_syntax() {
+        for wrong in ["dayly=7", "daily=0", "daily=x", "-1"] {
+            assert!(
+                wrong.parse::<RetentionPolicy>().unwrap_err().contains("daily=7,weekly=4"),
+                "{wrong}"
+            );
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! Alert rules for nodes and services that use too many resources or are unhealthy, and the alerts that are currently
+//! firing.
+
+use serde::{Deserialize, Serialize};
+
+use super::ClusterSpec;
+use crate::domain::service::ServiceSpec;
+use crate::domain::{Extra, Nanos, Timestamp};
+
+/// Highest number of alerts in a cluster.
+const MAX_ALERTS: usize = 100;
+/// Longest name of an alert, in bytes.
+const NAME_MAX: usize = 64;
+
+/// An alert rule that watches the resource usage or health of nodes or services.
+#[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct Alert {
+    /// The alert's name.
+    pub name: String,
+    /// CPU time in percent above which the alert fires.
+    #[serde(rename = "CPU", skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<u32>,
+    /// Memory usage in percent above which the alert fires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u32>,
+    /// Usage of the fullest file system in percent above which the alert fires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<u32>,
+    /// Whether the alert fires for nodes that are not ready and services that lack tasks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unhealthy: bool,
+    /// How long the condition must hold before the alert fires, and be absent before the alert resolves.
+    #[serde(rename = "For")]
+    pub lasting: Nanos,
+    /// The only node that the alert watches, by name or id.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// The only service that the alert watches, by name or id.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub service: String,
+    /// The URL to which alerts are posted.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub webhook: String,
+    /// Unknown JSON fields, preserved for forward compatibility.
+    #[serde(flatten)]
+    pub extra: Extra,
+}
+
+/// The metric that an alert watches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AlertMetric {
+    /// CPU time.
+    Cpu,
+    /// Memory.
+    Memory,
+    /// Usage of the fullest file system.
+    Disk,
+    /// Whether a node is ready, or a service has all its tasks.
+    Health,
+}
+
+/// The kind of object that an alert watches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AlertSubject {
+    /// A node.
+    Node,
+    /// A service.
+    Service,
+}
+
+impl AlertSubject {
+    /// The lowercase name of the object kind.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Service => "service",
+        }
+    }
+}
+
+/// The identity of a firing alert: the rule, the metric and the object. Each fires at most once at a time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AlertKey {
+    /// The alert's name.
+    pub alert: String,
+    /// The metric that the alert watches.
+    pub measure: AlertMetric,
+    /// The kind of object that the alert is about.
+    pub kind: AlertSubject,
+    /// The id of the node or service.
+    #[serde(rename = "ID")]
+    pub id: String,
+}
+
+/// An alert that is firing, or that has resolved but whose webhook has not been notified yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct FiringAlert {
+    /// The rule, metric and object of the alert.
+    #[serde(flatten)]
+    pub cause: AlertKey,
+    /// The name of the node or service.
+    pub name: String,
+    /// A human-readable description of the condition, with the measured value.
+    pub text: String,
+    /// When the alert began to fire.
+    pub since: Timestamp,
+    /// When the alert resolved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Timestamp>,
+    /// Whether the webhook was notified that the alert is firing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub posted: bool,
+}
+
+impl Alert {
+    /// Default time for which a condition must hold.
+    pub const LASTING: Nanos = Nanos::from_secs(300);
+
+    /// The alerts that every cluster has. Users replace one by setting an alert of the same name.
+    #[must_use]
+    pub fn defaults() -> [Self; 2] {
+        let about =
+            |name: &str| Self { name: name.to_owned(), lasting: Self::LASTING, ..Self::default() };
+        [Self { disk: Some(90), ..about("disk") }, Self { memory: Some(95), ..about("memory") }]
+    }
+
+    /// Whether the alert watches nodes.
+    #[must_use]
+    pub const fn has_nodes(&self) -> bool {
+        self.service.is_empty()
+    }
+
+    /// Whether the alert watches services. An alert that names no node or service watches only the
+    /// health of services, since each service may use what its own limits allow.
+    #[must_use]
+    pub const fn has_services(&self) -> bool {
+        !self.service.is_empty() || self.node.is_empty() && self.unhealthy
+    }
+
+    /// Validates the alert rule.
+    ///
+    /// # Errors
+    /// Returns the problem and how to correct it.
+    pub fn check(&self) -> Result<(), String> {
+        let name = &self.name;
+        let is_plain = |text: &str| !text.chars().any(|it| it.is_control() || it.is_whitespace());
+        if name.is_empty() || name.len() > NAME_MAX || !is_plain(name) || name.contains('/') {
+            return Err(format!(
+                "{name:?} is not a valid alert name: use up to {NAME_MAX} characters, without \
+                 spaces"
+            ));
+        }
+        let limits = [self.cpu, self.memory, self.disk];
+        if limits.iter().all(Option::is_none) && !self.unhealthy {
+            let words = "specify a condition: --cpu 90, --memory 90, --disk 90 or --unhealthy";
+            return Err(format!("{name}: {words}"));
+        }
+        if let Some(wrong) = limits.into_iter().flatten().find(|it| !(1..=10_000).contains(it)) {
+            return Err(format!("{name}: {wrong} is not a valid percentage, such as 90"));
+        }
+        if !self.node.is_empty() && !self.service.is_empty() {
+            return Err(format!(
+                "{name}: an alert watches either a node or a service: set two alerts"
+            ));
+        }
+        if !self.service.is_empty() && self.disk.is_some() {
+            return Err(format!(
+                "{name}: disk usage is measured per node, not per service: omit --service or \
+                 --disk"
+            ));
+        }
+        match self.webhook.as_str() {
+            "" => Ok(()),
+            url => check_url(url).map_err(|wrong| format!("{name}: {wrong}")),
+        }
+    }
+
+    /// Checks that the alert rule can be applied to a service.
+    ///
+    /// # Errors
+    /// Returns the problem and how to correct it.
+    pub fn check_service(&self, spec: &ServiceSpec) -> Result<(), String> {
+        if self.memory.is_some() && crate::domain::service::autoscale::memory_basis(spec).is_none()
+        {
+            return Err(format!(
+                "{}: the memory threshold is a percentage of the limit or reservation, but \
+                 service {} has neither",
+                self.name, spec.name
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Validates a webhook URL.
+fn check_url(url: &str) -> Result<(), String> {
+    let wrong = |why: &str| Err(format!("{url:?} is not a valid webhook URL: {why}"));
+    let Ok(uri) = url.parse::<http::Uri>() else {
+        return wrong("expected a URL such as https://example.com/alerts");
+    };
+    if !matches!(uri.scheme_str(), Some("http" | "https")) {
+        return wrong("it must begin with http:// or https://");
+    }
+    if uri.host().is_none_or(str::is_empty) {
+        return wrong("it has no host");
+    }
+    if uri.authority().is_some_and(|it| it.as_str().contains('@')) {
+        return wrong(
+            "user names and passwords are not supported; put a token into the path or query",
+        );
+    }
+    Ok(())
+}
+
+impl ClusterSpec {
+    /// All alerts, including the default ones.
+    #[must_use]
+    pub fn all_alerts(&self) -> Vec<Alert> {
+        let own = self.alerts.iter().flatten();
+        let is_replaced = |default: &Alert| own.clone().any(|alert| alert.name == default.name);
+        let defaults = Alert::defaults().into_iter().filter(|it| !is_replaced(it));
+        let mut all: Vec<Alert> = defaults.chain(own.clone().cloned()).collect();
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all
+    }
+
+    /// Validates all alert rules.
+    ///
+    /// # Errors
+    /// Returns the problem with the first invalid rule.
+    pub(crate) fn check_alerts(&self) -> Result<(), String> {
+        let alerts = self.alerts.as_deref().unwrap_or_default();
+        if alerts.len() > MAX_ALERTS {
+            return Err(format!("{} alerts exceed the maximum of {MAX_ALERTS}", alerts.len()));
+        }
+        for (index, alert) in alerts.iter().enumerate() {
+            alert.check()?;
+            if alerts.iter().take(index).any(|other| other.name == alert.name) {
+                return Err(format!("two alerts are called {}", alert.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_alert_is_rejected_with_advice() {
+        let busy = Alert { name: "busy".to_owned(), cpu: Some(90), ..Alert::default() };
+        let hook = |url: &str| Alert { webhook: url.to_owned(), ..busy.clone() };
+        assert_eq!(busy.check(), Ok(()));
+        for url in ["http://127.0.0.1:9/x?a=b", "https://example.com", "http://[::1]:80/"] {
+            assert_eq!(hook(url).check(), Ok(()));
+        }
+        for (wrong, part) in [
+            (Alert { name: "a b".to_owned(), ..busy.clone() }, "not a valid alert name"),
+            (Alert { cpu: None, ..busy.clone() }, "--unhealthy"),
+            (Alert { cpu: Some(0), ..busy.clone() }, "percent"),
+            (Alert { node: "a".into(), service: "b".into(), ..busy.clone() }, "two alerts"),
+            (Alert { disk: Some(9), service: "b".into(), ..busy.clone() }, "omit --service"),
+            (hook("example.com/x"), "not a valid webhook URL"),
+            (hook("ftp://example.com/x"), "begin with http://"),
+            (hook("https://me:secret@example.com/x"), "not supported"),
+        ] {
+            let told = wrong.check().unwrap_err();
+            assert!(told.contains(part), "{told}");
+        }
+    }
+
+    #[test]
+    fn default_alerts_apply_until_overridden_by_name() {
+        let names = |spec: &ClusterSpec| -> Vec<(String, Option<u32>)> {
+            spec.all_alerts().into_iter().map(|it| (it.name, it.disk)).collect()
+        };
+        let mut spec = ClusterSpec::default();
+        assert_eq!(names(&spec), [("disk".to_owned(), Some(90)), ("memory".to_owned(), None)]);
+        let disk = Alert { name: "disk".into(), disk: Some(99), ..Alert::default() };
+        spec.alerts = Some(vec![disk.clone()]);
+        assert_eq!(names(&spec), [("disk".to_owned(), Some(99)), ("memory".to_owned(), None)]);
+        assert_eq!(spec.check_alerts(), Ok(()));
+        spec.alerts = Some(vec![disk.clone(), disk]);
+        assert!(spec.check_alerts().is_err());
+    }
+}

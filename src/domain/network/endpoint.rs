@@ -1,0 +1,229 @@
+//! The addresses that a service's name resolves to on a network.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+
+use super::rule::NetworkRule;
+use crate::domain::service::{EndpointMode, PortConfig, Protocol};
+use crate::domain::task::Slot;
+use crate::domain::{Labels, NetworkId, NodeId, ServiceId, TaskId};
+
+/// The endpoints (tasks) of a service on one network. Sets are shared and compared by pointer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndpointSet {
+    /// The network.
+    pub network: NetworkId,
+    /// The service.
+    pub service: ServiceId,
+    /// The service's name.
+    pub name: String,
+    /// Additional DNS names of the service in this network.
+    pub aliases: Vec<String>,
+    /// Whether the name resolves to the virtual IP or to the tasks' addresses.
+    pub mode: EndpointMode,
+    /// Ports that the service publishes, with their allocated numbers.
+    pub ports: Vec<PortConfig>,
+    /// The service's tasks, in the order of their slots.
+    pub endpoints: Vec<Endpoint>,
+    /// The service's virtual IP, which is load-balanced across its tasks; absent with `dnsrr`.
+    pub vip: Option<Ipv4Addr>,
+    /// The load-balancing algorithm for new connections.
+    pub balance: BalanceAlgorithm,
+    /// Addresses of the healthy instances of an external service, in order.
+    pub external_addrs: Vec<SocketAddrV4>,
+    /// The service's labels that configure the reverse proxy.
+    pub routes: Labels,
+    /// The virtual IP's ports that map to different container ports.
+    pub port_mappings: VipPortMappings,
+    /// The service's network policy rules.
+    pub rules: Vec<NetworkRule>,
+}
+
+/// Maps ports of a service's virtual IP to different container ports.
+pub type VipPortMappings = BTreeMap<(Protocol, u16), u16>;
+
+/// The label with the virtual IP's port mappings: `80:8080 53:5353/udp`.
+pub const LABEL_PORTS: &str = crate::domain::labels::PORTS;
+
+/// Parses the virtual IP's port mappings from a service's labels.
+///
+/// # Errors
+/// Returns a user-facing message with the expected syntax.
+pub fn vip_port_mappings(labels: &Labels) -> Result<VipPortMappings, String> {
+    let text = labels.get(LABEL_PORTS).map_or("", String::as_str);
+    let parts = text.split(|c: char| c == ',' || c.is_whitespace()).filter(|it| !it.is_empty());
+    let read = |part: &str| {
+        let (ports, protocol) = part.split_once('/').unwrap_or((part, "tcp"));
+        let known = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
+        let protocol = known.into_iter().find(|it| it.as_str() == protocol)?;
+        let (from, to) = ports.split_once(':')?;
+        let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
+        Some(((protocol, port(from)?), port(to)?))
+    };
+    let mut port_mappings = VipPortMappings::new();
+    for part in parts {
+        let (from, to) = read(part).ok_or_else(|| {
+            format!("the label {LABEL_PORTS}: {part:?} is not PORT:CONTAINER-PORT, such as 80:8080 or 53:5353/udp")
+        })?;
+        if port_mappings.insert(from, to).is_some_and(|other| other != to) {
+            return Err(format!(
+                "the label {LABEL_PORTS} maps port {} to two container ports",
+                from.1
+            ));
+        }
+    }
+    Ok(port_mappings)
+}
+
+/// The load-balancing algorithm that picks a service's task for a new connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum BalanceAlgorithm {
+    /// Each task in turn.
+    #[default]
+    RoundRobin,
+    /// The same task for the same client address, as long as the service's tasks stay the same.
+    SourceAddress,
+}
+
+impl BalanceAlgorithm {
+    /// The label that selects a service's load-balancing algorithm.
+    pub const LABEL: &str = crate::domain::labels::BALANCE;
+
+    /// Reads a value of the label.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        match text {
+            "round-robin" => Some(Self::RoundRobin),
+            "source" => Some(Self::SourceAddress),
+            _ => None,
+        }
+    }
+
+    /// Checks the value of the label, if there is one.
+    pub(crate) fn validate(labels: &Labels) -> Result<(), String> {
+        if labels.get(Self::LABEL).is_some_and(|text| Self::parse(text).is_none()) {
+            return Err(format!("the label {} is round-robin or source", Self::LABEL));
+        }
+        Ok(())
+    }
+
+    /// The algorithm of a service with these labels.
+    #[must_use]
+    pub fn of(labels: &Labels) -> Self {
+        labels.get(Self::LABEL).and_then(|text| Self::parse(text)).unwrap_or_default()
+    }
+}
+
+/// A change of the tasks in an endpoint set, so that a message grows with the change and not with
+/// the set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndpointsChange {
+    /// The network.
+    pub network: NetworkId,
+    /// The service.
+    pub service: ServiceId,
+    /// Tasks that are new or changed.
+    pub put: Vec<Endpoint>,
+    /// Tasks that are gone.
+    pub remove: Vec<TaskId>,
+}
+
+/// A task that has an address on a network. Tasks that do not serve yet, or no longer, are
+/// included, since the overlay network must reach them as soon as they have an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// The task.
+    pub task: TaskId,
+    /// The slot that the task fills.
+    pub slot: Slot,
+    /// The node that runs the task.
+    pub node: NodeId,
+    /// The task's address on the network.
+    pub addr: IpAddr,
+    /// Whether DNS names resolve to the task: it is running and healthy, its desired state is running, and its node is
+    /// reachable or no other task of the service is more likely to respond.
+    pub serving: bool,
+    /// Whether the task is not serving only because its node's daemon is unreachable. Its per-task DNS names still
+    /// resolve, since they cannot refer to another task.
+    pub unconfirmed: bool,
+    /// The port on which the task is known to listen.
+    pub port: Option<u16>,
+}
+
+impl Endpoint {
+    /// The key by which the endpoints of a set are ordered.
+    pub(crate) const fn sort_key(&self) -> (Slot, TaskId) {
+        (self.slot, self.task)
+    }
+}
+
+impl EndpointSet {
+    /// The change from this set to `next`; `None` if more than tasks differ, or more than half of
+    /// the tasks.
+    #[must_use]
+    pub fn change(&self, next: &Self) -> Option<EndpointsChange> {
+        let is_same = (self.network, self.service, self.mode, self.vip, self.balance)
+            == (next.network, next.service, next.mode, next.vip, next.balance)
+            && self.name == next.name
+            && self.aliases == next.aliases
+            && self.ports == next.ports
+            && self.external_addrs == next.external_addrs
+            && self.routes == next.routes
+            && self.port_mappings == next.port_mappings
+            && self.rules == next.rules;
+        if !is_same {
+            return None;
+        }
+        let (mut put, mut remove) = (Vec::new(), Vec::new());
+        let mut known = self.endpoints.iter().peekable();
+        for endpoint in &next.endpoints {
+            while let Some(gone) = known.next_if(|known| known.sort_key() < endpoint.sort_key()) {
+                remove.push(gone.task);
+            }
+            if known.next_if(|known| known.sort_key() == endpoint.sort_key()) != Some(endpoint) {
+                put.push(endpoint.clone());
+            }
+        }
+        remove.extend(known.map(|gone| gone.task));
+        let is_little = 2 * (put.len() + remove.len()) <= next.endpoints.len();
+        is_little.then_some(EndpointsChange {
+            network: next.network,
+            service: next.service,
+            put,
+            remove,
+        })
+    }
+
+    /// Applies a change to this set.
+    pub fn apply(&mut self, change: &EndpointsChange) {
+        let put = change.put.iter().map(|it| it.task);
+        let touched: BTreeSet<_> = change.remove.iter().copied().chain(put).collect();
+        self.endpoints.retain(|it| !touched.contains(&it.task));
+        self.endpoints.extend(change.put.iter().cloned());
+        self.endpoints.sort_by_key(Endpoint::sort_key);
+    }
+
+    /// The addresses that the service's name resolves to, in the order of the slots.
+    pub fn serving(&self) -> impl Iterator<Item = IpAddr> + '_ {
+        self.endpoints.iter().filter(|it| it.serving).map(|it| it.addr)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn vip_port_mappings_are_parsed() {
+        let read =
+            |text: &str| vip_port_mappings(&[(LABEL_PORTS.to_owned(), text.to_owned())].into());
+        let port_mappings = read("80:8080, 53:5353/udp").unwrap();
+        assert_eq!(
+            port_mappings.into_iter().collect::<Vec<_>>(),
+            [((Protocol::Tcp, 80), 8080), ((Protocol::Udp, 53), 5353)]
+        );
+        for wrong in ["80", "80:0", "x:1", "80:1/http", "80:1 80:2"] {
+            assert!(read(wrong).unwrap_err().contains(LABEL_PORTS), "{wrong}");
+        }
+    }
+}

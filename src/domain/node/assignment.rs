@@ -1,0 +1,462 @@
+//! A node's assignments: the objects that its agent needs, and the diffs in which the dispatcher sends them.
+//!
+//! Diffs obey `a.after(a.diff(b)) = b`. Items are shared (`Arc`) and compared by pointer first. Endpoints change whenever
+//! a task starts or ends anywhere, so successive sets share their unchanged parts.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::domain::network::endpoint::{EndpointSet, EndpointsChange};
+use crate::domain::network::nat::NatEndpoint;
+use crate::domain::network::tunnel::TunnelKey;
+use crate::domain::service::VersionNumber;
+use crate::domain::{
+    Config, ConfigId, Network, NetworkId, NetworkNode, NodeId, Position, Secret, SecretId,
+    ServiceId, SpecVersion, Table, Task, TaskId,
+};
+
+/// All objects that a node's agent needs, as of one Raft log position.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AssignmentSet {
+    /// The last log entry applied in the view of the state from which the set was made.
+    pub position: Position,
+    /// The items other than endpoints, by key.
+    pub items: Arc<BTreeMap<AssignmentItemKey, AssignmentItem>>,
+    /// The endpoints of each service in each network.
+    pub endpoints: Table<(NetworkId, ServiceId), EndpointSet>,
+}
+
+/// The key of an item. The order of the variants is the order of their numbers on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum AssignmentItemKey {
+    /// A task of this node.
+    Task(TaskId),
+    /// A spec version that a task of this node runs.
+    SpecVersion(ServiceId, VersionNumber),
+    /// A secret that a task of this node uses.
+    Secret(SecretId),
+    /// A config that a task of this node uses.
+    Config(ConfigId),
+    /// A network that this node takes part in.
+    Network(NetworkId),
+    /// A node's gateway in a network of this node; this node's own gateway, too.
+    NetworkNode(NetworkId, NodeId),
+    /// A node of the cluster, this one included.
+    Peer(NodeId),
+    /// The endpoints of a service in a network of this node.
+    Endpoints(NetworkId, ServiceId),
+}
+
+/// An item of an assignment set.
+#[derive(Clone, Debug, PartialEq)]
+pub enum AssignmentItem {
+    /// A task of this node.
+    Task(Arc<Task>),
+    /// A spec version that a task of this node runs.
+    SpecVersion(Arc<SpecVersion>),
+    /// A secret that a task of this node uses.
+    Secret(Arc<Secret>),
+    /// A config that a task of this node uses.
+    Config(Arc<Config>),
+    /// A network that this node takes part in.
+    Network(Arc<Network>),
+    /// A node's gateway in a network.
+    NetworkNode(Arc<NetworkNode>),
+    /// A node of the cluster, this one included.
+    Peer(Arc<OverlayPeer>),
+    /// The endpoints of a service in a network.
+    Endpoints(Arc<EndpointSet>),
+}
+
+/// The first and the last possible id, as the ends of a range of keys.
+const ID_RANGE_BOUNDS: [[u8; 16]; 2] = [[0; 16], [0xff; 16]];
+
+/// A cluster node as a peer in the overlay network: its addresses and tunnel keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OverlayPeer {
+    /// The node.
+    pub node: NodeId,
+    /// The node's host name.
+    pub hostname: String,
+    /// The address at which the node receives VXLAN packets. For a node behind NAT, this is its address inside the
+    /// tunnels.
+    pub addr: IpAddr,
+    /// The UDP port for VXLAN packets, the same on all nodes.
+    pub port: u16,
+    /// The node's other addresses, at which its tasks may connect to published ports.
+    pub others: Vec<IpAddr>,
+    /// The public key of the node's tunnels for encrypted networks; `None` if the node does not support tunnels.
+    pub key: Option<TunnelKey>,
+    /// The key that the node will use next.
+    pub next_key: Option<TunnelKey>,
+    /// Set if the node is behind NAT and accepts no inbound connections. All its traffic then goes through tunnels.
+    pub nat: Option<NatEndpoint>,
+    /// The key of the node's relay; absent if it has none.
+    pub relay: Option<TunnelKey>,
+    /// Whether tasks on the node need a network policy rule to reach protected host addresses
+    /// (`ClusterSpec::guard_hosts`).
+    pub guards: bool,
+}
+
+impl OverlayPeer {
+    /// The node's address on its own network.
+    #[must_use]
+    pub fn underlay_addr(&self) -> IpAddr {
+        self.nat.as_ref().map_or(self.addr, |nat| nat.lan)
+    }
+}
+
+/// The difference between two assignment sets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AssignmentDiff {
+    /// The position of the set to which the difference applies; `None` for a complete set that
+    /// replaces everything.
+    pub from: Option<Position>,
+    /// The position of the set after the difference.
+    pub to: Position,
+    /// Items that are new or different.
+    pub put: Vec<AssignmentItem>,
+    /// Keys of items that are gone.
+    pub remove: Vec<AssignmentItemKey>,
+    /// Changes of the tasks of services whose other settings stay the same.
+    pub endpoints: Vec<EndpointsChange>,
+}
+
+impl AssignmentItem {
+    /// The key under which the item is kept.
+    #[must_use]
+    pub fn key(&self) -> AssignmentItemKey {
+        match self {
+            Self::Task(task) => AssignmentItemKey::Task(task.id),
+            Self::SpecVersion(version) => {
+                AssignmentItemKey::SpecVersion(version.service, version.number)
+            }
+            Self::Secret(secret) => AssignmentItemKey::Secret(secret.id),
+            Self::Config(config) => AssignmentItemKey::Config(config.id),
+            Self::Network(network) => AssignmentItemKey::Network(network.id),
+            Self::NetworkNode(part) => AssignmentItemKey::NetworkNode(part.network, part.node),
+            Self::Peer(peer) => AssignmentItemKey::Peer(peer.node),
+            Self::Endpoints(set) => AssignmentItemKey::Endpoints(set.network, set.service),
+        }
+    }
+
+    /// Whether two items are equal; shared items are compared by pointer first.
+    #[must_use]
+    pub fn same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Task(a), Self::Task(b)) => Arc::ptr_eq(a, b) || a == b,
+            (Self::SpecVersion(a), Self::SpecVersion(b)) => Arc::ptr_eq(a, b) || a == b,
+            (Self::Secret(a), Self::Secret(b)) => Arc::ptr_eq(a, b) || a == b,
+            (Self::Config(a), Self::Config(b)) => Arc::ptr_eq(a, b) || a == b,
+            (Self::Network(a), Self::Network(b)) => Arc::ptr_eq(a, b) || a == b,
+            (Self::NetworkNode(a), Self::NetworkNode(b)) => Arc::ptr_eq(a, b) || a == b,
+            (Self::Peer(a), Self::Peer(b)) => Arc::ptr_eq(a, b) || a == b,
+            (Self::Endpoints(a), Self::Endpoints(b)) => Arc::ptr_eq(a, b) || a == b,
+            (a, b) => a.key() == b.key() && a == b,
+        }
+    }
+}
+
+impl AssignmentSet {
+    /// An empty set at a position.
+    #[must_use]
+    pub fn at(position: Position) -> Self {
+        Self { position, ..Self::default() }
+    }
+
+    /// Builds a set from items; a later item replaces an earlier one with the same key. Sorted input is fastest.
+    #[must_use]
+    pub fn of(position: Position, items: impl IntoIterator<Item = AssignmentItem>) -> Self {
+        let mut endpoints = Table::default();
+        let keep = |item| match item {
+            AssignmentItem::Endpoints(set) => {
+                endpoints.insert((set.network, set.service), set);
+                None
+            }
+            item => Some((item.key(), item)),
+        };
+        let items = Arc::new(items.into_iter().filter_map(keep).collect());
+        Self { position, items, endpoints }
+    }
+
+    /// Adds or replaces an item.
+    pub fn insert(&mut self, item: AssignmentItem) {
+        match item {
+            AssignmentItem::Endpoints(set) => {
+                self.endpoints.insert((set.network, set.service), set);
+            }
+            item => {
+                Arc::make_mut(&mut self.items).insert(item.key(), item);
+            }
+        }
+    }
+
+    fn remove(&mut self, key: &AssignmentItemKey) {
+        match key {
+            AssignmentItemKey::Endpoints(network, service) => {
+                self.endpoints.remove(&(*network, *service));
+            }
+            key => {
+                Arc::make_mut(&mut self.items).remove(key);
+            }
+        }
+    }
+
+    /// The items between two keys, which are the items of one kind.
+    fn between(
+        &self,
+        first: AssignmentItemKey,
+        last: AssignmentItemKey,
+    ) -> impl Iterator<Item = &AssignmentItem> {
+        self.items.range(first..=last).map(|(_, item)| item)
+    }
+
+    /// The tasks of the node.
+    pub fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
+        let [first, last] = ID_RANGE_BOUNDS.map(TaskId::from_bytes).map(AssignmentItemKey::Task);
+        self.between(first, last).filter_map(|item| match item {
+            AssignmentItem::Task(task) => Some(task),
+            _ => None,
+        })
+    }
+
+    /// The task with an id.
+    #[must_use]
+    pub fn task(&self, id: TaskId) -> Option<&Arc<Task>> {
+        match self.items.get(&AssignmentItemKey::Task(id)) {
+            Some(AssignmentItem::Task(task)) => Some(task),
+            _ => None,
+        }
+    }
+
+    /// The spec version that a task runs.
+    #[must_use]
+    pub fn spec(&self, service: ServiceId, number: VersionNumber) -> Option<&Arc<SpecVersion>> {
+        match self.items.get(&AssignmentItemKey::SpecVersion(service, number)) {
+            Some(AssignmentItem::SpecVersion(version)) => Some(version),
+            _ => None,
+        }
+    }
+
+    /// The secret with an id.
+    #[must_use]
+    pub fn secret(&self, id: SecretId) -> Option<&Arc<Secret>> {
+        match self.items.get(&AssignmentItemKey::Secret(id)) {
+            Some(AssignmentItem::Secret(secret)) => Some(secret),
+            _ => None,
+        }
+    }
+
+    /// The secrets that this node needs.
+    pub fn secrets(&self) -> impl Iterator<Item = &Arc<Secret>> {
+        let [first, last] =
+            ID_RANGE_BOUNDS.map(SecretId::from_bytes).map(AssignmentItemKey::Secret);
+        self.between(first, last).filter_map(|item| match item {
+            AssignmentItem::Secret(secret) => Some(secret),
+            _ => None,
+        })
+    }
+
+    /// The config with an id.
+    #[must_use]
+    pub fn config(&self, id: ConfigId) -> Option<&Arc<Config>> {
+        match self.items.get(&AssignmentItemKey::Config(id)) {
+            Some(AssignmentItem::Config(config)) => Some(config),
+            _ => None,
+        }
+    }
+
+    /// The configs that this node needs.
+    pub fn configs(&self) -> impl Iterator<Item = &Arc<Config>> {
+        let [first, last] =
+            ID_RANGE_BOUNDS.map(ConfigId::from_bytes).map(AssignmentItemKey::Config);
+        self.between(first, last).filter_map(|item| match item {
+            AssignmentItem::Config(config) => Some(config),
+            _ => None,
+        })
+    }
+
+    /// The networks the node takes part in.
+    pub fn networks(&self) -> impl Iterator<Item = &Arc<Network>> {
+        let [first, last] =
+            ID_RANGE_BOUNDS.map(NetworkId::from_bytes).map(AssignmentItemKey::Network);
+        self.between(first, last).filter_map(|item| match item {
+            AssignmentItem::Network(network) => Some(network),
+            _ => None,
+        })
+    }
+
+    /// The gateways of all nodes in all networks that the node takes part in.
+    pub fn network_nodes(&self) -> impl Iterator<Item = &Arc<NetworkNode>> {
+        let key = |end| {
+            AssignmentItemKey::NetworkNode(NetworkId::from_bytes(end), NodeId::from_bytes(end))
+        };
+        let [first, last] = ID_RANGE_BOUNDS.map(key);
+        self.between(first, last).filter_map(|item| match item {
+            AssignmentItem::NetworkNode(part) => Some(part),
+            _ => None,
+        })
+    }
+
+    /// The gateways of all nodes in a network.
+    pub fn gateways_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<NetworkNode>> {
+        let [first, last] = ID_RANGE_BOUNDS
+            .map(|end| AssignmentItemKey::NetworkNode(network, NodeId::from_bytes(end)));
+        self.between(first, last).filter_map(|item| match item {
+            AssignmentItem::NetworkNode(part) => Some(part),
+            _ => None,
+        })
+    }
+
+    /// A node's gateway in a network.
+    #[must_use]
+    pub fn network_node(&self, network: NetworkId, node: NodeId) -> Option<&Arc<NetworkNode>> {
+        match self.items.get(&AssignmentItemKey::NetworkNode(network, node)) {
+            Some(AssignmentItem::NetworkNode(part)) => Some(part),
+            _ => None,
+        }
+    }
+
+    /// The address of a node.
+    #[must_use]
+    pub fn peer(&self, node: NodeId) -> Option<&Arc<OverlayPeer>> {
+        match self.items.get(&AssignmentItemKey::Peer(node)) {
+            Some(AssignmentItem::Peer(peer)) => Some(peer),
+            _ => None,
+        }
+    }
+
+    /// The overlay peers of this node.
+    pub fn peers(&self) -> impl Iterator<Item = &Arc<OverlayPeer>> {
+        let [first, last] = ID_RANGE_BOUNDS.map(NodeId::from_bytes).map(AssignmentItemKey::Peer);
+        self.between(first, last).filter_map(|item| match item {
+            AssignmentItem::Peer(peer) => Some(peer),
+            _ => None,
+        })
+    }
+
+    /// The endpoints of all services in a network.
+    pub fn endpoints_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
+        let [first, last] = ID_RANGE_BOUNDS.map(|end| (network, ServiceId::from_bytes(end)));
+        self.endpoints.range(first..=last).map(|(_, set)| set)
+    }
+
+    /// Computes the diff that turns this set into `next`.
+    #[must_use]
+    pub fn diff(&self, next: &Self) -> AssignmentDiff {
+        if std::ptr::eq(self, next) {
+            return AssignmentDiff {
+                from: Some(self.position),
+                to: next.position,
+                put: Vec::new(),
+                remove: Vec::new(),
+                endpoints: Vec::new(),
+            };
+        }
+        // Both sets are in order and mostly equal, so one pass over both is faster than a look-up
+        // per item.
+        let mut known = self.items.iter().peekable();
+        let (mut put, mut remove) = (Vec::new(), Vec::new());
+        for (key, item) in &*next.items {
+            while let Some((gone, _)) = known.next_if(|(known, _)| *known < key) {
+                remove.push(*gone);
+            }
+            let before = known.next_if(|(known, _)| *known == key);
+            if before.is_none_or(|(_, before)| !before.same(item)) {
+                put.push(item.clone());
+            }
+        }
+        remove.extend(known.map(|(gone, _)| *gone));
+        for key in next.endpoints.differences(&self.endpoints) {
+            match next.endpoints.get(key) {
+                Some(set) if self.endpoints.get(key) == Some(set) => {}
+                Some(set) => put.push(AssignmentItem::Endpoints(Arc::clone(set))),
+                None => remove.push(AssignmentItemKey::Endpoints(key.0, key.1)),
+            }
+        }
+        let (from, to) = (Some(self.position), next.position);
+        AssignmentDiff { from, to, put, remove, endpoints: Vec::new() }
+    }
+
+    /// The whole set as one difference that replaces everything.
+    #[must_use]
+    pub fn complete(&self) -> AssignmentDiff {
+        let endpoints = self.endpoints.values().cloned().map(AssignmentItem::Endpoints);
+        AssignmentDiff {
+            from: None,
+            to: self.position,
+            put: self.items.values().cloned().chain(endpoints).collect(),
+            remove: Vec::new(),
+            endpoints: Vec::new(),
+        }
+    }
+
+    /// Checks that [`Self::apply`] can apply a diff.
+    ///
+    /// # Errors
+    /// The same as [`Self::apply`].
+    pub fn check(&self, diff: &AssignmentDiff) -> Result<(), DiffOutOfSequence> {
+        let expected = diff.from.is_none_or(|from| from == self.position);
+        let is_known =
+            |it: &EndpointsChange| self.endpoints.get(&(it.network, it.service)).is_some();
+        if !expected || diff.to < self.position || !diff.endpoints.iter().all(is_known) {
+            return Err(DiffOutOfSequence { known: self.position, from: diff.from, to: diff.to });
+        }
+        Ok(())
+    }
+
+    /// Applies a difference to this set.
+    ///
+    /// # Errors
+    /// Fails, leaving the set unchanged, if the diff starts at a position other than this set's, ends at an earlier
+    /// position, or changes endpoints that are not in the set.
+    pub fn apply(&mut self, diff: AssignmentDiff) -> Result<(), DiffOutOfSequence> {
+        self.check(&diff)?;
+        if diff.from.is_none() {
+            *self = Self::at(self.position);
+        }
+        diff.remove.iter().for_each(|key| self.remove(key));
+        diff.put.into_iter().for_each(|item| self.insert(item));
+        for change in &diff.endpoints {
+            let key = (change.network, change.service);
+            if let Some(set) = self.endpoints.get(&key) {
+                let mut set = EndpointSet::clone(set);
+                set.apply(change);
+                self.endpoints.insert(key, Arc::new(set));
+            }
+        }
+        self.position = diff.to;
+        Ok(())
+    }
+
+    /// The set after applying a difference.
+    ///
+    /// # Errors
+    /// The same as [`Self::apply`].
+    pub fn after(mut self, diff: AssignmentDiff) -> Result<Self, DiffOutOfSequence> {
+        self.apply(diff)?;
+        Ok(self)
+    }
+}
+
+impl AssignmentDiff {
+    /// Whether the difference changes only the position.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        let is_same = self.put.is_empty() && self.remove.is_empty() && self.endpoints.is_empty();
+        self.from.is_some() && is_same
+    }
+}
+
+/// The error for an assignment diff that does not follow the set's current position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("assignments from {from:?} to {to:?} do not follow {known:?}")]
+pub struct DiffOutOfSequence {
+    /// The position of the set.
+    pub known: Position,
+    /// The position from which the difference starts.
+    pub from: Option<Position>,
+    /// The position at which the diff ends.
+    pub to: Position,
+}

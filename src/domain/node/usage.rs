@@ -1,0 +1,319 @@
+//! The resource usage of nodes, tasks and services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::domain::{Labels, NodeId, ServiceId, TaskId, Timestamp};
+
+/// The resource usage of a machine or task. `memory` and `pids` are current values, `nano_cpus` is
+/// an average, and all others are totals since the start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct Usage {
+    /// Billionths of a CPU, on average since the previous reading.
+    pub nano_cpus: u64,
+    /// Time on CPUs, in nanoseconds.
+    pub cpu: u64,
+    /// Bytes of memory, without caches that the kernel can drop at once.
+    pub memory: u64,
+    /// Bytes received over the network.
+    pub received: u64,
+    /// Bytes sent over the network.
+    pub sent: u64,
+    /// Bytes read from block devices.
+    pub read: u64,
+    /// Bytes written to block devices.
+    pub written: u64,
+    /// Processes and threads.
+    pub pids: u64,
+}
+
+impl Usage {
+    /// The same reading with the average CPU usage since an earlier reading.
+    #[must_use]
+    pub fn since(self, before: &Self, span: Duration) -> Self {
+        let spent = u128::from(self.cpu.saturating_sub(before.cpu)) * 1_000_000_000;
+        let nano_cpus = u64::try_from(spent / span.as_nanos().max(1)).unwrap_or(u64::MAX);
+        Self { nano_cpus, ..self }
+    }
+
+    /// The sum of two usages.
+    #[must_use]
+    pub const fn plus(self, other: &Self) -> Self {
+        Self {
+            nano_cpus: self.nano_cpus.saturating_add(other.nano_cpus),
+            cpu: self.cpu.saturating_add(other.cpu),
+            memory: self.memory.saturating_add(other.memory),
+            received: self.received.saturating_add(other.received),
+            sent: self.sent.saturating_add(other.sent),
+            read: self.read.saturating_add(other.read),
+            written: self.written.saturating_add(other.written),
+            pids: self.pids.saturating_add(other.pids),
+        }
+    }
+
+    /// The reading with totals counted since an earlier reading; memory and processes keep their
+    /// current values.
+    #[must_use]
+    pub const fn delta_since(self, before: &Self) -> Self {
+        Self {
+            cpu: self.cpu.saturating_sub(before.cpu),
+            received: self.received.saturating_sub(before.received),
+            sent: self.sent.saturating_sub(before.sent),
+            read: self.read.saturating_sub(before.read),
+            written: self.written.saturating_sub(before.written),
+            ..self
+        }
+    }
+}
+
+/// The usage of a node and its tasks at one time.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct NodeUsage {
+    /// The node.
+    pub node: NodeId,
+    /// The time of the reading, by the node's own clock.
+    pub at: Timestamp,
+    /// The usage of the whole machine.
+    pub host: Usage,
+    /// The usage of the node's running tasks.
+    pub tasks: BTreeMap<TaskId, Usage>,
+    /// The fullest file system to which tasks or this program write; absent if unknown.
+    pub disk: Option<Disk>,
+    /// New connections that the node forwards to each service, per 1000 seconds.
+    pub requests: BTreeMap<ServiceId, u64>,
+    /// The accumulated usage of each service on the node.
+    pub service_totals: Vec<UsageTotals>,
+    /// Connections to the node's tasks in the kernel's connection table, by client and server
+    /// service; `None` is a client outside of the cluster.
+    pub links: BTreeMap<(Option<ServiceId>, ServiceId), u64>,
+    /// The requests that the node's reverse proxy served in the last minute, by route and service.
+    pub routes: BTreeMap<(String, String), RouteTraffic>,
+    /// The packets that the network policy denied on the node in the last hour, by source and destination.
+    pub refused: BTreeMap<(String, String), u64>,
+}
+
+/// The reverse proxy's request metrics for one route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct RouteTraffic {
+    /// The response counts by status class, from 1xx to 5xx.
+    pub statuses: [u64; 5],
+    /// A histogram of the time to first byte: up to 1, 4, 16, 64, 256, 1024 and 4096 milliseconds, and longer.
+    pub times: [u64; 8],
+    /// The sum of these times in microseconds.
+    pub total_us: u64,
+    /// The bytes of request bodies received from clients.
+    pub received: u64,
+    /// The bytes of response bodies sent to clients.
+    pub sent: u64,
+}
+
+impl RouteTraffic {
+    /// The number of requests.
+    #[must_use]
+    pub fn requests(&self) -> u64 {
+        self.statuses.iter().sum()
+    }
+
+    /// Adds the requests of another time or node.
+    pub fn add(&mut self, other: &Self) {
+        let sum = |own: &mut [u64], more: &[u64]| {
+            own.iter_mut().zip(more).for_each(|(own, more)| *own = own.saturating_add(*more));
+        };
+        sum(&mut self.statuses, &other.statuses);
+        sum(&mut self.times, &other.times);
+        self.total_us = self.total_us.saturating_add(other.total_us);
+        self.received = self.received.saturating_add(other.received);
+        self.sent = self.sent.saturating_add(other.sent);
+    }
+
+    /// The requests since an earlier count.
+    #[must_use]
+    pub fn delta_since(self, before: &Self) -> Self {
+        let mut rest = self;
+        let less = |own: &mut [u64], less: &[u64]| {
+            own.iter_mut().zip(less).for_each(|(own, less)| *own = own.saturating_sub(*less));
+        };
+        less(&mut rest.statuses, &before.statuses);
+        less(&mut rest.times, &before.times);
+        rest.total_us = self.total_us.saturating_sub(before.total_us);
+        rest.received = self.received.saturating_sub(before.received);
+        rest.sent = self.sent.saturating_sub(before.sent);
+        rest
+    }
+}
+
+/// The reverse proxy's request metrics since the daemon started.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct ProxyTraffic {
+    /// The metrics by route name and service name.
+    pub routes: BTreeMap<(String, String), RouteTraffic>,
+    /// The number of requests that tasks have served, by service name.
+    pub services: BTreeMap<String, u64>,
+}
+
+/// The size and free space of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct Disk {
+    /// Bytes that files can occupy, used and free.
+    pub size: u64,
+    /// Bytes that are free.
+    pub free: u64,
+}
+
+impl Disk {
+    /// The used share in percent, rounded up as in `df`.
+    #[must_use]
+    pub const fn percent(&self) -> u64 {
+        let (taken, size) = (self.size.saturating_sub(self.free), self.size);
+        if size == 0 { 0 } else { taken.saturating_mul(100).div_ceil(size) }
+    }
+}
+
+/// The accumulated resource usage of a service over a period, with the labels that the service had.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct UsageTotals {
+    /// The service's name.
+    pub service: String,
+    /// The service's labels.
+    pub labels: Labels,
+    /// Time on CPUs, in nanoseconds.
+    pub cpu: u64,
+    /// Memory over time, in kibibytes times seconds.
+    pub memory: u64,
+    /// Bytes received over the network.
+    pub received: u64,
+    /// Bytes sent over the network.
+    pub sent: u64,
+}
+
+impl UsageTotals {
+    /// Adds the usage of the same service at another time or on another node.
+    pub const fn add(&mut self, other: &Self) {
+        self.cpu = self.cpu.saturating_add(other.cpu);
+        self.memory = self.memory.saturating_add(other.memory);
+        self.received = self.received.saturating_add(other.received);
+        self.sent = self.sent.saturating_add(other.sent);
+    }
+
+    /// Sums the totals per service and set of labels.
+    #[must_use]
+    pub fn sum(service_totals: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut sums: BTreeMap<(String, Labels), Self> = BTreeMap::new();
+        for totals in service_totals {
+            let key = (totals.service.clone(), totals.labels.clone());
+            let sum = sums.entry(key).or_insert_with(|| Self {
+                service: totals.service.clone(),
+                labels: totals.labels.clone(),
+                ..Self::default()
+            });
+            sum.add(&totals);
+        }
+        sums.into_values().collect()
+    }
+}
+
+impl NodeUsage {
+    /// The same reading with average CPU usage since an earlier reading. Tasks that the earlier
+    /// reading lacks keep their averages.
+    #[must_use]
+    pub fn since(mut self, before: &Self) -> Self {
+        let span = self.at.since(before.at);
+        self.host = self.host.since(&before.host, span);
+        for (task, usage) in &mut self.tasks {
+            if let Some(before) = before.tasks.get(task) {
+                *usage = usage.since(before, span);
+            }
+        }
+        self
+    }
+}
+
+/// A request for the usage of nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct UsageQuery {
+    /// The tasks to report, and the nodes that run them; all tasks if empty.
+    pub tasks: BTreeSet<TaskId>,
+    /// The start of the period to report; only the current usage if absent.
+    pub since: Option<Timestamp>,
+    /// Time between two readings of the period.
+    pub step: Duration,
+    /// The kind of usage to report.
+    pub about: UsageKind,
+}
+
+/// The kind of usage that a request asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum UsageKind {
+    /// The usage of nodes and tasks.
+    #[default]
+    Tasks,
+    /// The usage of nodes, and the connections that they forward to services.
+    Nodes,
+    /// The total usage of services.
+    ServiceTotals,
+    /// The connections between services.
+    Connections,
+    /// The requests of each route.
+    Routes,
+    /// The packets that the network policy has denied.
+    Refusals,
+}
+
+impl UsageQuery {
+    /// Downsamples readings, given in time order, to one per step plus the last one, with averages over the steps.
+    #[must_use]
+    pub fn downsample(&self, readings: Vec<NodeUsage>) -> Vec<NodeUsage> {
+        let mut kept: Vec<NodeUsage> = Vec::new();
+        let count = readings.len();
+        for (index, mut reading) in readings.into_iter().enumerate() {
+            let is_due = kept.last().is_none_or(|last| reading.at.since(last.at) >= self.step);
+            if is_due || index + 1 == count {
+                self.select(&mut reading);
+                kept.push(match kept.last() {
+                    Some(last) => reading.since(last),
+                    None => reading,
+                });
+            }
+        }
+        kept
+    }
+
+    /// Removes the tasks that the request does not ask for.
+    pub fn select(&self, reading: &mut NodeUsage) {
+        if self.about == UsageKind::Nodes {
+            reading.tasks.clear();
+        } else if !self.tasks.is_empty() {
+            reading.tasks.retain(|task, _| self.tasks.contains(task));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_is_downsampled_with_averages_per_step() {
+        let (one, other) = (TaskId::from_bytes([1; 16]), TaskId::from_bytes([2; 16]));
+        let second = 1_000_000_000;
+        let reading = |minute: u64| {
+            let busy = Usage { cpu: minute * minute * second, ..Usage::default() };
+            let at = Timestamp(minute * 60 * second);
+            NodeUsage {
+                at,
+                host: busy,
+                tasks: [(one, busy), (other, busy)].into(),
+                ..NodeUsage::default()
+            }
+        };
+        let step = Duration::from_secs(120);
+        let query = UsageQuery { tasks: [one].into(), step, ..UsageQuery::default() };
+        let told = query.downsample((0..=5).map(reading).collect());
+        let minutes: Vec<_> = told.iter().map(|it| it.at.0 / second / 60).collect();
+        assert_eq!(minutes, [0, 2, 4, 5]);
+        assert!(told.iter().all(|it| it.tasks.len() == 1 && it.tasks.contains_key(&one)));
+        // The task uses 4, 12 and 9 seconds of CPU time in steps of 120, 120 and 60 seconds.
+        let shares: Vec<_> = told.iter().map(|it| it.tasks[&one].nano_cpus / 1_000_000).collect();
+        assert_eq!(shares, [0, 33, 100, 150]);
+    }
+}

@@ -1,0 +1,72 @@
+//! All the ways in which a service's spec refers to secrets and configs: by id in its containers, and by name in labels.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::domain::backup::plan::{BACKUP_CREDENTIALS, BackupPlan};
+use crate::domain::route::{ROUTE_PAGE, candidate_names};
+use crate::domain::{ConfigId, SecretId, ServiceSpec};
+
+/// A reference of a spec to a secret or config.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PayloadReference {
+    /// A secret of a container, as a file or a variable.
+    ContainerSecret(SecretId),
+    /// A config of a container.
+    ContainerConfig(ConfigId),
+    /// The secret with the keys for the backups of a volume.
+    BackupCredentials {
+        /// The volume, as the spec names it.
+        volume: String,
+        /// The secret's name.
+        secret: String,
+    },
+    /// The config with the error page of the service's routes: the first of these names that exists.
+    ErrorPage(Vec<String>),
+}
+
+impl ServiceSpec {
+    /// The references of the spec, those of sidecars included.
+    pub fn payload_references(&self) -> impl Iterator<Item = PayloadReference> {
+        let containers = || self.task_template.containers();
+        let secrets = containers().flat_map(|it| &it.secrets);
+        let secrets = secrets.map(|it| PayloadReference::ContainerSecret(it.secret_id));
+        let configs = containers().flat_map(|it| &it.configs);
+        let configs = configs.map(|it| PayloadReference::ContainerConfig(it.config_id));
+        let backups = BackupPlan::all(self).filter(|(_, plan)| !plan.credentials.is_empty());
+        let backups = backups.map(|(volume, plan)| PayloadReference::BackupCredentials {
+            volume: volume.to_owned(),
+            secret: plan.credentials,
+        });
+        let page = self.labels.get(ROUTE_PAGE).map(|it| it.trim()).filter(|it| !it.is_empty());
+        let page =
+            page.map(|it| PayloadReference::ErrorPage(candidate_names(&self.name, it).collect()));
+        secrets.chain(configs).chain(backups).chain(page)
+    }
+
+    /// Rewrites the labels that name a secret or config to name its current version. Both maps are keyed by the name of
+    /// the first version.
+    pub fn name_current_versions(
+        &mut self,
+        secrets: &BTreeMap<String, String>,
+        configs: &BTreeMap<String, String>,
+    ) {
+        if let Some(page) = self.labels.get_mut(ROUTE_PAGE) {
+            let current = candidate_names(&self.name, page.trim()).find_map(|it| configs.get(&it));
+            if let Some(current) = current {
+                page.clone_from(current);
+            }
+        }
+        let template = &mut self.task_template;
+        let sidecars = template.companions.iter_mut().map(|it| &mut it.container_spec);
+        for mount in sidecars.chain([&mut template.container_spec]).flat_map(|it| &mut it.mounts) {
+            let labels = mount.extra.get_mut("VolumeOptions").and_then(|it| it.get_mut("Labels"));
+            if let Some(Value::String(name)) = labels.and_then(|it| it.get_mut(BACKUP_CREDENTIALS))
+                && let Some(current) = secrets.get(name)
+            {
+                name.clone_from(current);
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Services that run at most once: a slot never has two containers at a time, even when a node is partitioned from the
+//! cluster.
+//!
+//! A partitioned node fences itself by stopping these tasks, and the planner starts replacements only when that is
+//! certain to have happened.
+
+use super::mode::Mode;
+use crate::domain::{Labels, ServiceSpec};
+
+/// The label of a service whose tasks run at most once: `true` or `false`.
+pub const LABEL_ONCE: &str = crate::domain::labels::ONCE;
+
+/// Whether a service's labels declare that it runs at most once.
+pub(crate) fn is_declared(labels: &Labels) -> bool {
+    labels.get(LABEL_ONCE).is_some_and(|value| value == "true")
+}
+
+impl ServiceSpec {
+    /// Whether a slot of the service must never have two running containers, even during a network partition.
+    #[must_use]
+    pub fn is_once(&self) -> bool {
+        is_declared(&self.labels)
+    }
+
+    /// Marks the service as running at most once.
+    ///
+    /// # Errors
+    /// Fails if the service is not replicated.
+    pub fn set_once(&mut self) -> Result<(), String> {
+        self.labels.insert(LABEL_ONCE.to_owned(), "true".to_owned());
+        self.check_once()
+    }
+
+    /// Validates the `swarm.once` label.
+    ///
+    /// # Errors
+    /// Fails if the value is invalid, or is `true` for a service that is not replicated.
+    pub(crate) fn check_once(&self) -> Result<(), String> {
+        match self.labels.get(LABEL_ONCE).map(String::as_str) {
+            None | Some("false") => Ok(()),
+            Some("true") => match self.mode {
+                Mode::Replicated { .. } => Ok(()),
+                Mode::Global {} | Mode::ReplicatedJob { .. } | Mode::GlobalJob {} => Err(format!(
+                    "{LABEL_ONCE}=true is for replicated services only: remove the label"
+                )),
+            },
+            Some(other) => {
+                Err(format!("the label {LABEL_ONCE} must be true or false, not {other:?}"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_label_is_for_replicated_services_and_has_two_values() {
+        let with = |value: &str, mode| {
+            let labels = [(LABEL_ONCE.to_owned(), value.to_owned())].into();
+            let spec = ServiceSpec { labels, mode, ..ServiceSpec::default() };
+            (spec.is_once(), spec.check_once().is_ok())
+        };
+        assert_eq!(with("true", Mode::default()), (true, true));
+        assert_eq!(with("false", Mode::Global {}), (false, true));
+        assert!(!with("true", Mode::Global {}).1 && !with("true", Mode::GlobalJob {}).1);
+        assert!(!with("yes", Mode::default()).1 && !with("", Mode::default()).1);
+    }
+}

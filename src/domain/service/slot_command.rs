@@ -1,0 +1,73 @@
+//! User commands for individual slots of a service: stop, start, restart, remove and move.
+
+use crate::domain::task::Slot;
+use crate::domain::{NodeId, Service};
+
+/// A user's command for one slot of a service, which the planner carries out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SlotCommand {
+    /// The slot.
+    pub slot: Slot,
+    /// The requested action.
+    pub action: SlotCommandKind,
+    /// The target node of a move.
+    pub to: Option<NodeId>,
+}
+
+/// An action that a user can request for one slot of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotCommandKind {
+    /// Keep the slot without a task until it is started. This action persists; the others are carried out once.
+    Stopped,
+    /// Start a task now, even if the restart policy would not.
+    Start,
+    /// Replace the task with another of the same version.
+    Restart,
+    /// Scale the service down by removing this slot.
+    Remove,
+    /// Start a task on another node, and stop the current one once the new one works.
+    Move,
+}
+
+impl Service {
+    /// Returns the service with a command for a slot, replacing any earlier command for it.
+    #[must_use]
+    pub fn with_slot_command(&self, slot: Slot, action: SlotCommandKind) -> Self {
+        let mut next = self.clone();
+        next.slot_commands.retain(|command| command.slot != slot);
+        next.slot_commands.push(SlotCommand { slot, action, to: None });
+        next
+    }
+
+    /// Returns the service with a command to move a slot, unless the slot already has a command.
+    #[must_use]
+    pub fn with_move(mut self, slot: Slot, to: NodeId) -> Self {
+        if self.slot_commands.iter().all(|command| command.slot != slot) {
+            self.slot_commands.push(SlotCommand {
+                slot,
+                action: SlotCommandKind::Move,
+                to: Some(to),
+            });
+        }
+        self
+    }
+
+    /// The node to which a slot is being moved.
+    #[must_use]
+    pub fn moves_to(&self, slot: Slot) -> Option<NodeId> {
+        self.slot_commands.iter().find(|command| command.slot == slot)?.to
+    }
+
+    /// The slots that a user has stopped.
+    pub fn stopped_slots(&self) -> impl Iterator<Item = Slot> + '_ {
+        let stopped =
+            self.slot_commands.iter().filter(|command| command.action == SlotCommandKind::Stopped);
+        stopped.map(|command| command.slot)
+    }
+
+    /// Whether a user has stopped a slot.
+    #[must_use]
+    pub fn is_stopped(&self, slot: Slot) -> bool {
+        self.stopped_slots().any(|stopped| stopped == slot)
+    }
+}

@@ -1,0 +1,401 @@
+//! The versions of a service's spec: how two versions differ, which version comes next, and which
+//! one a rollback restores.
+//!
+//! For rollbacks, the replica count, a forced restart and the registry credentials are not part of a version: a rollback
+//! restores the last version that differs in something else.
+//!
+//! Both the API (a user's change) and the planner (a failed update) use these rules.
+
+use std::sync::Arc;
+
+use super::{JobRun, UpdateState, UpdateStatus, VersionNumber};
+use crate::domain::admission::MountScope;
+use crate::domain::labels::{LabelFamily, TaskReplacement};
+use crate::domain::{
+    Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState, Timestamp,
+};
+
+/// The message of a rollback that a user asked for.
+pub const MANUAL_ROLLBACK_MESSAGE: &str = "manually requested rollback";
+
+/// The result of the health check of a service's current version. A rollback never restores a version that has not proved
+/// to work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum VersionHealth {
+    /// The version works, or was not monitored. Below format 3, every version has this value.
+    #[default]
+    Passed,
+    /// The version has neither worked nor failed yet.
+    Open,
+    /// Tasks of the version ended with errors, and none has kept running.
+    Failed,
+}
+
+/// How the tasks of two versions of a service differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskSpecDifference {
+    /// The tasks do not differ.
+    Same,
+    /// The tasks differ only in the credentials for fetching the image, which do not matter to a
+    /// task that has the image.
+    Credentials,
+    /// The tasks differ only in the nodes on which they may run.
+    Placement,
+    /// The tasks differ in what they run.
+    Different,
+}
+
+impl TaskSpecDifference {
+    /// How the tasks will differ after an update from the current spec to the next one.
+    #[must_use]
+    pub fn after_update(current: &ServiceSpec, next: &ServiceSpec) -> Self {
+        if labels_force_update(current, next) {
+            Self::Different
+        } else {
+            Self::between(current, next)
+        }
+    }
+
+    /// Compares the tasks of a spec with those of the wanted spec.
+    #[must_use]
+    pub fn between(spec: &ServiceSpec, wanted: &ServiceSpec) -> Self {
+        if std::ptr::eq(spec, wanted) {
+            return Self::Same;
+        }
+        if !spec.host_ports().eq(wanted.host_ports()) || spec.networks != wanted.networks {
+            return Self::Different;
+        }
+        // A node starts, stops and probes tasks as their own version says.
+        let replaces_tasks = |family: LabelFamily| match family.task_replacement() {
+            TaskReplacement::IfDifferent(differ) => differ(spec, wanted),
+            TaskReplacement::Never | TaskReplacement::ForcedOnUpdate(_) => false,
+        };
+        if LabelFamily::all().any(replaces_tasks) {
+            return Self::Different;
+        }
+        if spec.task_template == wanted.task_template {
+            return Self::Same;
+        }
+        let (mut like, wanted) = (spec.task_template.settled(), wanted.task_template.settled());
+        if like == wanted {
+            return Self::Same;
+        }
+        like.container_spec.pull_options.clone_from(&wanted.container_spec.pull_options);
+        if like == wanted {
+            return Self::Credentials;
+        }
+        like.placement.clone_from(&wanted.placement);
+        if like == wanted { Self::Placement } else { Self::Different }
+    }
+}
+
+impl Task {
+    /// Whether the task must be replaced to match the wanted version. If only the placement
+    /// differs, the task stays as long as its node qualifies (Docker: `IsTaskDirty`).
+    pub fn is_outdated(
+        &self,
+        wanted: VersionNumber,
+        difference: TaskSpecDifference,
+        qualifies: impl FnOnce() -> bool,
+    ) -> bool {
+        let state = self.status.state;
+        self.spec != wanted
+            && match difference {
+                TaskSpecDifference::Same => false,
+                TaskSpecDifference::Credentials => {
+                    !(TaskState::Ready..=TaskState::Failed).contains(&state)
+                }
+                // A completed task is not repeated because its node no longer qualifies.
+                TaskSpecDifference::Placement => state != TaskState::Complete && !qualifies(),
+                TaskSpecDifference::Different => true,
+            }
+    }
+}
+
+impl Service {
+    /// A new service with its first version.
+    #[must_use]
+    pub fn create(id: ServiceId, spec: ServiceSpec, format: Format) -> (Self, SpecVersion) {
+        let job = spec.mode.is_job().then_some(JobRun::FIRST);
+        let service = Self { trial: initial_health(format), job, ..Self::new(id, &spec.name, 1) };
+        let (spec, mount_scope) = (Arc::new(spec), MountScope::default());
+        (service, SpecVersion { service: id, number: 1, spec, mount_scope })
+    }
+
+    /// The service with the spec that the user wants next; `current` is the spec that the service
+    /// has now.
+    #[must_use]
+    pub fn with_spec(
+        &self,
+        mut spec: ServiceSpec,
+        current: &ServiceSpec,
+        format: Format,
+    ) -> (Self, SpecVersion) {
+        if labels_force_update(current, &spec) {
+            self.force_update(&mut spec, current);
+        }
+        let is_different = match TaskSpecDifference::after_update(current, &spec) {
+            // The running tasks stay as they are, and so does the version's health.
+            TaskSpecDifference::Same
+            | TaskSpecDifference::Credentials
+            | TaskSpecDifference::Placement => false,
+            TaskSpecDifference::Different => true,
+        };
+        // A forced restart is not a new version, so its failure does not count against the version.
+        let is_one = is_one_version(&spec, current);
+        let trial = if is_different && !is_one { initial_health(format) } else { self.trial };
+        // A cron job only runs immediately if the update is forced.
+        let runs_again = if spec.runs_by_clock(format) {
+            spec.task_template.force_update != current.task_template.force_update
+        } else {
+            is_different || spec.mode != current.mode || current.runs_by_clock(format)
+        };
+        let job = self.job.map(|run| if runs_again { run.next(self.next_version()) } else { run });
+        let previous = match (self.effective_health(format), is_one) {
+            (VersionHealth::Passed, false) => Some(self.current),
+            // Where there is no other version, a rollback changes nothing and succeeds, as clients
+            // expect after a first scaling.
+            (VersionHealth::Passed | VersionHealth::Open, _) => {
+                self.previous.or(Some(self.current))
+            }
+            (VersionHealth::Failed, _) => self.previous,
+        };
+        let next = Self { trial, previous, job, update: None, ..self.clone() };
+        next.with_version(self.next_version(), Arc::new(spec))
+    }
+
+    /// The service with an earlier spec that worked, and with the number of tasks that it has now. A
+    /// further rollback returns to the current spec, unless that has failed. The earlier spec gets a
+    /// new version number, so that no number is used twice.
+    #[must_use]
+    pub fn rolled_back(
+        &self,
+        (to, current): (&Arc<ServiceSpec>, &ServiceSpec),
+        now: Timestamp,
+        message: String,
+    ) -> (Self, SpecVersion) {
+        let number = self.next_version();
+        let status = UpdateStatus {
+            state: UpdateState::RollbackStarted,
+            target: number,
+            started_at: now,
+            completed_at: None,
+            message,
+        };
+        let next = Self {
+            trial: VersionHealth::Passed,
+            previous: (self.effective_health(Format::FIRST) != VersionHealth::Failed)
+                .then_some(self.current),
+            // A job has no running tasks to update, so it runs again instead, unless it is a cron job.
+            update: self.job.is_none().then_some(status),
+            job: self
+                .job
+                .map(|run| if to.runs_by_clock(Format::NEWEST) { run } else { run.next(number) }),
+            ..self.clone()
+        };
+        let mut spec = with_replicas_of(to, current);
+        // An earlier release may have stored both versions with the same `ForceUpdate`.
+        if labels_force_update(current, to)
+            && TaskSpecDifference::between(current, to) != TaskSpecDifference::Different
+        {
+            self.force_update(Arc::make_mut(&mut spec), current);
+        }
+        next.with_version(number, spec)
+    }
+
+    /// Raises `ForceUpdate` in the next spec, so that all tasks are replaced. A job is left alone:
+    /// its next run has new tasks anyway, and a cron job would run at once.
+    fn force_update(&self, next: &mut ServiceSpec, current: &ServiceSpec) {
+        if self.job.is_some() {
+            return;
+        }
+        // A rollback lowers the counter. The version number avoids a value that tasks of the
+        // abandoned version still have.
+        let minimum = current.task_template.force_update.saturating_add(1).max(self.next_version());
+        next.task_template.force_update = next.task_template.force_update.max(minimum);
+    }
+
+    fn with_version(self, number: VersionNumber, spec: Arc<ServiceSpec>) -> (Self, SpecVersion) {
+        let version =
+            SpecVersion { service: self.id, number, spec, mount_scope: MountScope::default() };
+        (Self { current: number, ..self }, version)
+    }
+
+    /// The next version number, higher than any before, since tasks are compared by their version's
+    /// number.
+    fn next_version(&self) -> VersionNumber {
+        self.current.max(self.previous.unwrap_or_default()) + 1
+    }
+
+    /// The health of the current version at the time a user changes the service. A version without known failures counts
+    /// as working, so that a rollback does not skip a version that was only scaled or just created.
+    fn effective_health(&self, format: Format) -> VersionHealth {
+        if self.trial == VersionHealth::Passed && format.has(Format::LASTING_UPDATES) {
+            return VersionHealth::Passed;
+        }
+        let update = self.update.as_ref().filter(|it| it.target == self.current);
+        match (self.trial, update.map(|it| it.state)) {
+            (VersionHealth::Failed, _) | (_, Some(UpdateState::Paused)) => VersionHealth::Failed,
+            (_, Some(UpdateState::Updating)) => VersionHealth::Open,
+            (VersionHealth::Passed | VersionHealth::Open, _) => VersionHealth::Passed,
+        }
+    }
+}
+
+impl JobRun {
+    const FIRST: Self = Self { iteration: 0, since: 1, started_at: Timestamp(0) };
+
+    const fn next(self, since: VersionNumber) -> Self {
+        Self { iteration: self.iteration + 1, since, started_at: Timestamp(0) }
+    }
+}
+
+/// Whether an update changes a label that is [`TaskReplacement::ForcedOnUpdate`].
+fn labels_force_update(current: &ServiceSpec, next: &ServiceSpec) -> bool {
+    LabelFamily::all().any(|family| match family.task_replacement() {
+        TaskReplacement::ForcedOnUpdate(differ) => differ(current, next),
+        TaskReplacement::Never | TaskReplacement::IfDifferent(_) => false,
+    })
+}
+
+/// Whether two specs count as the same version for rollbacks.
+#[must_use]
+pub fn is_one_version(spec: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let plain = |spec: &ServiceSpec| {
+        let mut plain = ServiceSpec {
+            task_template: spec.task_template.settled(),
+            mode: spec.mode.scaled(0).unwrap_or_else(|| spec.mode.clone()),
+            ..spec.clone()
+        };
+        plain.task_template.force_update = 0;
+        plain.task_template.container_spec.pull_options = None;
+        plain
+    };
+    plain(spec) == plain(other)
+}
+
+/// Returns `spec` with the replica count of `other`.
+fn with_replicas_of(spec: &Arc<ServiceSpec>, other: &ServiceSpec) -> Arc<ServiceSpec> {
+    match other.mode.slots().and_then(|count| spec.mode.scaled(count)) {
+        Some(mode) if mode != spec.mode => Arc::new(ServiceSpec { mode, ..(**spec).clone() }),
+        Some(_) | None => Arc::clone(spec),
+    }
+}
+
+fn initial_health(format: Format) -> VersionHealth {
+    if format.has(Format::LASTING_UPDATES) { VersionHealth::Open } else { VersionHealth::Passed }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::service::mode::Mode;
+
+    const FORMAT: Format = Format::LASTING_UPDATES;
+
+    fn spec(image: &str) -> ServiceSpec {
+        let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
+        image.clone_into(&mut spec.task_template.container_spec.image);
+        spec
+    }
+
+    #[test]
+    fn a_rollback_returns_to_the_last_version_that_worked() {
+        let (mut service, first) =
+            Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
+        assert_eq!(service.trial, VersionHealth::Open);
+        service.trial = VersionHealth::Passed;
+        let (mut service, broken) = service.with_spec(spec("broken"), &first.spec, FORMAT);
+        service.trial = VersionHealth::Failed;
+        // A new label does not change the tasks, so the version counts as failed like the one before.
+        let mut labelled = spec("broken");
+        labelled.labels.insert("a".to_owned(), "b".to_owned());
+        let (service, labelled) = service.with_spec(labelled, &broken.spec, FORMAT);
+        assert_eq!((service.trial, service.previous), (VersionHealth::Failed, Some(1)));
+        let (mut service, _) = service.with_spec(spec("c"), &labelled.spec, FORMAT);
+        assert_eq!((service.current, service.previous), (4, Some(1)));
+        service.trial = VersionHealth::Passed;
+        let back = (&first.spec, &*first.spec);
+        let (back, version) = service.rolled_back(back, Timestamp(9), String::new());
+        assert_eq!((version.number, &version.spec), (5, &first.spec));
+        // A second rollback returns to version 4, which worked before the first rollback.
+        assert_eq!((back.trial, back.previous), (VersionHealth::Passed, Some(4)));
+    }
+
+    #[test]
+    fn rollback_skips_failed_versions_and_uses_unproven_ones_last() {
+        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
+        let (next, _) = service.with_spec(spec("b"), &first.spec, FORMAT);
+        assert_eq!(next.previous, Some(1));
+        let failed = Service { trial: VersionHealth::Failed, ..service };
+        let (next, _) = failed.with_spec(spec("b"), &first.spec, FORMAT);
+        assert_eq!(next.previous, None);
+        let back = (&first.spec, &*first.spec);
+        let (back, _) = failed.rolled_back(back, Timestamp(9), String::new());
+        assert_eq!(back.previous, None);
+    }
+
+    #[test]
+    fn rollback_skips_equivalent_versions_and_keeps_the_replica_count() {
+        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
+        let (service, bad) = service.with_spec(spec("bad"), &first.spec, FORMAT);
+        let mut wish = (*bad.spec).clone();
+        wish.mode = Mode::Replicated { replicas: Some(3) };
+        let (service, scaled) = service.with_spec(wish.clone(), &bad.spec, FORMAT);
+        wish.task_template.force_update += 1;
+        let (service, forced) = service.with_spec(wish.clone(), &scaled.spec, FORMAT);
+        let (service, again) = service.with_spec(wish, &forced.spec, FORMAT);
+        assert_eq!((service.current, service.previous), (5, Some(1)));
+        let to = (&first.spec, &*again.spec);
+        let (back, version) = service.rolled_back(to, Timestamp(9), String::new());
+        assert_eq!(version.spec.replicas(), Some(3));
+        assert_eq!(version.spec.task_template, first.spec.task_template);
+        assert_eq!(back.previous, Some(5), "the way back again");
+        // Without another version there is nothing to return to, and that is no error.
+        let (only, spec) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
+        let mut more = (*spec.spec).clone();
+        more.mode = Mode::Replicated { replicas: Some(3) };
+        assert_eq!(only.with_spec(more, &spec.spec, FORMAT).0.previous, Some(1));
+    }
+
+    #[test]
+    fn a_job_reruns_when_its_template_changes_or_it_is_forced() {
+        let mut job = spec("a");
+        job.mode = Mode::ReplicatedJob { max_concurrent: Some(2), total_completions: Some(2) };
+        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), job, FORMAT);
+        let run = |service: &Service| service.job.map(|run| (run.iteration, run.since));
+        assert_eq!(run(&service), Some((0, 1)));
+        let mut wish = (*first.spec).clone();
+        wish.labels.insert("a".to_owned(), "b".to_owned());
+        let (service, labelled) = service.with_spec(wish.clone(), &first.spec, FORMAT);
+        assert_eq!(run(&service), Some((0, 1)));
+        wish.task_template.force_update += 1;
+        let (service, forced) = service.with_spec(wish.clone(), &labelled.spec, FORMAT);
+        assert_eq!(run(&service), Some((1, 3)));
+        wish.mode = wish.mode.scaled(5).unwrap();
+        let (service, _) = service.with_spec(wish, &forced.spec, FORMAT);
+        assert_eq!(run(&service), Some((2, 4)));
+        let to = (&forced.spec, &*forced.spec);
+        let (back, _) = service.rolled_back(to, Timestamp(9), String::new());
+        assert_eq!((run(&back), back.update), (Some((3, 5)), None));
+    }
+
+    #[test]
+    fn older_formats_infer_version_health_from_the_update_status() {
+        let (service, first) =
+            Service::create(ServiceId::from_bytes([1; 16]), spec("a"), Format(2));
+        assert_eq!(service.trial, VersionHealth::Passed);
+        let (mut next, second) = service.with_spec(spec("b"), &first.spec, Format(2));
+        assert_eq!((next.trial, next.previous), (VersionHealth::Passed, Some(1)));
+        let status = UpdateStatus {
+            state: UpdateState::Paused,
+            target: 2,
+            started_at: Timestamp(1),
+            completed_at: None,
+            message: String::new(),
+        };
+        next.update = Some(status);
+        let (third, _) = next.with_spec(spec("c"), &second.spec, Format(2));
+        assert_eq!(third.previous, Some(1));
+    }
+}

@@ -1,0 +1,102 @@
+//! Attachments: standalone containers that join the cluster's overlay networks (`docker run --network`, `docker network
+//! connect`).
+//!
+//! For each network that such a container joins, a hidden service with one task represents the
+//! container, so that addresses, gateways, neighbours and names work as for every other task. The
+//! user controls the container through the engine; the cluster never starts, stops or removes it.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use crate::domain::network::NetworkAttachmentSpec;
+use crate::domain::service::placement::Placement;
+use crate::domain::service::policy::{RestartCondition, RestartPolicy};
+use crate::domain::service::{EndpointMode, EndpointSpec};
+use crate::domain::{NodeId, ServiceId, ServiceSpec};
+
+/// The runtime of a task that represents a standalone container, as in Docker.
+pub const RUNTIME: &str = "attachment";
+/// The runtime of all other tasks.
+pub const CONTAINER: &str = "container";
+/// The label that links a standalone container to the services that represent it.
+pub const LABEL: &str = "com.docker.swarm.attachment";
+
+/// The prefix of the placement constraint that names the container's node.
+const NODE_CONSTRAINT_PREFIX: &str = "node.id==";
+
+/// A request to attach a standalone container to a network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttachmentRequest {
+    /// Name or id of the network as the user gave it; may be one of the engine's own networks.
+    pub network: String,
+    /// The DNS names of the container in the network.
+    pub aliases: Vec<String>,
+}
+
+/// A container's address in a network of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AttachmentAddress {
+    /// The network's name or id as the user gave it.
+    pub requested_network: String,
+    /// The network's name.
+    pub network: String,
+    /// The container's address in the network.
+    pub addr: Ipv4Addr,
+    /// The address of the container's node in the network.
+    pub gateway: Ipv4Addr,
+    /// The container's IPv6 address, if the network has IPv6.
+    pub ipv6: Option<Ipv6Addr>,
+}
+
+impl ServiceSpec {
+    /// Whether the service represents a standalone container.
+    #[must_use]
+    pub fn is_attachment(&self) -> bool {
+        self.task_template.runtime == RUNTIME
+    }
+
+    /// The container that the service represents; `None` for all other services.
+    #[must_use]
+    pub fn attached(&self) -> Option<&str> {
+        self.labels.get(LABEL).filter(|_| self.is_attachment()).map(String::as_str)
+    }
+
+    /// The node of the container that the service represents.
+    #[must_use]
+    pub fn attached_on(&self) -> Option<NodeId> {
+        let placement = self.task_template.placement.as_ref().filter(|_| self.is_attachment())?;
+        placement
+            .constraints
+            .iter()
+            .find_map(|it| it.strip_prefix(NODE_CONSTRAINT_PREFIX)?.parse().ok())
+    }
+
+    /// The runtime of the service's tasks.
+    #[must_use]
+    pub fn runtime(&self) -> &'static str {
+        if self.is_attachment() { RUNTIME } else { CONTAINER }
+    }
+
+    /// The spec of the service that represents a container in a network.
+    #[must_use]
+    pub fn attachment(
+        id: ServiceId,
+        node: NodeId,
+        container: &str,
+        network: NetworkAttachmentSpec,
+    ) -> Self {
+        let mut spec = Self { name: format!("attachment-{id}"), ..Self::default() };
+        spec.labels.insert(LABEL.to_owned(), container.to_owned());
+        let task = &mut spec.task_template;
+        RUNTIME.clone_into(&mut task.runtime);
+        task.networks = vec![network];
+        task.placement = Some(Placement {
+            constraints: vec![format!("{NODE_CONSTRAINT_PREFIX}{node}")],
+            ..Placement::default()
+        });
+        let condition = Some(RestartCondition::None);
+        task.restart_policy = Some(RestartPolicy { condition, ..RestartPolicy::default() });
+        let mode = Some(EndpointMode::Dnsrr);
+        spec.endpoint_spec = Some(EndpointSpec { mode, ..EndpointSpec::default() });
+        spec
+    }
+}

@@ -1,0 +1,108 @@
+//! The condition of a task beside its state, such as "not ready".
+//!
+//! It is stored as a text in [`TaskStatus::error`], which Docker's clients show and other releases
+//! read. The texts must therefore never change, and only this file knows them.
+
+use std::fmt;
+
+use crate::domain::TaskStatus;
+
+/// Docker's wording.
+const UNHEALTHY: &str = "dockerexec: unhealthy container";
+const VANISHED: &str = "the container ended while its engine was away";
+const NOT_READY_PREFIX: &str = "not ready: ";
+/// Follows [`NOT_READY_PREFIX`].
+const OVERDUE_PREFIX: &str = "too late: ";
+
+/// What the error of a task's status means. `Display` writes the stored text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskCondition<'a> {
+    /// There is no error.
+    Normal,
+    /// The task must get no traffic for now, for the given reason.
+    NotReady(&'a str),
+    /// The container's health check has failed.
+    Unhealthy,
+    /// The container ended unobserved, so its exit code is unknown.
+    Vanished,
+    /// Any other error. It does not take a running task out of load balancing.
+    OtherError(&'a str),
+}
+
+impl TaskCondition<'_> {
+    /// Whether the condition is [`Self::NotReady`].
+    #[must_use]
+    pub const fn is_not_ready(self) -> bool {
+        matches!(self, Self::NotReady(_))
+    }
+
+    /// Whether the task has been unready for longer than the deadline of its readiness probe.
+    #[must_use]
+    pub fn is_overdue(self) -> bool {
+        matches!(self, Self::NotReady(reason) if reason.starts_with(OVERDUE_PREFIX))
+    }
+}
+
+/// Marks the reason of a [`TaskCondition::NotReady`] as [overdue](TaskCondition::is_overdue).
+#[must_use]
+pub fn overdue_reason(reason: &str) -> String {
+    format!("{OVERDUE_PREFIX}{reason}")
+}
+
+/// Whether an error from the API's task list, which may put notes before it, is
+/// [`TaskCondition::NotReady`].
+pub(crate) fn is_listed_as_not_ready(error: &str) -> bool {
+    error.contains(NOT_READY_PREFIX)
+}
+
+impl fmt::Display for TaskCondition<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Normal => Ok(()),
+            Self::NotReady(reason) => write!(f, "{NOT_READY_PREFIX}{reason}"),
+            Self::Unhealthy => f.write_str(UNHEALTHY),
+            Self::Vanished => f.write_str(VANISHED),
+            Self::OtherError(error) => f.write_str(error),
+        }
+    }
+}
+
+impl TaskStatus {
+    /// The meaning of the status's error.
+    #[must_use]
+    pub fn condition(&self) -> TaskCondition<'_> {
+        match self.error.as_str() {
+            "" => TaskCondition::Normal,
+            UNHEALTHY => TaskCondition::Unhealthy,
+            VANISHED => TaskCondition::Vanished,
+            error => error
+                .strip_prefix(NOT_READY_PREFIX)
+                .map_or(TaskCondition::OtherError(error), TaskCondition::NotReady),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::TaskState;
+
+    #[test]
+    fn stored_texts_keep_their_meaning() {
+        let overdue = overdue_reason("exit code 1");
+        for (text, condition, serves) in [
+            ("", TaskCondition::Normal, true),
+            ("not ready: exit code 1", TaskCondition::NotReady("exit code 1"), false),
+            ("not ready: too late: exit code 1", TaskCondition::NotReady(&overdue), false),
+            ("dockerexec: unhealthy container", TaskCondition::Unhealthy, false),
+            ("the container ended while its engine was away", TaskCondition::Vanished, false),
+            ("no engine", TaskCondition::OtherError("no engine"), true),
+        ] {
+            let (state, error) = (TaskState::Running, text.to_owned());
+            let status = TaskStatus { state, error, ..TaskStatus::default() };
+            assert_eq!((status.condition(), status.serves()), (condition, serves));
+            assert_eq!(condition.to_string(), text);
+            assert_eq!(status.is_overdue(), text.contains("too late"));
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! Claims: the cluster's record of which copy of a volume is the current one.
+//!
+//! Each slot of a service has one claim for each of its volumes. Slots that share a copy have claims with the same node
+//! and volume; these claims agree in all fields that describe the copy, and change together.
+
+use super::data_set::DataSet;
+use crate::domain::task::Slot;
+use crate::domain::{ClaimId, Format, Meta, Node, NodeId, Timestamp};
+
+/// The time allowed for updating a standby copy before it counts as stale, in seconds.
+const STANDBY_GRACE_SECONDS: u64 = 600;
+
+/// A record that binds one slot of a service to the node and volume that hold its data.
+///
+/// A claim refers to its service by name instead of ID, so a service that is removed and created again finds its data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeClaim {
+    /// The id, unique in the cluster.
+    pub id: ClaimId,
+    /// Times and revisions of the last changes.
+    pub meta: Meta,
+    /// The name of the service.
+    pub service: String,
+    /// The slot that owns the data.
+    pub slot: Slot,
+    /// The volume's name as the service's spec has it, possibly with templates.
+    pub source: String,
+    /// The node that holds the volume.
+    pub node: NodeId,
+    /// The node's host name, kept in case the node is removed.
+    pub host: String,
+    /// The ID of the node's engine, which identifies a host that has rejoined the cluster.
+    pub engine: String,
+    /// The volume's name on that node.
+    pub volume: String,
+    /// A counter that increases each time the data moves to another node.
+    pub generation: u64,
+    /// When the data arrived on the node, or was detached.
+    pub since: Timestamp,
+    /// Whether the user detached the data. The next task then starts on a node that does not have the volume.
+    pub detached: bool,
+    /// The standby copy that is kept up to date, if the user configured one.
+    pub standby: Option<StandbyCopy>,
+    /// The move that brought the data to the node; set until the node's copy is released for containers.
+    pub switch: Option<VolumeCutover>,
+    /// How the slot uses the volume; `None` in claims of format 4.
+    pub role: Option<VolumeClaimRole>,
+    /// The data that the volume holds; `None` in claims of format 4, and for replaceable data.
+    pub data_set: Option<DataSet>,
+    /// The evidence that the node has the volume.
+    pub presence: VolumePresence,
+    /// The copies that were previously current, at most one per node.
+    pub superseded: Vec<SupersededCopy>,
+    /// The move or restore during which no task may use the volume.
+    pub maintenance: Option<VolumeMaintenance>,
+}
+
+/// How a slot uses the volume of a claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum VolumeClaimRole {
+    /// The slot keeps data that can be recreated. The claim only records where the slot last ran.
+    Replaceable,
+    /// The slot reads data that was put there by other means. The claim applies as long as no service writes to a volume
+    /// of that name.
+    Reader,
+    /// The slot writes to the volume.
+    Writer,
+}
+
+/// The strength of the evidence that a node has the volume of a claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum VolumePresence {
+    /// A task was assigned to the node, but none is known to have run. The claim is removed if none does.
+    Reserved,
+    /// A task has run with the volume, or data was copied there.
+    #[default]
+    Used,
+    /// The node has also reported the volume. If it stops reporting it, the volume counts as missing.
+    Reported,
+}
+
+/// A copy of a volume that used to be the current one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SupersededCopy {
+    /// The node that holds the copy.
+    pub node: NodeId,
+    /// The data set in the copy.
+    pub data_set: Option<DataSet>,
+    /// When the copy was superseded.
+    pub until: Timestamp,
+}
+
+/// A move or restore of a volume's current copy, during which its tasks are stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VolumeMaintenance {
+    /// The manager that performs the operation. If it is lost, the leader ends the operation.
+    pub by: NodeId,
+    /// When the operation began. All volumes of one move have the same time.
+    pub began: Timestamp,
+    /// The kind of operation.
+    pub work: MaintenanceOperation,
+}
+
+/// The operation for which the tasks of a volume are stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MaintenanceOperation {
+    /// The final changes are being copied to another node.
+    Move {
+        /// The node that gets the volume.
+        to: NodeId,
+        /// The bandwidth limit in bytes per second; 0 means unlimited.
+        rate: u64,
+    },
+    /// The data is being replaced from a backup.
+    Restore,
+}
+
+/// The cutover phase of a volume move: the claims already point to the new node, whose copy still has its marker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeCutover {
+    /// The node that had the data.
+    pub from: NodeId,
+    /// The manager that completes the move. If it is lost, the leader does.
+    pub by: NodeId,
+    /// The bandwidth limit in bytes per second, for moves that a release of format 4 began.
+    pub rate: u64,
+    /// The service's constraints before a move that a release of format 4 began.
+    pub constraints: Vec<String>,
+}
+
+/// A copy of a volume on another node that is updated regularly.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct StandbyCopy {
+    /// The node with the copy.
+    pub node: NodeId,
+    /// The name of that node; empty in claims of format 4.
+    pub host: String,
+    /// The id of that node's engine; empty in claims of format 4.
+    pub engine: String,
+    /// The interval between updates, in seconds.
+    pub every: u64,
+    /// The bandwidth limit in bytes per second; 0 means unlimited.
+    pub rate: u64,
+    /// The point in time that the copy reflects; zero if there is no copy yet.
+    pub copied: Timestamp,
+    /// Why the last attempt failed; empty if it did not.
+    pub error: String,
+}
+
+impl StandbyCopy {
+    /// Whether the next copy should begin.
+    #[must_use]
+    pub const fn is_due(&self, now: Timestamp) -> bool {
+        now.since(self.copied).as_secs() >= self.every
+    }
+
+    /// Whether the copy is stale enough to warn about.
+    #[must_use]
+    pub const fn is_stale(&self, now: Timestamp) -> bool {
+        now.since(self.copied).as_secs()
+            > self.every.saturating_mul(2).saturating_add(STANDBY_GRACE_SECONDS)
+    }
+
+    /// Returns the same settings for a standby copy on `node`.
+    #[must_use]
+    pub fn on_node(self, node: &Node) -> Self {
+        Self { node: node.id, host: node.title(), engine: engine_of(node), ..self }
+    }
+}
+
+fn engine_of(node: &Node) -> String {
+    node.description.as_ref().map(|it| it.engine.id.clone()).unwrap_or_default()
+}
+
+/// Whether a node is the same host that left the cluster under this name and engine ID. Cloned machines may share an
+/// engine ID, so the name must match too.
+#[must_use]
+pub fn is_same_host(node: &Node, (host, engine): (&str, &str)) -> bool {
+    !engine.is_empty() && engine_of(node) == engine && node.title() == host
+}
+
+impl VolumeClaim {
+    /// The manager that is currently moving or restoring the volume.
+    #[must_use]
+    pub fn maintenance_manager(&self) -> Option<NodeId> {
+        self.maintenance.map(|it| it.by).or_else(|| Some(self.switch.as_ref()?.by))
+    }
+
+    /// The first claim of a slot on a volume of a node.
+    #[must_use]
+    pub fn new(id: ClaimId, (service, slot): (&str, Slot), volume: &str, node: &Node) -> Self {
+        Self {
+            id,
+            meta: Meta::default(),
+            service: service.to_owned(),
+            slot,
+            source: volume.to_owned(),
+            node: node.id,
+            host: node.title(),
+            engine: engine_of(node),
+            volume: volume.to_owned(),
+            generation: 1,
+            since: Timestamp::default(),
+            detached: false,
+            standby: None,
+            switch: None,
+            role: None,
+            data_set: None,
+            presence: VolumePresence::Used,
+            superseded: Vec::new(),
+            maintenance: None,
+        }
+    }
+
+    /// Whether a move or a restore keeps tasks from using the volume now.
+    #[must_use]
+    pub const fn is_in_maintenance(&self) -> bool {
+        self.maintenance.is_some() || self.switch.is_some()
+    }
+
+    /// Returns the claim as it is once the copy on `node` has become the current one.
+    #[must_use]
+    pub fn moved(&self, node: &Node, at: Timestamp) -> Self {
+        let mut superseded = self.with_own_copy_superseded(at);
+        superseded.retain(|it| it.node != node.id);
+        Self {
+            node: node.id,
+            host: node.title(),
+            engine: engine_of(node),
+            generation: self.generation.saturating_add(1),
+            since: at.max(self.since),
+            detached: false,
+            standby: self.standby.clone().filter(|it| it.node != node.id),
+            switch: None,
+            presence: VolumePresence::Used,
+            superseded,
+            maintenance: None,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the claim as it is once its data is detached. The standby copy is no longer updated, since it may be the
+    /// best copy left.
+    #[must_use]
+    pub fn to_detached(&self, at: Timestamp) -> Self {
+        Self {
+            since: at.max(self.since),
+            detached: true,
+            standby: None,
+            switch: None,
+            superseded: self.with_own_copy_superseded(at),
+            maintenance: None,
+            ..self.clone()
+        }
+    }
+
+    fn with_own_copy_superseded(&self, until: Timestamp) -> Vec<SupersededCopy> {
+        let mut all = self.superseded.clone();
+        if !self.detached && self.presence != VolumePresence::Reserved {
+            all.retain(|it| it.node != self.node);
+            all.push(SupersededCopy { node: self.node, data_set: self.data_set, until });
+        }
+        all
+    }
+
+    /// Clears the fields that the given format does not support.
+    #[must_use]
+    pub fn in_format(self, format: Format) -> Self {
+        if format.has(Format::DATA_SETS) {
+            return self;
+        }
+        let unnamed = |it| StandbyCopy { host: String::new(), engine: String::new(), ..it };
+        Self {
+            standby: self.standby.map(unnamed),
+            role: None,
+            data_set: None,
+            presence: VolumePresence::Used,
+            superseded: Vec::new(),
+            maintenance: None,
+            ..self
+        }
+    }
+}

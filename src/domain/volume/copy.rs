@@ -1,0 +1,178 @@
+//! Standby, incomplete and superseded copies of a volume on a node.
+//!
+//! Such a copy has a marker file in its top directory, and the node starts no container on it. The marker also protects the
+//! data where the cluster's state is wrong, as after the restore of an old backup of the cluster.
+
+use serde::{Deserialize, Serialize};
+
+use super::data_set::{DataOrigin, DataSet};
+use crate::domain::Timestamp;
+
+/// The content of the marker file in a copy of a volume that is not the current one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct CopyMarker {
+    /// Why the copy is not the current one.
+    pub kind: CopyKind,
+    /// The point in time that the copy reflects; zero if unknown.
+    pub as_of: Timestamp,
+    /// The data set that the copy belongs to, if known.
+    pub data_set: Option<DataSet>,
+}
+
+/// Why a copy of a volume is not the current one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CopyKind {
+    /// A complete copy of another node's volume.
+    Standby,
+    /// A copy that is being written, or whose transfer was interrupted.
+    Incomplete,
+    /// A copy that was the current one until another replaced it.
+    Superseded,
+}
+
+impl CopyKind {
+    /// The kind's name in lists and messages.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Standby => "standby",
+            Self::Incomplete => "incomplete",
+            Self::Superseded => "superseded",
+        }
+    }
+
+    /// The first line of a marker file. The text for standby copies must match what earlier releases write and expect.
+    const fn headline(self) -> &'static str {
+        match self {
+            Self::Standby => {
+                "A whole copy of a volume on another node, made by swarm. Containers start on it after `swarm volume use`."
+            }
+            Self::Incomplete => "An incomplete copy of a volume. Containers do not start on it.",
+            Self::Superseded => {
+                "A superseded copy of a volume. Containers start on it after `swarm volume use`."
+            }
+        }
+    }
+}
+
+impl CopyMarker {
+    /// The marker of a copy that is being written.
+    pub const INCOMPLETE: Self =
+        Self { kind: CopyKind::Incomplete, as_of: Timestamp(0), data_set: None };
+
+    /// The content of the marker file.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let headline = self.kind.headline();
+        match self.data_set {
+            Some(data_set) => format!("{headline}\ndata-set: {data_set}\n"),
+            None => format!("{headline}\n"),
+        }
+    }
+
+    /// Reads a marker file, whose modification time is the time of the copy's data. Any unknown content marks an incomplete
+    /// copy.
+    #[must_use]
+    pub fn parse(text: &str, modified: Timestamp) -> Self {
+        let mut lines = text.lines();
+        let headline = lines.next().unwrap_or_default();
+        let mut complete = [CopyKind::Standby, CopyKind::Superseded].into_iter();
+        let Some(kind) = complete.find(|kind| kind.headline() == headline) else {
+            return Self::INCOMPLETE;
+        };
+        let data_set = lines.find_map(|line| line.strip_prefix("data-set: ")?.parse().ok());
+        Self { kind, as_of: modified, data_set }
+    }
+}
+
+/// The data that a node already has under the name of a volume that another node is about to send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExistingCopy {
+    /// No volume, or an empty one.
+    Nothing,
+    /// A copy with a marker.
+    Marked(CopyMarker),
+    /// Data without a marker that the managers have recorded as superseded.
+    Superseded,
+    /// Data of unknown origin.
+    Unknown,
+}
+
+/// The way to handle a node's existing data when a copy with the same name arrives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExistingCopyAction {
+    /// Update the data in place, transferring only the differences.
+    Update,
+    /// Move the data to a volume with another name, since it may hold writes that exist nowhere else.
+    KeepAside,
+    /// Refuse the incoming copy.
+    Refuse,
+}
+
+impl ExistingCopy {
+    /// Decides how to handle the existing data. Only newer data of the same data set may replace it.
+    #[must_use]
+    pub fn action(self, incoming: Option<DataSet>) -> ExistingCopyAction {
+        let is_replaceable = |marker: CopyMarker| match marker.kind {
+            CopyKind::Incomplete => true,
+            // Standby copies of earlier releases have no data set, and have always been updated.
+            CopyKind::Standby if marker.data_set.is_none() => {
+                incoming.is_none_or(|it| it.origin == DataOrigin::Existing)
+            }
+            // Two copies without a data set need not have anything in common.
+            CopyKind::Superseded if incoming.is_none() => false,
+            CopyKind::Standby | CopyKind::Superseded => marker.data_set == incoming,
+        };
+        match self {
+            Self::Nothing => ExistingCopyAction::Update,
+            Self::Marked(marker) if is_replaceable(marker) => ExistingCopyAction::Update,
+            Self::Marked(_) | Self::Superseded => ExistingCopyAction::KeepAside,
+            Self::Unknown => ExistingCopyAction::Refuse,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: DataSet = DataSet { origin: DataOrigin::Existing, id: 1 };
+    const SECOND: DataSet = DataSet { origin: DataOrigin::Empty, id: 2 };
+
+    #[test]
+    fn a_marker_is_read_as_it_was_written_also_by_an_earlier_release() {
+        let as_of = Timestamp(7);
+        for kind in [CopyKind::Standby, CopyKind::Superseded] {
+            for data_set in [None, Some(FIRST)] {
+                let marker = CopyMarker { kind, as_of, data_set };
+                assert_eq!(CopyMarker::parse(&marker.text(), as_of), marker);
+            }
+        }
+        let whole = "A whole copy of a volume on another node, made by swarm. Containers start on it after `swarm volume use`.\n";
+        assert_eq!(CopyMarker::parse(whole, as_of).kind, CopyKind::Standby);
+        assert_eq!(CopyMarker::parse(whole, as_of).text(), whole);
+        let partial = "A copy of the volume on a, made by swarm. Containers do not start on it.\n";
+        for text in [partial, "", &CopyMarker::INCOMPLETE.text()] {
+            assert_eq!(CopyMarker::parse(text, as_of), CopyMarker::INCOMPLETE);
+        }
+    }
+
+    #[test]
+    fn only_later_data_of_the_same_data_set_replaces_a_copy() {
+        use ExistingCopyAction::{KeepAside, Refuse, Update};
+        let marked = |kind, data_set| {
+            ExistingCopy::Marked(CopyMarker { kind, as_of: Timestamp(1), data_set })
+        };
+        assert_eq!(marked(CopyKind::Superseded, Some(FIRST)).action(Some(FIRST)), Update);
+        assert_eq!(marked(CopyKind::Superseded, Some(FIRST)).action(Some(SECOND)), KeepAside);
+        assert_eq!(marked(CopyKind::Standby, Some(FIRST)).action(Some(SECOND)), KeepAside);
+        assert_eq!(marked(CopyKind::Standby, None).action(Some(FIRST)), Update);
+        assert_eq!(marked(CopyKind::Standby, None).action(Some(SECOND)), KeepAside);
+        assert_eq!(marked(CopyKind::Superseded, None).action(None), KeepAside);
+        assert_eq!(marked(CopyKind::Incomplete, None).action(Some(FIRST)), Update);
+        assert_eq!(ExistingCopy::Superseded.action(Some(FIRST)), KeepAside);
+        assert_eq!(ExistingCopy::Unknown.action(Some(FIRST)), Refuse);
+    }
+}

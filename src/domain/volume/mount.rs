@@ -1,0 +1,271 @@
+//! Volume affinity: how strongly a service's mounts bind its tasks to the nodes that hold the volumes.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::{LABEL_DATA, volume_name};
+use crate::domain::backup::plan::BackupPlan;
+use crate::domain::container::{Mount, MountKind};
+use crate::domain::task::Slot;
+use crate::domain::{Labels, ServiceSpec};
+
+/// The service label with the comma-separated names of volumes that it shares with other services, or that must be on the
+/// same node as its own. It lets the scheduler account for services that a deploy creates later.
+pub const LABEL_DATA_GROUP: &str = crate::domain::labels::DATA_GROUP;
+
+/// The prefix of the name of a volume that the containers of one task share, such as an `emptyDir`.
+pub const TASK_VOLUME_PREFIX: &str = "{{.Task.ID}}-";
+
+/// Paths whose content programs can recreate.
+const REPLACEABLE_PATHS: [&str; 4] = ["/tmp", "/var/tmp", "/var/log", "/var/cache"];
+/// Directory names whose content programs can recreate.
+const REPLACEABLE_DIRECTORIES: [&str; 2] = ["cache", ".cache"];
+
+/// How strongly a mount binds a task to the node that holds its volume, from weakest to strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum VolumeAffinity {
+    /// No affinity: the data is reachable from every node, or there is none.
+    Free,
+    /// The task returns to the node if possible, because a label declares that the data can be recreated.
+    Prefers,
+    /// Like `Prefers`, but inferred from the mount path. This does not apply if a service keeps persistent data in the
+    /// volume.
+    Guessed,
+    /// The task only reads, and runs where the current copy is.
+    Reads,
+    /// The task only runs on the volume's node, and tasks of two versions may write concurrently.
+    Shared,
+    /// The task only runs on the volume's node, and never alongside another task of its slot.
+    Binds,
+}
+
+impl VolumeAffinity {
+    /// Classifies a mount by its volume's label, else by its service's label, else by its driver, mode and path.
+    #[must_use]
+    pub fn of(mount: &Mount, service: &Labels) -> Self {
+        if mount.kind != MountKind::Volume || mount.source.is_empty() {
+            return Self::Free;
+        }
+        if let Some(declared) = label_of(mount, service).and_then(Self::named) {
+            return if mount.read_only { declared.min(Self::Reads) } else { declared };
+        }
+        let driver = mount.extra.get("VolumeOptions").and_then(|it| it.get("DriverConfig"));
+        let name = driver.and_then(|it| it.get("Name")?.as_str()).unwrap_or_default();
+        let device = driver.and_then(|it| it.get("Options")?.get("device").and_then(Value::as_str));
+        // A backup schedule or the at-most-once label shows that the data matters.
+        let is_valued = || {
+            BackupPlan::of(mount).is_some() || crate::domain::service::once::is_declared(service)
+        };
+        if !matches!(name, "" | "local") || device.is_some_and(|device| !device.is_empty()) {
+            Self::Free
+        } else if mount.read_only {
+            Self::Reads
+        } else if is_replaceable_path(&mount.target) && !is_valued() {
+            Self::Guessed
+        } else {
+            Self::Binds
+        }
+    }
+
+    /// Parses a value of the `swarm.data` label.
+    #[must_use]
+    pub fn named(label: &str) -> Option<Self> {
+        match label {
+            "bind" => Some(Self::Binds),
+            "prefer" => Some(Self::Prefers),
+            "free" => Some(Self::Free),
+            "shared" => Some(Self::Shared),
+            _ => None,
+        }
+    }
+
+    /// Whether the task keeps data in the volume that must not be lost.
+    #[must_use]
+    pub fn is_writer(self) -> bool {
+        self >= Self::Shared
+    }
+
+    /// Whether the task runs only where the current copy is, if the volume has one.
+    #[must_use]
+    pub fn needs_current_copy(self) -> bool {
+        self >= Self::Guessed
+    }
+}
+
+impl Mount {
+    /// Whether the mount is a named volume that outlives its task. An anonymous volume does not, nor
+    /// does one that is named after the task and labelled `free`: the node removes it with the task.
+    #[must_use]
+    pub fn is_persistent_volume(&self) -> bool {
+        let suffix = self.source.strip_prefix(TASK_VOLUME_PREFIX);
+        let is_ephemeral = suffix.is_some_and(|suffix| !suffix.contains("{{"))
+            && label_of(self, &Labels::new()).and_then(VolumeAffinity::named)
+                == Some(VolumeAffinity::Free);
+        self.kind == MountKind::Volume && !self.source.is_empty() && !is_ephemeral
+    }
+}
+
+fn label_of<'a>(mount: &'a Mount, service: &'a Labels) -> Option<&'a str> {
+    let options = mount.extra.get("VolumeOptions");
+    let own = options.and_then(|it| it.get("Labels")?.get(LABEL_DATA)?.as_str());
+    own.or_else(|| service.get(LABEL_DATA).map(String::as_str))
+}
+
+/// Whether a path suggests that its content can be recreated: `/var/log` and `/app/.cache`, but not `/kafka/logs`.
+#[must_use]
+pub fn is_replaceable_path(path: &str) -> bool {
+    let path = path.trim_end_matches('/');
+    let directory = path.rsplit('/').next().unwrap_or_default();
+    REPLACEABLE_PATHS.contains(&path) || REPLACEABLE_DIRECTORIES.contains(&directory)
+}
+
+/// A named volume in a spec, before template expansion, whose affinity is not [`VolumeAffinity::Free`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeBoundSource {
+    /// The volume's name, possibly with templates.
+    pub source: String,
+    /// The strongest affinity among the mounts of the volume.
+    pub tie: VolumeAffinity,
+}
+
+/// A volume that the tasks of one slot mount, and on whose node they depend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeBoundVolume {
+    /// The volume's name as the spec has it.
+    pub source: String,
+    /// The volume's name on its node.
+    pub name: String,
+    /// The strongest affinity among the mounts of the volume.
+    pub tie: VolumeAffinity,
+}
+
+impl NodeBoundSource {
+    /// The volume of a slot; `None` if each task or node has another one.
+    #[must_use]
+    pub fn of_slot(&self, service: &str, slot: Slot) -> Option<NodeBoundVolume> {
+        let name = volume_name(&self.source, service, slot)?;
+        Some(NodeBoundVolume { source: self.source.clone(), name, tie: self.tie })
+    }
+
+    /// The volume's name, if all slots have the same one.
+    #[must_use]
+    pub fn common_name(&self, service: &str) -> Option<String> {
+        let name = |number| volume_name(&self.source, service, Slot::Number(number));
+        name(1).filter(|first| Some(first) == name(2).as_ref())
+    }
+}
+
+impl ServiceSpec {
+    /// The named volumes of all containers of a task. `labels` are those of the service's current spec: a change of labels
+    /// replaces no task.
+    #[must_use]
+    pub fn tied_sources(&self, labels: &Labels) -> Vec<NodeBoundSource> {
+        let mut all: Vec<NodeBoundSource> = Vec::new();
+        let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
+        for mount in mounts.filter(|_| !self.is_attachment()) {
+            let tie = VolumeAffinity::of(mount, labels);
+            match all.iter_mut().find(|it| it.source == mount.source) {
+                _ if tie == VolumeAffinity::Free => {}
+                Some(known) => known.tie = known.tie.max(tie),
+                None => all.push(NodeBoundSource { source: mount.source.clone(), tie }),
+            }
+        }
+        all
+    }
+
+    /// The volumes of a slot by the spec's own labels.
+    #[must_use]
+    pub fn tied_volumes(&self, slot: Slot) -> Vec<NodeBoundVolume> {
+        let sources = self.tied_sources(&self.labels);
+        sources.iter().filter_map(|it| it.of_slot(&self.name, slot)).collect()
+    }
+
+    /// The volumes that all slots have in common, and of which they need the current copy.
+    #[must_use]
+    pub fn common_volumes(&self) -> BTreeSet<String> {
+        let sources = self.tied_sources(&self.labels);
+        let needed = sources.iter().filter(|it| it.tie.needs_current_copy());
+        needed.filter_map(|it| it.common_name(&self.name)).collect()
+    }
+
+    /// The volumes that [`LABEL_DATA_GROUP`] names.
+    pub fn volume_group(&self) -> impl Iterator<Item = &str> {
+        let names = self.labels.get(LABEL_DATA_GROUP).into_iter().flat_map(|it| it.split(','));
+        names.map(str::trim).filter(|name| !name.is_empty())
+    }
+
+    /// Whether the spec asks that its slots do not share one copy of a volume, even if other services mount it, too.
+    #[must_use]
+    pub fn separates_slots(&self) -> bool {
+        let placement = self.task_template.placement.as_ref();
+        self.is_once() || placement.is_some_and(|it| it.max_replicas > 0)
+    }
+
+    /// The unknown values of the `swarm.data` label in the spec.
+    #[must_use]
+    pub fn unknown_data_labels(&self) -> BTreeSet<&str> {
+        let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
+        let labels = mounts.filter_map(|mount| label_of(mount, &self.labels));
+        labels.filter(|label| VolumeAffinity::named(label).is_none()).collect()
+    }
+}
+
+/// An earlier name of [`VolumeAffinity`].
+#[deprecated(note = "use `VolumeAffinity`")]
+pub type Tie = VolumeAffinity;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn mount(members: &Value) -> Mount {
+        let mut all = json!({"Type": "volume", "Source": "db", "Target": "/data"});
+        all.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
+        serde_json::from_value(all).unwrap()
+    }
+
+    fn tie(members: &Value) -> VolumeAffinity {
+        VolumeAffinity::of(&mount(members), &Labels::new())
+    }
+
+    #[test]
+    fn affinity_follows_mount_kind_and_label() {
+        assert_eq!(tie(&json!({})), VolumeAffinity::Binds);
+        assert_eq!(tie(&json!({"Type": "bind", "Source": "/srv"})), VolumeAffinity::Free);
+        assert_eq!(tie(&json!({"Source": ""})), VolumeAffinity::Free);
+        assert_eq!(tie(&json!({"ReadOnly": true})), VolumeAffinity::Reads);
+        let options = |options| tie(&json!({"VolumeOptions": options}));
+        let share = json!({"type": "nfs", "o": "addr=10.0.0.9", "device": ":/srv"});
+        assert_eq!(options(json!({"DriverConfig": {"Options": share}})), VolumeAffinity::Free);
+        assert_eq!(options(json!({"DriverConfig": {"Name": "rexray"}})), VolumeAffinity::Free);
+        assert_eq!(options(json!({"DriverConfig": {"Name": "local"}})), VolumeAffinity::Binds);
+        assert_eq!(options(json!({"Labels": {LABEL_DATA: "free"}})), VolumeAffinity::Free);
+        assert_eq!(options(json!({"Labels": {LABEL_DATA: "shared"}})), VolumeAffinity::Shared);
+        assert_eq!(options(json!({"Labels": {LABEL_DATA: "?"}})), VolumeAffinity::Binds);
+        let service = [(LABEL_DATA.to_owned(), "prefer".to_owned())].into();
+        assert_eq!(VolumeAffinity::of(&mount(&json!({})), &service), VolumeAffinity::Prefers);
+    }
+
+    #[test]
+    fn the_path_heuristic_is_narrow_and_yields_to_labels() {
+        for path in ["/var/log", "/tmp/", "/app/.cache", "/srv/cache"] {
+            assert_eq!(tie(&json!({"Target": path})), VolumeAffinity::Guessed, "{path}");
+        }
+        for path in ["/tmp/kafka-logs", "/data/commit-log", "/kafka/logs", "/var/cache/bind"] {
+            assert_eq!(tie(&json!({"Target": path})), VolumeAffinity::Binds, "{path}");
+        }
+        let backup = json!({"Labels": {"swarm.backup.schedule": "0 3 * * *"}});
+        assert_eq!(
+            tie(&json!({"Target": "/var/log", "VolumeOptions": backup})),
+            VolumeAffinity::Binds
+        );
+        let once = [("swarm.once".to_owned(), "true".to_owned())].into();
+        assert_eq!(
+            VolumeAffinity::of(&mount(&json!({"Target": "/var/log"})), &once),
+            VolumeAffinity::Binds
+        );
+    }
+}
