@@ -9,6 +9,7 @@
 //! - `state`: the replicated state machine as a value: changes, `apply`, views
 //! - `planner`: the changes that the cluster needs, from one pass of pure steps over a view
 //! - `health`: the condition of the cluster, as alarms and a report
+//! - `api_types`: the request and response bodies that the API and its client share
 //! - `template`: Go's templates, as Docker's users write them
 //!
 //! Everything else:
@@ -43,6 +44,7 @@
 pub mod agent;
 #[cfg(feature = "daemon")]
 pub mod api;
+mod api_types;
 #[cfg(feature = "daemon")]
 mod app;
 mod c;

@@ -14,6 +14,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("state", &["domain"]),
     ("planner", &["domain", "state"]),
     ("health", &["domain", "state"]),
+    ("api_types", &["domain"]),
     ("template", &[]),
     ("env", &["domain"]),
     ("wire", &["domain", "state"]),
@@ -29,12 +30,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("reverse_proxy", &["domain", "env"]),
     ("agent", &["domain", "env", "wire", "identity", "transport", "runtime", "overlay"]),
     ("app", &["domain", "state", "health", "env", "raft", "dispatcher"]),
-    ("api", &["domain", "state", "health", "env", "raft", "dispatcher", "app"]),
+    ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app"]),
     ("values", &["domain"]),
     ("manifest", &["domain", "values"]),
-    ("client", &["domain", "values", "manifest"]),
-    ("c", &["domain", "values", "client"]),
-    ("cli", &["domain", "template", "values", "manifest", "client"]),
+    ("client", &["domain", "api_types", "values", "manifest"]),
+    ("c", &["domain", "api_types", "values", "client"]),
+    ("cli", &["domain", "api_types", "template", "values", "manifest", "client"]),
     (
         "daemon",
         &[
@@ -137,7 +138,7 @@ const LABEL_TABLE: &str = "domain/labels/table.rs";
 const NOT_LABELS: &[&str] = &["swarm.service\"", "swarm.sock\"", "swarm.disk-usage=\""];
 
 /// Folders that may not use async, the clock, randomness or I/O.
-const PURE: &[&str] = &["domain", "state", "planner", "health", "template"];
+const PURE: &[&str] = &["domain", "state", "planner", "health", "api_types", "template"];
 const IMPURE_WORDS: &[&str] =
     &["async ", "tokio::", "SystemTime", "Instant", "std::fs", "std::net::Tcp", "std::process"];
 

@@ -1,0 +1,17 @@
+//! The request and response bodies of the routes below `/x/v1`, which extend the Docker Engine API.
+//!
+//! The server serializes and the client deserializes the same type, so the compiler checks that both agree. A field that
+//! an older daemon does not send needs `#[serde(default)]`; any other missing field is an error.
+
+pub(crate) mod accounts;
+pub(crate) mod audit;
+pub(crate) mod cluster_backups;
+pub(crate) mod images;
+pub(crate) mod login;
+pub(crate) mod map;
+pub(crate) mod network_rules;
+pub(crate) mod routes;
+pub(crate) mod services;
+pub(crate) mod status;
+pub(crate) mod usage;
+pub(crate) mod volumes;
