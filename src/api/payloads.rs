@@ -71,7 +71,7 @@ pub(super) async fn list_secrets(
     let read = ctx.read(&req).await?;
     let shown = read.view.secrets.values();
     let shown = shown.filter(|it| matches(&filters, &it.id.to_string(), &it.spec));
-    Ok(read.json(&shown.map(|secret| convert::secret(secret)).collect()))
+    Ok(read.json(&shown.map(|secret| convert::secret(secret)).collect::<Vec<_>>()))
 }
 
 /// `GET /secrets/{id}`.
@@ -128,7 +128,7 @@ pub(super) async fn list_configs(
     let read = ctx.read(&req).await?;
     let shown = read.view.configs.values();
     let shown = shown.filter(|it| matches(&filters, &it.id.to_string(), &it.spec));
-    Ok(read.json(&shown.map(|config| convert::config(config)).collect()))
+    Ok(read.json(&shown.map(|config| convert::config(config)).collect::<Vec<_>>()))
 }
 
 /// `GET /configs/{id}`.

@@ -31,7 +31,7 @@ const SCOPES: [&str; 3] = ["email", "profile", "groups"];
 /// `GET /x/v1/login`: lists the identity providers that support browser login.
 pub(in crate::api) async fn list_providers(State(ctx): State<Ctx>) -> Result<Response, Error> {
     let names = code_flow::provider_names(&ctx.app)?.into_iter();
-    Ok(json(StatusCode::OK, &names.map(|name| json!({ "Name": name })).collect()))
+    Ok(json(StatusCode::OK, &names.map(|name| json!({ "Name": name })).collect::<Vec<_>>()))
 }
 
 /// Returns an error page with the reason why the login failed.

@@ -31,7 +31,7 @@ pub(in crate::api) async fn list(
     let with_ended = req.params.strict_bool("all")?;
     let all = tasks(&read.view).filter(|task| with_ended || task.is_live());
     let now = ctx.deps.env.clock.now();
-    Ok(read.json(&all.map(|task| convert::task(&read.view, task, now)).collect()))
+    Ok(read.json(&all.map(|task| convert::task(&read.view, task, now)).collect::<Vec<_>>()))
 }
 
 /// The tasks of users' services.
@@ -161,7 +161,7 @@ pub(in crate::api) async fn health(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let all = tasks(&read.view).filter(|it| it.is_live()).map(|task| health_of(&read.view, task));
-    Ok(read.json(&all.collect()))
+    Ok(read.json(&all.collect::<Vec<_>>()))
 }
 
 pub(super) fn health_of(state: &Replicated, task: &Task) -> Value {

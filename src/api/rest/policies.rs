@@ -21,7 +21,7 @@ pub(in crate::api) async fn list(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    Ok(read.json(&read.view.user_services().filter_map(|service| policy_json(service)).collect()))
+    Ok(read.json(&read.view.user_services().filter_map(|service| policy_json(service)).collect::<Vec<_>>()))
 }
 
 /// `GET /api/scaling/policies/{id}`.
