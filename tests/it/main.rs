@@ -8,6 +8,7 @@ mod header;
 mod overlay;
 mod proto;
 mod raft;
+mod released_client;
 #[path = "../support/skip.rs"]
 mod skip;
 mod upgrade;
