@@ -13,6 +13,7 @@ else
 fi
 echo "== scripts and dashboard"; ./scripts/lint.sh
 echo "== client without the daemon"; cargo check --locked --quiet --lib --no-default-features
+echo "== command line without the daemon"; cargo check --locked --quiet --bins --no-default-features --features cli
 echo "== architecture"; cargo test --locked --quiet --test tidy
 echo "== dependencies"
 if cargo deny --version >/dev/null 2>&1; then

@@ -1,6 +1,10 @@
 //! `swarm`: a Raft-replicated, swarm-mode cluster manager. One binary is command line, node daemon,
 //! manager, agent and DNS server.
 //!
+//! The library's interface is [`client`] and the types of [`domain`] that it takes and returns. All other modules are
+//! public only for the `swarm` binary, the integration tests and the benchmarks. They are hidden from the documentation,
+//! and any release may change them.
+//!
 //! The folders, in reading order. A folder may import only from the folders above it, as
 //! `tests/tidy.rs` enforces; docs/architecture.md gives the reasons.
 //!
@@ -37,56 +41,75 @@
 
 #![cfg_attr(
     not(feature = "daemon"),
-    expect(dead_code, reason = "the client's parts also serve the command line")
+    expect(dead_code, reason = "the daemon uses the rest of `domain`")
 )]
 
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod agent;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod api;
 mod api_types;
 #[cfg(feature = "daemon")]
 mod app;
 mod c;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod ca;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "cli")]
+#[doc(hidden)]
 pub mod cli;
 pub mod client;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod daemon;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod dispatcher;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod dns;
 pub mod domain;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod env;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod health;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod identity;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod leader;
 mod manifest;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod overlay;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod planner;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod raft;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod reverse_proxy;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod runtime;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod state;
-#[cfg(feature = "daemon")]
+#[cfg(feature = "cli")]
 mod template;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod transport;
 mod values;
 #[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod wire;
 
 #[cfg(test)]

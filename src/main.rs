@@ -3,9 +3,10 @@
 use std::process::ExitCode;
 
 use swarm::cli::{self, Invocation};
-use swarm::daemon;
-use swarm::{overlay, reverse_proxy};
+#[cfg(feature = "daemon")]
+use swarm::{daemon, overlay, reverse_proxy};
 
+#[cfg(feature = "daemon")]
 fn main() -> ExitCode {
     match cli::parse(std::env::args_os().collect()) {
         Ok(Invocation::Command(command)) => ExitCode::from(cli::run(*command)),
@@ -22,8 +23,21 @@ fn main() -> ExitCode {
             ExitCode::from(cli::report(verified))
         }
         Ok(Invocation::Describe(description)) => {
-            ExitCode::from(cli::report(description.text(daemon::DaemonArgs::command())))
+            ExitCode::from(cli::report(description.text(Some(daemon::DaemonArgs::command()))))
         }
         Err(usage) => usage.exit(),
     }
+}
+
+#[cfg(not(feature = "daemon"))]
+fn main() -> ExitCode {
+    ExitCode::from(match cli::parse(std::env::args_os().collect()) {
+        Ok(Invocation::Command(command)) => cli::run(*command),
+        Ok(Invocation::Describe(description)) => cli::report(description.text(None)),
+        Ok(_) => cli::report(Err(anyhow::anyhow!(
+            "this command needs the daemon, and this build of swarm has only the command line: \
+             run the command on a node"
+        ))),
+        Err(usage) => usage.exit(),
+    })
 }

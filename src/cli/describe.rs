@@ -31,12 +31,12 @@ pub enum DescribeCommand {
 
 impl DescribeCommand {
     /// Runs the command and returns the text to print: the script, or the location of the man pages. `daemon` is the
-    /// definition of `swarm daemon`.
+    /// definition of `swarm daemon`, or `None` in a build without the daemon.
     ///
     /// # Errors
     /// Fails if the man pages cannot be written.
-    pub fn text(self, daemon: clap::Command) -> anyhow::Result<String> {
-        let mut program = Cli::command().mut_subcommand("daemon", |_| daemon);
+    pub fn text(self, daemon: Option<clap::Command>) -> anyhow::Result<String> {
+        let mut program = Cli::command().mut_subcommand("daemon", |own| daemon.unwrap_or(own));
         match self {
             Self::Completion { shell } => {
                 let mut script = Vec::new();
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn completions_and_man_pages_cover_all_commands_and_daemon_options() {
-        let daemon = crate::daemon::DaemonArgs::command;
+        let daemon = || Some(crate::daemon::DaemonArgs::command());
         let script = DescribeCommand::Completion { shell: clap_complete::Shell::Bash };
         let script = script.text(daemon()).unwrap();
         assert!(script.contains("--replicas") && script.contains("--metrics-addr"));

@@ -26,7 +26,7 @@ use serde_json::Value;
 #[cfg(test)]
 pub(crate) use compose::fuzz;
 pub(crate) use compose::{StackSecretOrConfig, VariableLookup};
-#[cfg(feature = "daemon")]
+#[cfg(feature = "cli")]
 pub(crate) use decode::text_of_any_size;
 pub(crate) use diagnostics::Diagnostics;
 use diagnostics::SourcePosition;

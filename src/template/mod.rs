@@ -8,7 +8,9 @@
 mod eval;
 mod functions;
 
-pub(crate) use eval::{ELSE, MissingField, OMITTED};
+#[cfg(feature = "daemon")]
+pub(crate) use eval::ELSE;
+pub(crate) use eval::{MissingField, OMITTED};
 pub(crate) use functions::capital;
 
 /// A parsed template.
