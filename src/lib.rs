@@ -25,6 +25,8 @@
 //! - `leader`: the async tasks that run while a manager is the leader
 //! - `dispatcher`: a manager's side of the agent protocol
 //! - `ca`: the certificate authority, which issues identities
+//! - `acme`: the ACME client, which orders the reverse proxy's TLS certificates
+//! - `alerts`: the evaluation of alert rules, and their webhooks
 //! - `runtime`: the containers of a node, through its container engine
 //! - `overlay`: the network between nodes
 //! - `dns`: the DNS server for the names of services and tasks
@@ -32,6 +34,7 @@
 //! - `agent`: the worker's side of the agent protocol, which runs a node's tasks
 //! - `app`: the use cases behind the API
 //! - `api`: the Docker Engine API for swarm mode
+//! - `node`: this node's membership in a cluster, and the components that its role requires
 //! - `values`: parsers for sizes, ports, mounts and other flag values
 //! - `manifest`: stack files
 //! - `client`: requests to that API, for programs and the command line
@@ -46,7 +49,11 @@
 
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
+mod acme;
+#[cfg(feature = "daemon")]
 pub mod agent;
+#[cfg(feature = "daemon")]
+mod alerts;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
 pub mod api;
@@ -86,6 +93,8 @@ pub mod leader;
 mod manifest;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
+pub mod node;
+#[cfg(feature = "daemon")]
 pub mod overlay;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use swarm::cli::{self, Invocation};
 #[cfg(feature = "daemon")]
-use swarm::{daemon, overlay, reverse_proxy};
+use swarm::{daemon, node, overlay, reverse_proxy};
 
 #[cfg(feature = "daemon")]
 fn main() -> ExitCode {
@@ -15,11 +15,11 @@ fn main() -> ExitCode {
         Ok(Invocation::Tunnel) => overlay::run_tunnel(),
         Ok(Invocation::TunnelRelay) => overlay::run_relay(),
         Ok(Invocation::PortProxy) => overlay::run_port_proxy(),
-        Ok(Invocation::Relay(socket)) => daemon::relay(&socket),
+        Ok(Invocation::Relay(socket)) => node::relay(&socket),
         Ok(Invocation::Verify(verify)) => {
             let verified = verify
                 .input()
-                .and_then(|(file, passphrase)| daemon::verify_backup(&file, passphrase.as_deref()));
+                .and_then(|(file, passphrase)| node::verify_backup(&file, passphrase.as_deref()));
             ExitCode::from(cli::report(verified))
         }
         Ok(Invocation::Describe(description)) => {

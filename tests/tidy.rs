@@ -24,6 +24,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("leader", &["domain", "state", "planner", "env", "wire", "transport", "raft"]),
     ("dispatcher", &["domain", "state", "env", "wire", "identity", "transport", "raft", "leader"]),
     ("ca", &["domain", "state", "env", "wire", "identity", "transport", "raft"]),
+    ("acme", &["domain", "state", "env", "identity", "transport", "raft", "leader", "dns"]),
+    ("alerts", &["domain", "state", "health", "env", "transport", "raft", "dispatcher"]),
     ("runtime", &["domain", "template", "env"]),
     ("overlay", &["domain", "env"]),
     ("dns", &["domain", "env"]),
@@ -37,7 +39,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("c", &["domain", "api_types", "values", "client"]),
     ("cli", &["domain", "api_types", "template", "values", "manifest", "client"]),
     (
-        "daemon",
+        "node",
         &[
             "domain",
             "state",
@@ -57,9 +59,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "reverse_proxy",
             "agent",
             "api",
+            "acme",
+            "alerts",
         ],
     ),
-    ("main", &["cli", "daemon", "reverse_proxy", "overlay"]),
+    ("daemon", &["domain", "env", "api", "node"]),
+    ("main", &["cli", "daemon", "node", "reverse_proxy", "overlay"]),
     // Tests of input from outside, such as the fuzz targets; they are compiled with the other tests
     // only.
     ("tests", &[]),
@@ -79,7 +84,7 @@ const HOMES: &[(&str, &[&str])] = &[
         "x509_parser",
         &["identity", "domain/certificate", "api/convert/cluster.rs", "reverse_proxy/server"],
     ),
-    ("instant_acme", &["transport/acme.rs", "daemon/certificates"]),
+    ("instant_acme", &["transport/acme.rs", "acme"]),
     (
         "rustls",
         &[

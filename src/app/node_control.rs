@@ -1,7 +1,7 @@
 //! The interface through which the API controls this node's membership in a cluster.
 //!
 //! The API serves before any cluster exists, on workers and while a manager is locked;
-//! [`NodeControl`], which `daemon` implements, works in all of these cases.
+//! [`NodeControl`], which `node` implements, works in all of these cases.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -5,11 +5,11 @@ use std::net::Ipv6Addr;
 
 use anyhow::anyhow;
 
-use super::settings::NODE_PORT;
 use crate::domain::cluster::DATA_PATH_PORT;
 use crate::domain::network::Subnet6;
 use crate::domain::network::rule::{ProtectedDestinations, RulePeer};
 use crate::domain::service::Protocol;
+use crate::node::NODE_PORT;
 
 /// The cloud metadata services, which expose the host's credentials: all link-local addresses, those of Alibaba, Azure
 /// and Oracle, and the IPv6 addresses of Amazon and Google.

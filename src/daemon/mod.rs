@@ -1,46 +1,16 @@
 //! The composition root: the only module that depends on all others, and starts them.
 //!
 //! `run` is the lifecycle of a node process. The API starts first, because it must respond before any cluster exists.
-//! Then the components start that the node's membership `record` requires. `node` runs them and changes them on init,
-//! join, leave and a role change: `worker` runs on every node, and `manager` on managers as well.
+//! Then `node` starts the components that this node's membership requires.
 
-mod address;
-mod address_change;
-mod alarm_reports;
-mod alerts;
-mod api_tunnel;
-mod attachments;
 mod background;
-mod backups;
-pub mod bootstrap;
-mod certificates;
-mod group;
 mod guarded;
 mod harden;
-mod join;
-mod keyring;
-mod locked;
-mod logs;
-mod manager;
-pub mod manager_services;
-mod node;
-mod node_control;
-mod record;
-mod recover;
-mod remote_api;
-mod resume;
-mod role;
 pub mod settings;
 mod shutdown;
-mod swarm_api;
 mod telemetry;
-mod trust;
-mod vitals;
-mod worker;
 
-pub use recover::verify_backup;
 pub use settings::DaemonArgs;
-pub use swarm_api::relay;
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -53,6 +23,7 @@ use anyhow::Context as _;
 
 use crate::api;
 use crate::env::{Env, Failpoints, Faults, Scope, SystemDevice, files};
+use crate::node::{self, ShutdownKind, alarm_reports, logs, remote_api, swarm_api};
 use settings::Settings;
 
 /// The file in the state directory that the running daemon locks, so that no second daemon starts
@@ -128,7 +99,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     let _lock = lock(&settings.state_dir)?;
     harden::shared_dir(&settings.run_dir)
         .with_context(|| format!("cannot use the run directory {}", settings.run_dir.display()))?;
-    let node = node::start(settings.clone(), env.clone(), &scope);
+    let node = node::start(settings.for_node(), env.clone(), &scope);
     let deps = api::ApiDeps {
         env: env.clone(),
         control: Arc::new(node.clone()),
@@ -172,8 +143,8 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     node.resume().await;
     let host = shutdown::wait(&env).await?;
     match host {
-        shutdown::ShutdownKind::DaemonOnly => tracing::info!("stopping; containers keep running"),
-        shutdown::ShutdownKind::WholeHost => {
+        ShutdownKind::DaemonOnly => tracing::info!("stopping; containers keep running"),
+        ShutdownKind::WholeHost => {
             tracing::info!("stopping because the host is shutting down")
         }
     }

@@ -12,15 +12,13 @@ use clap::{Args, CommandFactory as _, Parser};
 use serde::Deserialize;
 
 use super::guarded;
-use crate::agent::NodePolicy;
 use crate::domain::SpecPolicy;
 use crate::domain::cluster::timing::Timing;
 use crate::domain::network::rule::ProtectedDestinations;
 use crate::domain::text::duration::DurationSyntax;
 use crate::env::disk::LogStorageFormat;
+use crate::node::{self, BackupSchedule};
 
-/// The TCP port between nodes (IANA: "docker swarm").
-pub const NODE_PORT: u16 = 2377;
 /// The port of the remote API: Docker's port for TLS.
 const API_PORT: u16 = 2376;
 /// The port of the DNS server; port 53 of the node's gateways is redirected to it.
@@ -219,19 +217,6 @@ impl TryFrom<String> for DurationSetting {
     }
 }
 
-/// The schedule of the backups that this manager writes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackupSchedule {
-    /// The interval between two backups.
-    pub every: Duration,
-    /// The directory of the backup files.
-    pub directory: PathBuf,
-    /// The file that contains the passphrase.
-    pub passphrase_file: PathBuf,
-    /// How many backups are kept.
-    pub keep: usize,
-}
-
 /// The validated settings of a daemon.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
@@ -310,10 +295,21 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Returns the validator for this node's policy, which also refuses mounts of the daemon's own directories.
-    pub(super) fn guard(&self) -> NodePolicy {
-        let private = [&self.state_dir, &self.run_dir].map(PathBuf::clone);
-        NodePolicy::new(self.policy.clone(), &private, &self.socket)
+    /// Returns the settings that the node's components use.
+    pub(super) fn for_node(&self) -> node::Settings {
+        node::Settings {
+            state_dir: self.state_dir.clone(),
+            run_dir: self.run_dir.clone(),
+            socket: self.socket.clone(),
+            engine: self.engine.clone(),
+            dns_port: self.dns_port,
+            upstream_dns: self.upstream_dns.clone(),
+            guarded: self.guarded.clone(),
+            api_port: self.api_port,
+            policy: self.policy.clone(),
+            format_hold: self.format_hold,
+            backup: self.backup.clone(),
+        }
     }
 }
 

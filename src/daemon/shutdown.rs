@@ -7,20 +7,12 @@ use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::env::Env;
+use crate::node::ShutdownKind;
 
 /// A directory that exists only if systemd is the init process (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";
 /// How long `systemctl` may take to report the system state.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Whether only the daemon stops, or the whole host shuts down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ShutdownKind {
-    /// The host and its containers keep running.
-    DaemonOnly,
-    /// The host is shutting down or restarting, which stops its containers.
-    WholeHost,
-}
 
 /// Waits for the signal that stops the daemon.
 ///

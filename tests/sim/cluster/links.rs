@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use swarm::ca::StateDirectory;
-use swarm::daemon::manager_services::ManagerServices;
 use swarm::domain::node::Role;
 use swarm::domain::{ClusterId, NodeId, RaftId};
 use swarm::env::{Env, Scope};
 use swarm::identity::{CallerRequirement, NodeIdentity};
 use swarm::leader::{LeaseError, LeaseRpc, LeaseTransport};
+use swarm::node::manager_services::ManagerServices;
 use swarm::raft::{PeerError, RaftPeer, Store};
 use swarm::transport::{
     AgentSessionStreams, ClusterDirectory as _, LinkError, ManagerLink, MembershipStatus, Tunnel,

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use swarm::agent::{self, OverlayDriver};
-use swarm::daemon::manager_services::{self, ManagerLinks, ManagerServices};
 use swarm::domain::cluster::timing::Timing;
 use swarm::domain::node::Role;
 use swarm::domain::{NodeId, RaftId, SpecPolicy};
 use swarm::env::{Env, Faults, Scope};
+use swarm::node::manager_services::{self, ManagerLinks, ManagerServices};
 use swarm::raft::{self, CompactionPolicy, Handle};
 use tokio::runtime::{Builder, RngSeed, Runtime};
 

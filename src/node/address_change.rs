@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::address::{self, AdvertisedInterface};
 use super::manager::StartMode;
-use super::node::{NodeHandle, RunningNode};
+use super::membership::{NodeHandle, RunningNode};
 use super::worker::RunningWorker;
 use crate::api::ControlError;
 use crate::domain::NodeId;

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::keyring::UnlockError;
 use super::manager::StartMode;
-use super::node::{NodeHandle, internal, leave_result};
+use super::membership::{NodeHandle, internal, leave_result};
 use super::record::MembershipRecord;
 use super::worker::RunningWorker;
 use crate::api::{ControlError, LeaveMode, LocalNodeState};

@@ -68,7 +68,7 @@ impl BackupTimeSlots {
 /// Returns the warning about missing backups, with advice; `None` if backups are up to date. The warning appears after
 /// two missed backups in a row, since a disk may be busy once. It appears at once if the very first backup fails, because
 /// the settings are then probably wrong.
-pub(in crate::daemon) fn overdue(backups: &BackupStatus, now: Timestamp) -> Option<String> {
+pub(in crate::node) fn overdue(backups: &BackupStatus, now: Timestamp) -> Option<String> {
     let BackupStatus { directory, every, since, last, failure, .. } = backups;
     let is_late = now.since(last.unwrap_or(*since)) > *every * 2;
     let is_none = last.is_none() && failure.is_some();

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::node::NodeHandle;
+use super::membership::NodeHandle;
 use crate::domain::node::ReportedAlarm;
 use crate::env::Machine;
 use crate::health::{self, DataDisk, HealthInputs};
@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const CHECKS_PER_TEXT_REFRESH: u64 = 20;
 
 /// Reports this node's alarms for as long as the daemon runs.
-pub(super) async fn report(node: NodeHandle) {
+pub(crate) async fn report(node: NodeHandle) {
     let clock = &node.inner.env.clock;
     let mut reported: Vec<ReportedAlarm> = Vec::new();
     for check in 0.. {
@@ -40,7 +40,7 @@ pub(super) async fn report(node: NodeHandle) {
 
 /// Measures free disk space for as long as the daemon runs. It is separate from the reports, because the engine or a file
 /// system may hang.
-pub(super) async fn measure_disks(node: NodeHandle) {
+pub(crate) async fn measure_disks(node: NodeHandle) {
     let inner = &node.inner;
     let mut engine_root = None;
     loop {

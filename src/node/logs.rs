@@ -17,13 +17,13 @@ const QUEUE_CAPACITY: usize = 256;
 
 /// Streams task logs from this manager's dispatcher, while the node has one.
 #[derive(Debug)]
-pub(super) struct DispatcherLogSource {
+pub(crate) struct DispatcherLogSource {
     dispatcher: watch::Receiver<Option<Dispatcher>>,
     scope: Scope,
 }
 
 impl DispatcherLogSource {
-    pub(super) fn new(dispatcher: watch::Receiver<Option<Dispatcher>>, scope: &Scope) -> Arc<Self> {
+    pub(crate) fn new(dispatcher: watch::Receiver<Option<Dispatcher>>, scope: &Scope) -> Arc<Self> {
         Arc::new(Self { dispatcher, scope: scope.child("logs") })
     }
 }

@@ -170,7 +170,7 @@ async fn certificates_are_issued_and_renewed_and_failures_are_reported() {
     let mut old = fixtures::secret(1);
     let labels = [(CERTIFICATE, "acme"), (ACME_SERVER, "https://another.test")];
     old.spec.labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    old.data = Sensitive::new(include_bytes!("../../domain/certificate/shop.pem"));
+    old.data = Sensitive::new(include_bytes!("../domain/certificate/shop.pem"));
     let former = old.id;
     store.propose(None, vec![create(old)], TEST_TIMEOUT).await.unwrap();
     scope.spawn("certificates", manage_certificates(acme_client));

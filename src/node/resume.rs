@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::keyring::StoredKeys;
 use super::manager::StartMode;
-use super::node::{NodeHandle, RETRY_DELAY, RunningNode};
+use super::membership::{NodeHandle, RETRY_DELAY, RunningNode};
 use super::record::MembershipRecord;
 use crate::api::{LocalNodeState, LocalState};
 use crate::domain::node::Role;
@@ -17,7 +17,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 impl NodeHandle {
     /// Starts the node from its record. If that fails, keeps retrying in the background.
-    pub(super) async fn resume(&self) {
+    pub(crate) async fn resume(&self) {
         let mut slot = self.inner.running.lock().await;
         let resumed = match MembershipRecord::load(&self.inner.settings.state_dir) {
             Ok(Some(record)) => self.start_from_record(record).await,

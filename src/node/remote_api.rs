@@ -40,12 +40,12 @@ struct OpenPort {
 }
 
 /// The async task that opens, serves and closes the remote API port.
-pub(super) struct RemoteApiPort {
-    pub(super) port: u16,
-    pub(super) stores: watch::Receiver<Option<Store>>,
-    pub(super) api: RemoteApi,
-    pub(super) env: Env,
-    pub(super) scope: Scope,
+pub(crate) struct RemoteApiPort {
+    pub(crate) port: u16,
+    pub(crate) stores: watch::Receiver<Option<Store>>,
+    pub(crate) api: RemoteApi,
+    pub(crate) env: Env,
+    pub(crate) scope: Scope,
 }
 
 fn desired_spec(view: &View, now: Timestamp) -> Option<PortSpec> {
@@ -70,7 +70,7 @@ fn desired_spec(view: &View, now: Timestamp) -> Option<PortSpec> {
 
 impl RemoteApiPort {
     /// Opens and closes the port as accounts are added and removed.
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut open = None;
         let mut is_logged = false;
         loop {

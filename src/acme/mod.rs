@@ -38,7 +38,7 @@ const RENEWAL_INFO_INTERVAL_BOUNDS: (Duration, Duration) =
     (Duration::from_secs(3600), Duration::from_secs(24 * 3600));
 
 /// Starts the async task that manages certificates. It is active while this manager is the leader.
-pub(super) fn start(env: &Env, store: &Store, leases: LeaseTable, scope: &Scope) {
+pub(crate) fn start(env: &Env, store: &Store, leases: LeaseTable, scope: &Scope) {
     let clock = Arc::clone(&env.clock);
     let acme_client = AcmeClient {
         env: env.clone(),

@@ -18,7 +18,7 @@ use std::time::Duration;
 use nix::fcntl::{Flock, FlockArg};
 use tokio::net::{UnixListener, UnixStream};
 
-use super::node::NodeHandle;
+use super::membership::NodeHandle;
 use crate::agent;
 use crate::api::RemoteApi;
 use crate::domain::access::AccessRole;
@@ -31,10 +31,10 @@ use crate::raft::Store;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Serves the API sockets that are mounted into containers on this node.
-pub(super) struct ContainerSockets {
-    pub(super) node: NodeHandle,
-    pub(super) api: RemoteApi,
-    pub(super) scope: Scope,
+pub(crate) struct ContainerSockets {
+    pub(crate) node: NodeHandle,
+    pub(crate) api: RemoteApi,
+    pub(crate) scope: Scope,
 }
 
 /// Returns the path of the daemon's socket to which a container socket is relayed.
@@ -44,7 +44,7 @@ fn daemon_socket_path(socket: &Path) -> PathBuf {
 
 impl ContainerSockets {
     /// Opens the socket of each role as soon as a service needs it.
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         let clock = Arc::clone(&self.node.inner.env.clock);
         let (mut stores, mut dispatchers) = (self.node.store(), self.node.dispatcher());
         let mut parts = self.node.inner.parts.subscribe();

@@ -19,9 +19,8 @@ use super::manager::{RunningManager, StartMode};
 use super::record::MembershipRecord;
 use super::resume::is_transient;
 use super::settings::Settings;
-use super::shutdown::ShutdownKind;
 use super::vitals::HealthSources;
-use super::worker::{self, RunningWorker};
+use super::worker::{self, RunningWorker, ShutdownKind};
 use crate::api::{ControlError, LeaveMode, LocalNodeState, LocalState};
 use crate::dispatcher::Dispatcher;
 use crate::domain::node::Role;
@@ -37,7 +36,7 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The handle to this node's membership. Clones share the same state.
 #[derive(Clone, Debug)]
-pub(super) struct NodeHandle {
+pub(crate) struct NodeHandle {
     pub(super) inner: Arc<Inner>,
 }
 
@@ -89,7 +88,7 @@ impl RunningNode {
 }
 
 /// Creates a node without a membership; [`NodeHandle::resume`] then starts the components that its record requires.
-pub(super) fn start(settings: Settings, env: Env, scope: &Scope) -> NodeHandle {
+pub(crate) fn start(settings: Settings, env: Env, scope: &Scope) -> NodeHandle {
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let local = LocalState {
         hostname: hostname.trim().to_owned(),
@@ -114,12 +113,12 @@ pub(super) fn start(settings: Settings, env: Env, scope: &Scope) -> NodeHandle {
 
 impl NodeHandle {
     /// The replicated state, while this node is a manager.
-    pub(super) fn store(&self) -> watch::Receiver<Option<Store>> {
+    pub(crate) fn store(&self) -> watch::Receiver<Option<Store>> {
         self.inner.store.subscribe()
     }
 
     /// The service for agents' sessions, while this node is a manager.
-    pub(super) fn dispatcher(&self) -> watch::Receiver<Option<Dispatcher>> {
+    pub(crate) fn dispatcher(&self) -> watch::Receiver<Option<Dispatcher>> {
         self.inner.dispatcher.subscribe()
     }
 
@@ -406,7 +405,7 @@ impl NodeHandle {
     }
 
     /// Stops the node's async tasks; containers keep running. If the host is shutting down, the managers are notified.
-    pub(super) async fn stop(&self, host: ShutdownKind) {
+    pub(crate) async fn stop(&self, host: ShutdownKind) {
         let running = self.inner.running.lock().await.take();
         if let Some(mut running) = running {
             self.stop_manager(&mut running).await;

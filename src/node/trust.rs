@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
-use super::node::{NodeHandle, RunningNode};
+use super::membership::{NodeHandle, RunningNode};
 use crate::domain::Cluster;
 use crate::domain::NodeId;
 use crate::domain::node::Role;

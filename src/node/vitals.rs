@@ -2,7 +2,7 @@
 //! engine, so the node can respond while those hang.
 
 use super::backups::overdue;
-use super::node::NodeHandle;
+use super::membership::NodeHandle;
 use crate::agent;
 use crate::api::NodeDiagnostics;
 use crate::health::{CertificateValidity, DataDisk, LocalStatus, LogDiskSpace};

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 
 use super::record::MembershipRecord;
 use super::settings::Settings;
-use super::shutdown::ShutdownKind;
 use crate::agent::{self, LeaveKind};
 use crate::api::LeaveMode;
 use crate::dns;
@@ -37,6 +36,15 @@ pub(super) struct RunningWorker {
     overlay: overlay::Handle,
     scope: Scope,
     run_dir: PathBuf,
+}
+
+/// Whether only the daemon stops, or the whole host shuts down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ShutdownKind {
+    /// The host and its containers keep running.
+    DaemonOnly,
+    /// The host is shutting down or restarting, which stops its containers.
+    WholeHost,
 }
 
 /// The dependencies and settings that a worker is started with.

@@ -35,7 +35,7 @@ const BACK_OFF: ExponentialBackoff =
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Starts the async tasks that evaluate alerts and send notifications. They run while the manager does.
-pub(super) fn start(env: &Env, store: &Store, dispatcher: &Dispatcher, scope: &Scope) {
+pub(crate) fn start(env: &Env, store: &Store, dispatcher: &Dispatcher, scope: &Scope) {
     scope.spawn("alerts", evaluate_alerts(env.clone(), store.clone(), dispatcher.clone()));
     scope.spawn("webhooks", send_notifications(env.clone(), store.clone()));
 }

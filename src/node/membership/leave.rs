@@ -2,10 +2,10 @@
 
 use super::{Inner, NodeHandle, RunningNode, internal};
 use crate::api::{ControlError, LeaveMode};
-use crate::daemon::manager::{self};
-use crate::daemon::record::MembershipRecord;
-use crate::daemon::worker::{self};
 use crate::domain::NodeId;
+use crate::node::manager;
+use crate::node::record::MembershipRecord;
+use crate::node::worker;
 use crate::runtime::spec;
 
 impl NodeHandle {
@@ -25,7 +25,7 @@ impl NodeHandle {
     }
 
     /// Leaves the cluster: stops the node and removes its tasks and files from this host.
-    pub(in crate::daemon) async fn leave_cluster(
+    pub(in crate::node) async fn leave_cluster(
         &self,
         running: RunningNode,
         leave: LeaveMode,
@@ -38,7 +38,7 @@ impl NodeHandle {
     }
 
     /// Leaves the cluster although no component of the node is running. The record identifies the containers to remove.
-    pub(in crate::daemon) async fn leave_cluster_while_stopped(&self) -> Result<(), ControlError> {
+    pub(in crate::node) async fn leave_cluster_while_stopped(&self) -> Result<(), ControlError> {
         let Inner { env, settings, scope, keyring, .. } = &*self.inner;
         let record = MembershipRecord::load(&settings.state_dir).ok().flatten().map(|it| it.node);
         // If the record cannot be read, the certificate names the node that the containers belong to.
@@ -61,7 +61,7 @@ impl NodeHandle {
     }
 
     /// Removes the files of this node's membership.
-    pub(in crate::daemon) fn remove_membership_files(&self) {
+    pub(in crate::node) fn remove_membership_files(&self) {
         let state_dir = &self.inner.settings.state_dir;
         let marked = match MembershipRecord::load(state_dir) {
             Ok(Some(record)) => MembershipRecord { is_remnant: true, ..record }.save(state_dir),
@@ -91,7 +91,7 @@ impl NodeHandle {
 
 /// Returns the result of leaving a cluster: an error that lists any containers that could not be removed, since nothing
 /// manages them any more.
-pub(in crate::daemon) fn leave_result(node: NodeId, left: &[String]) -> Result<(), ControlError> {
+pub(in crate::node) fn leave_result(node: NodeId, left: &[String]) -> Result<(), ControlError> {
     if left.is_empty() {
         return Ok(());
     }

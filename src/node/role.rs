@@ -2,7 +2,7 @@
 
 use super::group::RaftMembershipClient;
 use super::manager::{self, ManagerDeps, RunningManager, StartMode};
-use super::node::{Inner, NodeHandle, RunningNode};
+use super::membership::{Inner, NodeHandle, RunningNode};
 use super::record::MembershipRecord;
 use crate::domain::node::Role;
 use crate::domain::{Autolock, RaftId};

@@ -5,7 +5,7 @@ use instant_acme::{Order, Problem};
 use crate::raft::ProposeError;
 
 /// The reason why an order produced no certificate.
-pub(in crate::daemon::certificates) enum AcmeError {
+pub(in crate::acme) enum AcmeError {
     /// A change could not be committed: another manager leads, or there is no quorum. The leader resumes the order later.
     State(ProposeError),
     /// The CA rejected the request or is unreachable.
@@ -66,7 +66,7 @@ pub(super) fn describe_problem(problem: &Problem) -> String {
 }
 
 /// Whether an ACME error is transient, so that the same request may succeed later.
-pub(in crate::daemon::certificates) fn is_transient(problem: &Problem) -> bool {
+pub(in crate::acme) fn is_transient(problem: &Problem) -> bool {
     let kind = problem.r#type.as_deref().and_then(|it| it.rsplit(':').next());
     matches!(kind, Some("badNonce" | "rateLimited" | "serverInternal"))
 }

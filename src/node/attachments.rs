@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
-use super::node::NodeHandle;
+use super::membership::NodeHandle;
 use crate::api::ControlError;
 use crate::dispatcher::AttachError;
 use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
@@ -48,7 +48,9 @@ impl NodeHandle {
                 Ok(Ok(reply)) => {
                     let addresses =
                         reply.into_inner().places.into_iter().map(AttachmentAddress::try_from);
-                    return addresses.collect::<Result<_, _>>().map_err(super::node::internal);
+                    return addresses
+                        .collect::<Result<_, _>>()
+                        .map_err(super::membership::internal);
                 }
                 Ok(Err(status)) => status,
                 Err(elapsed) => Status::unavailable(elapsed.to_string()),

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
-use super::node::NodeHandle;
+use super::membership::NodeHandle;
 use crate::domain::access::AccessRole;
 use crate::transport::{MAX_MESSAGE, TUNNEL_QUEUE_CAPACITY, TrafficClass, Tunnel};
 use crate::wire::node::lines_client::LinesClient;

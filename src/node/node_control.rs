@@ -12,7 +12,7 @@ use super::address;
 use super::bootstrap::{self, Bootstrap};
 use super::group::RaftMembershipClient;
 use super::manager::{self, StartMode};
-use super::node::{Inner, NodeHandle, RunningNode, internal};
+use super::membership::{Inner, NodeHandle, RunningNode, internal};
 use super::record::MembershipRecord;
 use crate::api::{
     ApiControl, ClientCertificate, ControlError, InitRequest, JoinRequest, JoinTokens, LeaveMode,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::address;
 use super::manager::StartMode;
-use super::node::NodeHandle;
+use super::membership::NodeHandle;
 use super::record::MembershipRecord;
 use super::worker::RunningWorker;
 use crate::api::{ControlError, JoinRequest};

@@ -9,13 +9,13 @@ use anyhow::Context as _;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::alerts;
 use super::backups::BackupScheduler;
-use super::certificates;
 use super::keyring::Keyring;
 use super::manager_services::{self, ManagerServices};
 use super::record::MembershipRecord;
 use super::settings::BackupSchedule;
+use crate::acme;
+use crate::alerts;
 use crate::api::LocalState;
 use crate::ca;
 use crate::dispatcher::Dispatcher;
@@ -180,7 +180,7 @@ impl RunningManager {
         let ManagerServices { dispatcher, leases } =
             manager_services::start(&env, record.node, &raft, links, scope);
         alerts::start(&env, &store, &dispatcher, scope);
-        certificates::start(&env, &store, leases.clone(), scope);
+        acme::start(&env, &store, leases.clone(), scope);
         if let Some(schedule) = parts.backup.clone() {
             let (env, store, scope) = (env.clone(), store.clone(), scope.clone());
             let local = parts.local.clone();

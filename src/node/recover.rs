@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::address;
 use super::manager::{RecoveryInitialState, StartMode};
-use super::node::{Inner, NodeHandle, RunningNode, internal};
+use super::membership::{Inner, NodeHandle, RunningNode, internal};
 use super::record::MembershipRecord;
 use super::resume::is_transient;
 use super::worker::RunningWorker;

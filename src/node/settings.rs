@@ -1,0 +1,61 @@
+//! The settings that a node's components use. `daemon` reads and validates them.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::agent::NodePolicy;
+use crate::domain::SpecPolicy;
+use crate::domain::network::rule::ProtectedDestinations;
+
+/// The TCP port between nodes (IANA: "docker swarm").
+pub(crate) const NODE_PORT: u16 = 2377;
+
+/// The schedule of the backups that this manager writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupSchedule {
+    /// The interval between two backups.
+    pub every: Duration,
+    /// The directory of the backup files.
+    pub directory: PathBuf,
+    /// The file that contains the passphrase.
+    pub passphrase_file: PathBuf,
+    /// How many backups are kept.
+    pub keep: usize,
+}
+
+/// The settings of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    /// The directory of the node's identity, Raft log and assignment journal.
+    pub(crate) state_dir: PathBuf,
+    /// The directory of sockets and of running tasks' files.
+    pub(crate) run_dir: PathBuf,
+    /// The path of the API's socket.
+    pub(crate) socket: PathBuf,
+    /// The path of the Docker Engine's socket.
+    pub(crate) engine: PathBuf,
+    /// The port of the DNS server.
+    pub(crate) dns_port: u16,
+    /// The name servers for names outside the cluster; those of the host's resolv.conf if absent.
+    pub(crate) upstream_dns: Option<Vec<SocketAddr>>,
+    /// The destinations that tasks can reach only if a network policy rule allows them explicitly.
+    pub(crate) guarded: ProtectedDestinations,
+    /// The port of the remote API; 0 if it is disabled.
+    pub(crate) api_port: u16,
+    /// The privileged options that this node permits services to use.
+    pub(crate) policy: SpecPolicy,
+    /// How long all managers must support a newer data format before this node, as the leader,
+    /// switches to it.
+    pub(crate) format_hold: Duration,
+    /// The schedule of the backups that this node writes while it is a manager.
+    pub(crate) backup: Option<BackupSchedule>,
+}
+
+impl Settings {
+    /// Returns the validator for this node's policy, which also refuses mounts of the daemon's own directories.
+    pub(super) fn guard(&self) -> NodePolicy {
+        let private = [&self.state_dir, &self.run_dir].map(PathBuf::clone);
+        NodePolicy::new(self.policy.clone(), &private, &self.socket)
+    }
+}
