@@ -4,47 +4,44 @@
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use serde_json::{Value, json};
 
 use super::context::{Ctx, json};
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::node_control::BackupStatus;
+use crate::api_types::cluster_backups::{
+    BackupFileResponse, BackupFileSummary, BackupSchedule, BackupsResponse,
+};
 use crate::app::backups::{self, BackupFile};
 use crate::domain::Timestamp;
 
 /// `GET /x/v1/backups`: the state of scheduled backups, and the files with their summaries.
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
-    let (schedule, files) = backups::scheduled(&ctx.app, &req.by.caller).await?;
-    let mut response = status_json(&schedule);
-    response["Files"] = files.into_iter().map(file).collect();
-    Ok(json(StatusCode::OK, &response))
+    let (status, files) = backups::scheduled(&ctx.app, &req.by.caller).await?;
+    let files = files.into_iter().map(file).collect();
+    Ok(json(StatusCode::OK, &BackupsResponse { schedule: schedule(&status), files }))
 }
 
 /// The state of scheduled backups, without the files.
-pub(super) fn status_json(backups: &BackupStatus) -> Value {
+pub(super) fn schedule(backups: &BackupStatus) -> BackupSchedule {
     let time = |at: &Timestamp| at.to_string();
-    json!({
-        "Directory": backups.directory.display().to_string(),
-        "Last": backups.last.as_ref().map(time),
-        "Next": backups.next.as_ref().map(time),
-        "Failed": backups.failure.as_ref().map(|(at, _)| time(at)),
-        "Error": backups.failure.as_ref().map_or("", |(_, why)| why),
-    })
+    BackupSchedule {
+        directory: backups.directory.display().to_string(),
+        last: backups.last.as_ref().map(time),
+        next: backups.next.as_ref().map(time),
+        failed: backups.failure.as_ref().map(|(at, _)| time(at)),
+        error: backups.failure.as_ref().map(|(_, why)| why.clone()).unwrap_or_default(),
+    }
 }
 
-fn file(BackupFile { name, size, summary }: BackupFile) -> Value {
-    match summary {
-        Ok(it) => json!({
-            "Name": name,
-            "Size": size,
-            "Created": it.created.to_string(),
-            "ClusterID": it.cluster.to_string(),
-            "Index": it.index,
-            "Nodes": it.nodes,
-            "Services": it.services,
-            "Error": "",
-        }),
-        Err(error) => json!({"Name": name, "Size": size, "Error": error}),
-    }
+fn file(BackupFile { name, size, summary }: BackupFile) -> BackupFileResponse {
+    let error = summary.as_ref().err().cloned().unwrap_or_default();
+    let summary = summary.ok().map(|it| BackupFileSummary {
+        created: it.created.to_string(),
+        cluster: it.cluster.to_string(),
+        index: it.index,
+        nodes: it.nodes,
+        services: it.services,
+    });
+    BackupFileResponse { name, size, summary, error }
 }

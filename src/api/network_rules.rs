@@ -6,12 +6,15 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde_json::{Value, json};
 
 use super::context::Ctx;
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::schemas;
+use crate::api_types::network_rules::{
+    AddRuleRequest, ApiRule, DeniedConnection, DeniedConnectionsResponse, PolicyTestResponse,
+    RulesResponse,
+};
 use crate::app::network_rules;
 use crate::domain::Service;
 use crate::domain::network::rule::{NetworkRule, RulePeer, parse_destination};
@@ -25,12 +28,16 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
         let rules = read.view.rules_of(service).into_iter();
         let shown = rules.map(|rule| {
             let source = if service.rules.contains(&rule) { "command" } else { "stack file" };
-            json!({ "Service": service.name, "Rule": rule.to_string(), "Source": source })
+            ApiRule {
+                service: service.name.clone(),
+                rule: rule.to_string(),
+                source: source.to_owned(),
+            }
         });
         shown.collect::<Vec<_>>()
     };
-    let rules: Vec<Value> = read.view.user_services().flat_map(of).collect();
-    Ok(read.json(&json!({ "Rules": rules })))
+    let rules = read.view.user_services().flat_map(of).collect();
+    Ok(read.json(&RulesResponse { rules }))
 }
 
 /// `GET /x/v1/network/test?from=web&to=db:5432`: checks whether the network policy allows a connection, and gives the
@@ -42,7 +49,7 @@ pub(super) async fn test(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     let (to, port) = parse_destination(part("to")).map_err(Error::bad_request)?;
     let verdict = read.view.check_connection((&from, &to), port, &ctx.deps.guarded);
     let verdict = verdict.map_err(Error::bad_request)?;
-    Ok(read.json(&json!({ "Permitted": verdict.is_permitted, "Reason": verdict.reason })))
+    Ok(read.json(&PolicyTestResponse { permitted: verdict.is_permitted, reason: verdict.reason }))
 }
 
 /// `GET /x/v1/network/refused`: lists the traffic that the nodes have denied in the last hour.
@@ -52,11 +59,14 @@ pub(super) async fn refused(State(ctx): State<Ctx>, req: ApiRequest) -> Result<R
     let mut all = Vec::new();
     for reading in ctx.deps.usage.usage(&query).await {
         let node = read.view.node(reading.node).map(|node| name_of(node)).unwrap_or_default();
-        all.extend(reading.refused.iter().map(
-            |((from, to), count)| json!({ "From": from, "To": to, "Packets": count, "Node": node }),
-        ));
+        all.extend(reading.refused.iter().map(|((from, to), count)| DeniedConnection {
+            from: from.clone(),
+            to: to.clone(),
+            packets: *count,
+            node: node.clone(),
+        }));
     }
-    Ok(read.json(&json!({ "Refused": all })))
+    Ok(read.json(&DeniedConnectionsResponse { refused: all }))
 }
 
 /// `POST /x/v1/services/{id}/rules`: adds a rule to the service that owns it, replacing a rule with the opposite verdict.
@@ -67,7 +77,9 @@ pub(super) async fn add(
     body: Bytes,
 ) -> Result<Response, Error> {
     let body = extract::json(&body, schemas::NETWORK_RULE)?;
-    let rule = read_rule(body.get("Rule").and_then(Value::as_str).unwrap_or_default())?;
+    // A body without a rule is rejected like an empty rule, whose error message explains the syntax.
+    let request: AddRuleRequest = extract::typed(body).unwrap_or_default();
+    let rule = read_rule(&request.rule)?;
     network_rules::add(&ctx.app, &req.by, &text, rule).await?;
     Ok(StatusCode::OK.into_response())
 }

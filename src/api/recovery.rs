@@ -5,21 +5,19 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, header};
-use serde_json::{Value, json};
 
 use super::context::{Ctx, json};
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::node_control::{NodeAddresses, RecoverRequest, Recovery, RestoreRequest, RunMode};
 use super::swarm::availability;
+use crate::api_types::cluster_backups::{PASSPHRASE_HEADER, RecoverResponse, RemovedManager};
 use crate::app::backups;
 use crate::domain::secret::Sensitive;
 use crate::domain::text::base64;
 
 /// The largest backup that is accepted, in bytes: the state itself is kept below 50 MB.
 pub(super) const ARCHIVE_BYTES_MAX: usize = 256 << 20;
-/// The header with the base64-encoded passphrase of a backup.
-pub(super) const PASSPHRASE_HEADER: &str = "x-swarm-passphrase";
 
 /// `POST /x/v1/backup`: returns the state as one encrypted file.
 pub(super) async fn backup(
@@ -46,7 +44,7 @@ pub(super) async fn restore(
     let request =
         RestoreRequest { archive, passphrase, addresses: node_addresses(&req), availability };
     let node = ctx.deps.control.restore(request).await?;
-    Ok(json(StatusCode::OK, &Value::String(node.to_string())))
+    Ok(json(StatusCode::OK, &node.to_string()))
 }
 
 /// `POST /x/v1/recover`: makes this manager the only one of its cluster. With `dry-run`, only the
@@ -55,7 +53,7 @@ pub(super) async fn recover(State(ctx): State<Ctx>, req: ApiRequest) -> Result<R
     let run = if req.params.flag("dry-run") { RunMode::Dry } else { RunMode::Real };
     let request = RecoverRequest { addresses: node_addresses(&req), run };
     let recovery = ctx.deps.control.recover(request).await?;
-    Ok(json(StatusCode::OK, &recovery_json(&recovery)))
+    Ok(json(StatusCode::OK, &recover_response(&recovery)))
 }
 
 /// `POST /x/v1/meet?manager=ADDR,…`: gives this node the new addresses of managers that it cannot reach.
@@ -86,24 +84,23 @@ fn passphrase(headers: &HeaderMap) -> Result<Sensitive, Error> {
     Ok(Sensitive::new(&bytes))
 }
 
-fn recovery_json(it: &Recovery) -> Value {
-    let removed: Vec<Value> = it
+fn recover_response(it: &Recovery) -> RecoverResponse {
+    let removed = it
         .removed
         .iter()
-        .map(|(id, hostname)| json!({"ID": id.to_string(), "Hostname": hostname}))
-        .collect();
-    json!({
-        "NodeID": it.node.to_string(),
-        "Addr": it.addr.to_string(),
-        "Epoch": it.epoch,
-        "Term": it.term,
-        "LastTerm": it.last.term,
-        "LastIndex": it.last.index,
-        "CommittedIndex": it.committed,
-        "LastChange": it.newest.to_string(),
-        "RemovedManagers": removed,
-        "Nodes": it.nodes,
-        "Services": it.services,
-        "Tasks": it.tasks,
-    })
+        .map(|(id, hostname)| RemovedManager { id: id.to_string(), hostname: hostname.clone() });
+    RecoverResponse {
+        node: it.node.to_string(),
+        addr: it.addr.to_string(),
+        epoch: it.epoch,
+        term: it.term,
+        last_term: it.last.term,
+        last_index: it.last.index,
+        committed_index: it.committed,
+        last_change: it.newest.to_string(),
+        removed_managers: removed.collect(),
+        nodes: it.nodes,
+        services: it.services,
+        tasks: it.tasks,
+    }
 }

@@ -89,7 +89,7 @@ pub(super) async fn status(State(ctx): State<Ctx>) -> Response {
         "Well": report.is_healthy,
         "Verdict": report.verdict,
         "Raft": store.as_ref().map(raft),
-        "Backups": state.backups.as_ref().map(super::backups::status_json),
+        "Backups": state.backups.as_ref().map(super::backups::schedule),
         "Cluster": report.cluster.as_ref().map(|summary| cluster(&check, summary, store.as_ref())),
         "Upgrade": report.upgrade.as_ref().map(upgrade),
         "Alarms": check.raised.iter().map(alarm).collect::<Vec<_>>(),

@@ -1,1 +1,168 @@
-//! TODO
+//! The bodies of the routes below `/x/v1/users` and `/x/v1/providers`. Times are in RFC 3339 format.
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::access::{ClaimGrant, KeyKind, RoleGrant};
+
+/// An account in the response to `GET /x/v1/users`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct AccountResponse {
+    pub(crate) name: String,
+    /// Whether this is a service account rather than a person's.
+    pub(crate) program: bool,
+    pub(crate) disabled: bool,
+    pub(crate) grants: Vec<RoleGrant>,
+    pub(crate) keys: Vec<KeyResponse>,
+}
+
+/// An account's token or client certificate, without its secret.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct KeyResponse {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) kind: KeyKind,
+    pub(crate) from: String,
+    pub(crate) until: String,
+    /// Whether the key has expired.
+    pub(crate) ended: bool,
+}
+
+/// The body of `POST /x/v1/users`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(crate) struct CreateAccountRequest {
+    #[serde(default)]
+    pub(crate) name: String,
+    #[serde(default)]
+    pub(crate) program: bool,
+}
+
+/// The response to `POST /x/v1/users`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CreatedAccount {
+    pub(crate) name: String,
+}
+
+/// The body of `POST /x/v1/users/{name}/update`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(crate) struct UpdateAccountRequest {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) disabled: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) grant: Option<RoleGrant>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) revoke: Option<RoleGrant>,
+}
+
+/// The body of `POST /x/v1/users/{name}/keys`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(crate) struct IssueKeyRequest {
+    pub(crate) kind: KeyKind,
+    /// The lifetime of the key; `None` for the default.
+    pub(crate) seconds: Option<u64>,
+    /// A host name or address that clients will use to connect to the managers.
+    pub(crate) address: Option<String>,
+}
+
+/// The response to `POST /x/v1/users/{name}/keys`. It is the only response that contains the key's secret.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct IssuedCredential {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    /// The token; empty if the key is a certificate.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) token: String,
+    /// The client certificate in PEM format; empty if the key is a token.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) certificate: String,
+    /// The certificate's private key in PEM format; empty if the key is a token.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) key: String,
+    pub(crate) until: String,
+    #[serde(flatten)]
+    pub(crate) connection: ConnectionDetails,
+}
+
+/// The settings that a client needs to connect to the remote API.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ConnectionDetails {
+    /// The CA certificate that clients must trust, in PEM format.
+    pub(crate) root: String,
+    /// The IP addresses of the managers.
+    pub(crate) managers: Vec<String>,
+    /// The port of the remote API; 0 if it is disabled.
+    pub(crate) port: u16,
+}
+
+/// The response to `GET /x/v1/users/{name}/may`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct AuthorizationResponse {
+    pub(crate) may: bool,
+    /// Why the request would be denied; empty if it is allowed.
+    pub(crate) reason: String,
+}
+
+/// An identity provider in the response to `GET /x/v1/providers`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ProviderResponse {
+    pub(crate) name: String,
+    pub(crate) issuer: String,
+    pub(crate) audience: String,
+    /// The OIDC client ID.
+    pub(crate) client: String,
+    pub(crate) grants: Vec<ClaimGrant>,
+}
+
+/// The body of `POST /x/v1/providers`.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(crate) struct CreateProviderRequest {
+    #[serde(default)]
+    pub(crate) name: String,
+    #[serde(default)]
+    pub(crate) issuer: String,
+    #[serde(default)]
+    pub(crate) audience: String,
+    /// The OIDC client ID.
+    #[serde(default)]
+    pub(crate) client: String,
+    /// The OIDC client secret.
+    #[serde(default)]
+    pub(crate) secret: String,
+    /// A host name or address that clients will use to connect to the managers.
+    pub(crate) address: Option<String>,
+}
+
+/// The response to `POST /x/v1/providers`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CreatedProvider {
+    pub(crate) name: String,
+    #[serde(flatten)]
+    pub(crate) connection: ConnectionDetails,
+}
+
+/// The body of `POST /x/v1/providers/{name}/update`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(crate) struct UpdateProviderRequest {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) audience: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) client: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) secret: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) grant: Option<ClaimGrant>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) revoke: Option<ClaimGrant>,
+}

@@ -1,1 +1,49 @@
-//! TODO
+//! The bodies of the routes below `/x/v1/audit`. The body of `/x/v1/audit/limits` is the domain's `AuditLimits`.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::domain::access::audit::AuditEvent;
+
+/// An audit record in the response to `GET /x/v1/audit`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct AuditRecordResponse {
+    /// The sequence number, starting at 1.
+    pub(crate) number: u64,
+    /// The time of the record, in RFC 3339 format.
+    pub(crate) at: String,
+    #[serde(flatten)]
+    pub(crate) event: AuditEvent,
+    /// The fields that a newer daemon has added, so that an export of the log is complete.
+    #[serde(flatten)]
+    pub(crate) unknown_fields: Map<String, Value>,
+}
+
+/// The result for one manager in the response to `GET /x/v1/audit/verify`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged, rename_all_fields = "PascalCase")]
+pub(crate) enum VerificationResponse {
+    /// The manager has checked its records from `first` to `last`.
+    Checked { manager: String, first: u64, last: u64, flaws: Vec<String> },
+    /// The manager is unreachable, or cannot read its log.
+    Failed { manager: String, error: String },
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn record_keeps_the_fields_of_a_newer_daemon() {
+        let sent = json!({
+            "Number": 7, "At": "2026-01-31T03:00:00Z", "Who": "anna", "From": "socket", "Manager": "a",
+            "Action": "create", "What": "service", "Result": "done", "Reason": "new",
+        });
+        let record: AuditRecordResponse = serde_json::from_value(sent.clone()).unwrap();
+        assert_eq!(record.event.who, "anna");
+        assert_eq!(json!(record), sent);
+    }
+}

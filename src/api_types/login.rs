@@ -1,1 +1,47 @@
-//! TODO
+//! The bodies of `/x/v1/login`, `/x/v1/me` and `/x/v1/token`. The dashboard and CI pipelines call these routes; the client
+//! library does not.
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::access::RoleGrant;
+
+/// An identity provider in the response to `GET /x/v1/login`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LoginProvider {
+    pub(crate) name: String,
+}
+
+/// The body of `POST /x/v1/login`.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(crate) struct LoginRequest {
+    pub(crate) token: String,
+}
+
+/// The response to `POST /x/v1/login`.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LoginResponse {
+    /// The name of the account.
+    pub(crate) name: String,
+    /// The secret that the page must send with its session cookie.
+    pub(crate) page: String,
+}
+
+/// The response to `POST /x/v1/token`.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ExchangedToken {
+    pub(crate) token: String,
+    /// When the token expires, in RFC 3339 format.
+    pub(crate) until: String,
+}
+
+/// The response to `GET /x/v1/me`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CallerResponse {
+    pub(crate) name: String,
+    pub(crate) grants: Vec<RoleGrant>,
+}

@@ -1,1 +1,54 @@
-//! TODO
+//! The bodies of the network policy routes: `/x/v1/network/…` and `/x/v1/services/{id}/rules`.
+
+use serde::{Deserialize, Serialize};
+
+/// The response to `GET /x/v1/network/rules`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RulesResponse {
+    pub(crate) rules: Vec<ApiRule>,
+}
+
+/// A network policy rule and the service that stores it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ApiRule {
+    pub(crate) service: String,
+    pub(crate) rule: String,
+    /// What has set the rule: `command` or `stack file`.
+    pub(crate) source: String,
+}
+
+/// The body of `POST /x/v1/services/{id}/rules`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct AddRuleRequest {
+    pub(crate) rule: String,
+}
+
+/// The response to `GET /x/v1/network/test`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct PolicyTestResponse {
+    pub(crate) permitted: bool,
+    /// The rule or default that decides.
+    pub(crate) reason: String,
+}
+
+/// The response to `GET /x/v1/network/refused`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeniedConnectionsResponse {
+    pub(crate) refused: Vec<DeniedConnection>,
+}
+
+/// The packets between a source and a destination that one node has denied in the last hour.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeniedConnection {
+    pub(crate) from: String,
+    pub(crate) to: String,
+    pub(crate) packets: u64,
+    /// The name of the node.
+    pub(crate) node: String,
+}

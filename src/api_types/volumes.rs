@@ -1,1 +1,247 @@
-//! TODO
+//! The bodies of the routes below `/x/v1/volumes`. Times are in RFC 3339 format.
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::backup::name::BackupKind;
+use crate::domain::volume::data_set::DataSet;
+
+/// A volume in the response to `GET /x/v1/volumes`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ApiVolume {
+    /// The ID of the volume's node.
+    pub(crate) node: String,
+    pub(crate) hostname: String,
+    pub(crate) name: String,
+    /// The service slots whose data the volume holds.
+    pub(crate) services: Vec<String>,
+    pub(crate) last_use: Option<String>,
+    pub(crate) state: String,
+    /// `current`, `standby`, `superseded` or `incomplete`; `None` if the cluster does not track the data.
+    #[serde(default)]
+    pub(crate) standing: Option<String>,
+    /// The service slots that are pinned to the volume's node.
+    #[serde(default)]
+    pub(crate) tied: Vec<String>,
+    /// For a copy that is not current, the point in time that its data reflects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) as_of: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data_set: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) backup: Option<VolumeBackupStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) copy: Option<StandbyCopyStatus>,
+    /// The size on disk in bytes. It is omitted unless it was requested, and `null` if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) size: Option<Option<u64>>,
+}
+
+/// The state of a volume's scheduled backups.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct VolumeBackupStatus {
+    /// The time of the last backup; `None` before the first.
+    pub(crate) last: Option<String>,
+    /// Why the last attempt failed; empty if it succeeded.
+    pub(crate) error: String,
+}
+
+/// The state of a volume's standby copy.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct StandbyCopyStatus {
+    /// The name of the copy's node; `None` if that node was removed.
+    pub(crate) node: Option<String>,
+    /// The interval between two syncs, in seconds.
+    pub(crate) every: u64,
+    /// The point in time that the copy's data reflects; `None` before the first sync.
+    pub(crate) of: Option<String>,
+    /// Why the last sync failed; empty if it succeeded.
+    pub(crate) error: String,
+}
+
+/// A volume in the response to `GET /x/v1/volumes/unused`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct UnusedVolume {
+    /// The ID of the volume's node.
+    pub(crate) node: String,
+    /// The name of the volume's node; `None` if that node was removed.
+    pub(crate) hostname: Option<String>,
+    pub(crate) name: String,
+    pub(crate) anonymous: bool,
+    /// The service slots whose data the volume held.
+    pub(crate) services: Vec<String>,
+    /// The size on disk in bytes, if it is known.
+    pub(crate) size: Option<u64>,
+}
+
+/// The body of `POST /x/v1/volumes/detach` and `/use`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct VolumeSelection {
+    /// `NAME` or `NODE/NAME`.
+    pub(crate) volume: String,
+    /// Further copies on the same node, for `use`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) with: Vec<String>,
+}
+
+/// The response to `POST /x/v1/volumes/detach`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DetachResponse {
+    #[serde(default)]
+    pub(crate) warnings: Vec<String>,
+}
+
+/// The body of `POST /x/v1/volumes/remove`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct VolumeRemoval {
+    /// `NAME` or `NODE/NAME`.
+    pub(crate) volume: String,
+    /// Whether to succeed if the volume does not exist.
+    #[serde(default)]
+    pub(crate) force: bool,
+}
+
+/// The response to `GET /x/v1/volumes/{name}/backups`: the backups in a directory or under a prefix.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct VolumeBackupList {
+    /// The directory or the `s3://` address.
+    pub(crate) location: String,
+    /// The name of the node that listed the location.
+    pub(crate) listed_by: String,
+    /// The verified backups, newest first.
+    pub(crate) backups: Vec<ListedBackup>,
+}
+
+/// A verified backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ListedBackup {
+    /// The file's name.
+    pub(crate) name: String,
+    /// The backup's path or URL, as a restore takes it.
+    pub(crate) path: String,
+    /// When the backup began, in RFC 3339 format.
+    pub(crate) time: String,
+    /// The size in bytes.
+    pub(crate) size: u64,
+    /// The format of its content.
+    pub(crate) kind: BackupKind,
+    /// The host name of the node that made the backup; `None` for backups of earlier releases.
+    pub(crate) node: Option<String>,
+    /// The data set that the backup holds; `None` if it was not tracked.
+    pub(crate) data_set: Option<DataSet>,
+    /// Whether the volume has this data set now.
+    pub(crate) current: bool,
+}
+
+/// One line of the streamed response to a long-running volume operation. The last line is `Done` or `Failed`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "Step", rename_all = "lowercase", rename_all_fields = "PascalCase")]
+pub(crate) enum VolumeStep {
+    /// A move was checked and can begin.
+    Planned(MovePlan),
+    /// The operation continues, but the user should read this message.
+    Warning { message: String },
+    /// The data is being copied while its services run.
+    Copying(TransferProgress),
+    /// The last changes are being copied while its services are stopped.
+    Finishing(TransferProgress),
+    /// A transfer was interrupted and is retried.
+    Interrupted { message: String },
+    /// These services are being stopped, to restart with the moved or restored data.
+    Switching { services: Vec<String> },
+    /// The volume was moved, and was unavailable for `pause` milliseconds.
+    Moved { pause: u64 },
+    /// The volume is being read.
+    Reading,
+    /// A backup was written to `file` and verified.
+    Stored { file: String, bytes: u64 },
+    /// The copy is complete.
+    Copied,
+    /// This backup will be restored.
+    Selected { file: String },
+    /// A base64-encoded part of a dump, or of the standard output of the command that loads it.
+    Stdout { data: String },
+    /// A base64-encoded part of the standard error of the command that loads a dump.
+    Stderr { data: String },
+    /// The backup is being unpacked next to the volume.
+    Unpacking,
+    /// The volume was restored. The volume `former` holds the previous data; the name is empty if there was none.
+    Restored { former: String },
+    /// The operation succeeded.
+    Done,
+    /// The operation failed.
+    Failed { error: String },
+    /// A step of a newer daemon, which the client ignores.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The volumes and services that move together, and their destination.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MovePlan {
+    /// The name of the destination node.
+    pub(crate) node: String,
+    pub(crate) volumes: Vec<String>,
+    pub(crate) services: Vec<String>,
+}
+
+/// The progress of one pass over a volume's data, in bytes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TransferProgress {
+    /// The bytes that were compared so far.
+    pub(crate) done: u64,
+    pub(crate) total: u64,
+    /// The bytes that differed and were sent.
+    pub(crate) sent: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn round_trip<T: Serialize + serde::de::DeserializeOwned>(value: &Value) -> Value {
+        json!(serde_json::from_value::<T>(value.clone()).unwrap())
+    }
+
+    #[test]
+    fn steps_keep_their_json() {
+        for step in [
+            json!({"Step": "planned", "Node": "b", "Volumes": ["data"], "Services": ["db"]}),
+            json!({"Step": "finishing", "Done": 1, "Total": 2, "Sent": 3}),
+            json!({"Step": "stored", "File": "/mnt/a", "Bytes": 4}),
+            json!({"Step": "stdout", "Data": "YQ=="}),
+            json!({"Step": "done"}),
+        ] {
+            assert_eq!(round_trip::<VolumeStep>(&step), step);
+        }
+    }
+
+    #[test]
+    fn step_of_a_newer_daemon_is_unknown() {
+        let step = serde_json::from_value(json!({"Step": "compressing", "Level": 3}));
+        assert!(matches!(step, Ok(VolumeStep::Unknown)));
+    }
+
+    #[test]
+    fn volume_of_an_older_daemon_is_read() {
+        let mut volume = json!({
+            "Node": "id", "Hostname": "a", "Name": "data", "Services": [], "LastUse": null, "State": "in use",
+        });
+        let read = round_trip::<ApiVolume>(&volume);
+        volume["Standing"] = Value::Null;
+        volume["Tied"] = json!([]);
+        assert_eq!(read, volume);
+    }
+}

@@ -1,19 +1,18 @@
 //! `swarm audit`: searches and verifies the audit log, and sets its retention.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::events::unix_time;
 use super::os;
 use super::shell::Shell;
 use super::text::rows::{Row, TableLayout, explicit_format};
-use crate::client::ApiPath;
-use crate::domain::access::audit::{AuditEvent, AuditLimits};
+use crate::api_types::audit::{AuditRecordResponse, VerificationResponse};
+use crate::client::extensions::audit::AuditQuery;
+use crate::domain::access::audit::AuditLimits;
 
 /// The interval at which `--follow` polls for new records.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,57 +119,26 @@ const RECORDS: TableLayout = TableLayout {
     ],
 };
 
-/// An audit record in the response to `GET /x/v1/audit`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct AuditRecordResponse {
-    number: u64,
-    at: String,
-    #[serde(flatten)]
-    deed: AuditEvent,
-}
-
-impl AuditRecordResponse {
-    fn row(self) -> Row {
-        let Self { number, at, deed } = self;
-        // A changed field that is listed with its value is not listed again by name.
-        let is_shown = |it: &&String| deed.values.contains_key(it.trim_start_matches(['+', '-']));
-        let named = deed.changed.iter().filter(|it| !is_shown(it));
-        let values = deed.values.iter().map(|(name, value)| format!("{name}={value}"));
-        let details: Vec<String> = values.chain(named.cloned()).collect();
-        Row::default()
-            .with("Number", number)
-            .with("At", at.split('.').next().unwrap_or_default().trim_end_matches('Z'))
-            .with("Who", if deed.who.is_empty() { "?" } else { deed.who.as_str() })
-            .with("Key", deed.key)
-            .with("From", deed.from)
-            .with("Manager", deed.manager)
-            .with("Action", deed.action)
-            .with("What", deed.what)
-            .with("Name", deed.name)
-            .with("Stack", deed.stack)
-            .with("Result", deed.result)
-            .with("Details", details.join(", "))
-    }
-}
-
-/// The result of verifying one manager's copy of the audit log.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct VerificationResponse {
-    manager: String,
-    #[serde(default)]
-    first: u64,
-    #[serde(default)]
-    last: u64,
-    #[serde(default)]
-    flaws: Vec<String>,
-    #[serde(default)]
-    error: String,
-}
-
-fn audit_path() -> ApiPath {
-    ApiPath::new(["x", "v1", "audit"])
+fn row(record: AuditRecordResponse) -> Row {
+    let AuditRecordResponse { number, at, event, .. } = record;
+    // A changed field that is listed with its value is not listed again by name.
+    let is_shown = |it: &&String| event.values.contains_key(it.trim_start_matches(['+', '-']));
+    let named = event.changed.iter().filter(|it| !is_shown(it));
+    let values = event.values.iter().map(|(name, value)| format!("{name}={value}"));
+    let details: Vec<String> = values.chain(named.cloned()).collect();
+    Row::default()
+        .with("Number", number)
+        .with("At", at.split('.').next().unwrap_or_default().trim_end_matches('Z'))
+        .with("Who", if event.who.is_empty() { "?" } else { event.who.as_str() })
+        .with("Key", event.key)
+        .with("From", event.from)
+        .with("Manager", event.manager)
+        .with("Action", event.action)
+        .with("What", event.what)
+        .with("Name", event.name)
+        .with("Stack", event.stack)
+        .with("Result", event.result)
+        .with("Details", details.join(", "))
 }
 
 impl AuditArgs {
@@ -198,40 +166,32 @@ impl AuditSearchArgs {
             let time = unix_time(text, now)?;
             Ok(time.split('.').next().unwrap_or_default().to_owned())
         };
-        let mut wanted: BTreeMap<&str, String> = BTreeMap::new();
-        for (name, value) in [
-            ("who", &self.who),
-            ("what", &self.what),
-            ("name", &self.name),
-            ("stack", &self.stack),
-            ("action", &self.action),
-            ("result", &self.result),
-        ] {
-            wanted.extend(value.clone().map(|value| (name, value)));
-        }
-        if let Some(since) = &self.since {
-            wanted.insert("since", second(since)?);
-        }
-        if let Some(until) = &self.until {
-            wanted.insert("until", second(until)?);
-        }
-        wanted.insert("limit", self.limit.to_string());
+        let mut query = AuditQuery {
+            who: self.who.clone(),
+            what: self.what.clone(),
+            name: self.name.clone(),
+            stack: self.stack.clone(),
+            action: self.action.clone(),
+            result: self.result.clone(),
+            since: self.since.as_ref().map(second).transpose()?,
+            until: self.until.as_ref().map(second).transpose()?,
+            after: None,
+            limit: self.limit,
+        };
         let mut last = 0;
         let mut headings = HeaderRow::Shown;
         let mut interrupted = std::pin::pin!(os::interrupted());
         loop {
-            let path =
-                wanted.iter().fold(audit_path(), |path, (name, value)| path.query(name, value));
-            let found: Vec<Value> = shell.client.get(&path).await?;
-            let newest = found.last().and_then(|it| it["Number"].as_u64());
+            let found = shell.client.search_audit_log(&query).await?;
+            let newest = found.last().map(|it| it.number);
             last = newest.unwrap_or(last).max(last);
             self.print(shell, found, &headings)?;
             if !self.follow {
                 return Ok(());
             }
             headings = HeaderRow::Omitted;
-            wanted.insert("after", last.to_string());
-            wanted.insert("limit", MAX_RECORDS_PER_POLL.to_string());
+            query.after = Some(last);
+            query.limit = MAX_RECORDS_PER_POLL;
             tokio::select! {
                 () = &mut interrupted => return Ok(()),
                 () = os::sleep(POLL_INTERVAL) => {}
@@ -242,16 +202,14 @@ impl AuditSearchArgs {
     fn print(
         &self,
         shell: &mut Shell,
-        found: Vec<Value>,
+        records: Vec<AuditRecordResponse>,
         headings: &HeaderRow,
     ) -> anyhow::Result<()> {
         let is_first = *headings == HeaderRow::Shown;
         let format = explicit_format(self.format.as_deref());
         if format == Some("json") {
-            return Ok(found.iter().try_for_each(|it| shell.out.line(it))?);
+            return Ok(records.iter().try_for_each(|it| shell.out.line(json!(it)))?);
         }
-        let records = found.into_iter().map(serde_json::from_value::<AuditRecordResponse>);
-        let records: Vec<_> = records.collect::<Result<_, _>>()?;
         // With `--follow`, later batches are printed without the header row.
         let template = match format {
             None | Some("table") if !is_first => Some(RECORDS.template),
@@ -260,23 +218,22 @@ impl AuditSearchArgs {
         if records.is_empty() && !is_first {
             return Ok(());
         }
-        RECORDS.print(
-            &mut shell.out,
-            template,
-            records.into_iter().map(AuditRecordResponse::row).collect(),
-        )
+        RECORDS.print(&mut shell.out, template, records.into_iter().map(row).collect())
     }
 }
 
 async fn verify(shell: &mut Shell) -> anyhow::Result<()> {
-    let copies: Vec<VerificationResponse> =
-        shell.client.get(&audit_path().join(["verify"])).await?;
+    let copies = shell.client.verify_audit_log().await?;
     let mut is_whole = true;
     for copy in copies {
-        let VerificationResponse { manager, first, last, mut flaws, error } = copy;
-        if !error.is_empty() {
-            flaws.push(format!("the manager is unreachable: {error}"));
-        }
+        let (manager, first, last, flaws) = match copy {
+            VerificationResponse::Checked { manager, first, last, flaws } => {
+                (manager, first, last, flaws)
+            }
+            VerificationResponse::Failed { manager, error } => {
+                (manager, 0, 0, vec![format!("the manager is unreachable: {error}")])
+            }
+        };
         is_whole &= flaws.is_empty();
         let found = if flaws.is_empty() { "intact".to_owned() } else { flaws.join("; ") };
         shell.out.line(format_args!("{manager}: records {first} to {last}: {found}"))?;
@@ -289,12 +246,11 @@ async fn verify(shell: &mut Shell) -> anyhow::Result<()> {
 
 impl AuditRetentionArgs {
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let path = audit_path().join(["limits"]);
-        let mut limits: AuditLimits = shell.client.get(&path).await?;
+        let mut limits = shell.client.audit_limits().await?;
         if self.days.is_some() || self.megabytes.is_some() {
             limits.days = self.days.unwrap_or(limits.days);
             limits.megabytes = self.megabytes.unwrap_or(limits.megabytes);
-            shell.client.post(&path, &json!(limits)).await?;
+            shell.client.set_audit_limits(limits).await?;
         }
         let AuditLimits { days, megabytes } = limits;
         shell.out.line(format_args!("{days} days, at most {megabytes} MB on each manager"))?;

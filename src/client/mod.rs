@@ -30,7 +30,7 @@ mod calls;
 pub(crate) mod connection;
 pub(crate) mod context;
 mod error;
-mod extensions;
+pub(crate) mod extensions;
 pub(crate) mod filters;
 pub(crate) mod follow;
 pub(crate) mod image;

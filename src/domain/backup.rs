@@ -2,7 +2,6 @@
 
 pub mod choice;
 pub mod container;
-pub mod list;
 pub mod name;
 pub mod plan;
 pub mod retention;

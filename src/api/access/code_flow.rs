@@ -7,7 +7,6 @@
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
-use serde_json::json;
 
 use super::super::context::{Ctx, json};
 use super::super::dashboard;
@@ -15,6 +14,7 @@ use super::super::error::Error;
 use super::super::extract::ApiRequest;
 use super::issuers::form;
 use super::login;
+use crate::api_types::login::LoginProvider;
 use crate::app;
 use crate::app::logins::browser::{self, SessionCredentials};
 use crate::app::logins::code_flow::{
@@ -31,7 +31,7 @@ const SCOPES: [&str; 3] = ["email", "profile", "groups"];
 /// `GET /x/v1/login`: lists the identity providers that support browser login.
 pub(in crate::api) async fn list_providers(State(ctx): State<Ctx>) -> Result<Response, Error> {
     let names = code_flow::provider_names(&ctx.app)?.into_iter();
-    Ok(json(StatusCode::OK, &names.map(|name| json!({ "Name": name })).collect::<Vec<_>>()))
+    Ok(json(StatusCode::OK, &names.map(|name| LoginProvider { name }).collect::<Vec<_>>()))
 }
 
 /// Returns an error page with the reason why the login failed.

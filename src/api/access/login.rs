@@ -6,13 +6,12 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use serde::Deserialize;
-use serde_json::json;
 
 use super::super::context::{Ctx, json};
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::PresentedCredential;
+use crate::api_types::login::{CallerResponse, ExchangedToken, LoginRequest, LoginResponse};
 use crate::app::logins::browser::{self, SESSION_TTL};
 use crate::app::logins::exchange;
 use crate::app::{Caller, ErrorKind};
@@ -62,12 +61,6 @@ pub(super) fn token(
     browser::verify_session(access, cookie, headers.get(PAGE_SECRET_HEADER)?.as_bytes(), now)
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct LoginRequest {
-    token: String,
-}
-
 /// `POST /x/v1/login`.
 pub(in crate::api) async fn login(
     State(ctx): State<Ctx>,
@@ -85,7 +78,7 @@ pub(in crate::api) async fn login(
         ctx.throttle_auth_failure(&actor.from).await;
     }
     let (name, credentials) = done?;
-    let response = json(StatusCode::OK, &json!({ "Name": name, "Page": credentials.page_secret }));
+    let response = json(StatusCode::OK, &LoginResponse { name, page: credentials.page_secret });
     Ok(with_cookie(response, COOKIE, &credentials.cookie, SESSION_TTL))
 }
 
@@ -100,7 +93,7 @@ pub(in crate::api) async fn exchange(
         return Err(Error::bad_request(text));
     };
     let (token, until) = exchange::exchange(&ctx.app, &text).await?;
-    Ok(json(StatusCode::CREATED, &json!({ "Token": token, "Until": until.to_string() })))
+    Ok(json(StatusCode::CREATED, &ExchangedToken { token, until: until.to_string() }))
 }
 
 /// `POST /x/v1/logout`: deletes the browser's session cookie.
@@ -130,7 +123,7 @@ pub(in crate::api) async fn me(req: ApiRequest) -> Response {
         Caller::Root => ("root", vec![RoleGrant::of(AccessRole::Admin)]),
         Caller::Anonymous => ("", Vec::new()),
     };
-    json(StatusCode::OK, &json!({ "Name": name, "Grants": grants }))
+    json(StatusCode::OK, &CallerResponse { name: name.to_owned(), grants })
 }
 
 #[cfg(test)]

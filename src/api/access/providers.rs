@@ -4,15 +4,16 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::super::context::{Ctx, json};
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
-use super::users::add_connection_details;
+use super::users::connection_details;
+use crate::api_types::accounts::{
+    CreateProviderRequest, CreatedProvider, ProviderResponse, UpdateProviderRequest,
+};
 use crate::app::accounts::{self, ProviderUpdate, access};
-use crate::domain::access::{ClaimGrant, IdentityProvider};
+use crate::domain::access::IdentityProvider;
 use crate::domain::secret::Sensitive;
 
 /// `GET /x/v1/providers`.
@@ -21,28 +22,14 @@ pub(in crate::api) async fn list(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    let shown = access(&read.view).providers.into_iter().map(|it| {
-        json!({
-            "Name": it.name,
-            "Issuer": it.issuer,
-            "Audience": it.audience,
-            "Client": it.client,
-            "Grants": it.grants,
-        })
+    let shown = access(&read.view).providers.into_iter().map(|it| ProviderResponse {
+        name: it.name,
+        issuer: it.issuer,
+        audience: it.audience,
+        client: it.client,
+        grants: it.grants,
     });
-    Ok(read.json(&Value::Array(shown.collect())))
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
-struct CreateProviderRequest {
-    name: String,
-    issuer: String,
-    audience: String,
-    client: String,
-    secret: String,
-    /// A host name or address that clients will use to connect to the managers.
-    address: Option<String>,
+    Ok(read.json(&shown.collect::<Vec<_>>()))
 }
 
 /// `POST /x/v1/providers`: adds an identity provider without any grants.
@@ -61,8 +48,7 @@ pub(in crate::api) async fn create(
         ..IdentityProvider::default()
     };
     let port = accounts::add_provider(&ctx.app, &req.by, &new, request.address).await?;
-    let mut shown = json!({ "Name": new.name });
-    add_connection_details(&ctx, &port, &mut shown);
+    let shown = CreatedProvider { name: new.name, connection: connection_details(&ctx, &port) };
     Ok(json(StatusCode::CREATED, &shown))
 }
 
@@ -74,16 +60,6 @@ pub(in crate::api) async fn remove(
 ) -> Result<Response, Error> {
     accounts::remove_provider(&ctx.app, &req.by, &name).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
-struct UpdateProviderRequest {
-    audience: Option<String>,
-    client: Option<String>,
-    secret: Option<String>,
-    grant: Option<ClaimGrant>,
-    revoke: Option<ClaimGrant>,
 }
 
 /// `POST /x/v1/providers/{name}/update`.

@@ -6,17 +6,19 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::super::context::{Ctx, json};
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::super::table::{self, AccessRule};
+use crate::api_types::accounts::{
+    AccountResponse, AuthorizationResponse, ConnectionDetails, CreateAccountRequest,
+    CreatedAccount, IssueKeyRequest, IssuedCredential, KeyResponse, UpdateAccountRequest,
+};
 use crate::app::accounts::{self, AccountUpdate, ApiPort, CreateKeyRequest, KeySecret, access};
 use crate::app::authorization;
 use crate::domain::Timestamp;
-use crate::domain::access::{AccessKey, Account, KeyKind, RoleGrant};
+use crate::domain::access::{AccessKey, Account};
 
 /// `GET /x/v1/users`.
 pub(in crate::api) async fn list(
@@ -25,34 +27,25 @@ pub(in crate::api) async fn list(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let now = ctx.deps.env.clock.now();
-    let shown = access(&read.view).accounts.iter().map(|it| account(it, now)).collect();
-    Ok(read.json(&Value::Array(shown)))
+    let shown: Vec<_> = access(&read.view).accounts.iter().map(|it| account(it, now)).collect();
+    Ok(read.json(&shown))
 }
 
-fn account(it: &Account, now: Timestamp) -> Value {
-    let key = |key: &AccessKey| {
-        json!({
-            "ID": key.id(),
-            "Kind": key.kind,
-            "From": key.from.to_string(),
-            "Until": key.until.to_string(),
-            "Ended": now > key.until,
-        })
+fn account(it: &Account, now: Timestamp) -> AccountResponse {
+    let key = |key: &AccessKey| KeyResponse {
+        id: key.id().to_owned(),
+        kind: key.kind,
+        from: key.from.to_string(),
+        until: key.until.to_string(),
+        ended: now > key.until,
     };
-    json!({
-        "Name": it.name,
-        "Program": it.program,
-        "Disabled": it.disabled,
-        "Grants": it.grants,
-        "Keys": it.keys.iter().map(key).collect::<Vec<_>>(),
-    })
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
-struct CreateAccountRequest {
-    name: String,
-    program: bool,
+    AccountResponse {
+        name: it.name.clone(),
+        program: it.program,
+        disabled: it.disabled,
+        grants: it.grants.clone(),
+        keys: it.keys.iter().map(key).collect(),
+    }
 }
 
 /// `POST /x/v1/users`: creates an account without any permissions.
@@ -64,7 +57,7 @@ pub(in crate::api) async fn create(
     let CreateAccountRequest { name, program } = extract::typed(extract::json(&body, &[])?)?;
     let new = Account { name, program, ..Account::default() };
     accounts::create(&ctx.app, &req.by, &new).await?;
-    Ok(json(StatusCode::CREATED, &json!({ "Name": new.name })))
+    Ok(json(StatusCode::CREATED, &CreatedAccount { name: new.name }))
 }
 
 /// `DELETE /x/v1/users/{name}`.
@@ -75,14 +68,6 @@ pub(in crate::api) async fn remove(
 ) -> Result<Response, Error> {
     accounts::remove(&ctx.app, &req.by, &name).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
-struct UpdateAccountRequest {
-    disabled: Option<bool>,
-    grant: Option<RoleGrant>,
-    revoke: Option<RoleGrant>,
 }
 
 /// `POST /x/v1/users/{name}/update`.
@@ -99,17 +84,6 @@ pub(in crate::api) async fn update(
     Ok(StatusCode::OK.into_response())
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct CreateKeyBody {
-    kind: KeyKind,
-    #[serde(default)]
-    seconds: Option<u64>,
-    /// A host name or address that clients will use to connect to the managers.
-    #[serde(default)]
-    address: Option<String>,
-}
-
 /// `POST /x/v1/users/{name}/keys`: creates an access key. This is the only response that contains its secret.
 pub(in crate::api) async fn create_key(
     State(ctx): State<Ctx>,
@@ -117,28 +91,34 @@ pub(in crate::api) async fn create_key(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let CreateKeyBody { kind, seconds, address } = extract::typed(extract::json(&body, &[])?)?;
+    let IssueKeyRequest { kind, seconds, address } = extract::typed(extract::json(&body, &[])?)?;
     let request = CreateKeyRequest { kind, ttl: seconds.map(Duration::from_secs), address };
     let (key, secret, port) = accounts::create_key(&ctx.app, &req.by, &name, request).await?;
-    let mut shown = match secret {
-        KeySecret::Token(token) => json!({ "Token": token }),
-        KeySecret::Certificate(made) => {
-            let key = String::from_utf8_lossy(made.key_pem.expose()).into_owned();
-            json!({ "Certificate": made.certificate_pem, "Key": key })
-        }
+    let mut issued = IssuedCredential {
+        id: key.id().to_owned(),
+        token: String::new(),
+        certificate: String::new(),
+        key: String::new(),
+        until: key.until.to_string(),
+        connection: connection_details(&ctx, &port),
     };
-    shown["ID"] = key.id().into();
-    add_connection_details(&ctx, &port, &mut shown);
-    shown["Until"] = key.until.to_string().into();
-    Ok(json(StatusCode::CREATED, &shown))
+    match secret {
+        KeySecret::Token(token) => issued.token = token,
+        KeySecret::Certificate(made) => {
+            issued.key = String::from_utf8_lossy(made.key_pem.expose()).into_owned();
+            issued.certificate = made.certificate_pem;
+        }
+    }
+    Ok(json(StatusCode::CREATED, &issued))
 }
 
-/// Adds the managers' addresses, their API port and its CA certificate to a response.
-pub(super) fn add_connection_details(ctx: &Ctx, port: &ApiPort, response: &mut Value) {
-    let managers: Vec<String> = port.managers.iter().map(ToString::to_string).collect();
-    response["Root"] = port.root_pem().into();
-    response["Managers"] = managers.into();
-    response["Port"] = ctx.deps.control.access_port().into();
+/// Returns the managers' addresses, their API port and its CA certificate.
+pub(super) fn connection_details(ctx: &Ctx, port: &ApiPort) -> ConnectionDetails {
+    ConnectionDetails {
+        root: port.root_pem().to_owned(),
+        managers: port.managers.iter().map(ToString::to_string).collect(),
+        port: ctx.deps.control.access_port(),
+    }
 }
 
 /// `DELETE /x/v1/users/{name}/keys/{key}`.
@@ -164,5 +144,8 @@ pub(in crate::api) async fn check_access(
     let AccessRule(_, _, permission, scope) = table::access_rule(method, route);
     let refused =
         authorization::denial_reason(&read.view, &req.by.caller, &name, (permission, scope), id)?;
-    Ok(read.json(&json!({ "May": refused.is_none(), "Reason": refused.unwrap_or_default() })))
+    Ok(read.json(&AuthorizationResponse {
+        may: refused.is_none(),
+        reason: refused.unwrap_or_default(),
+    }))
 }

@@ -4,11 +4,12 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde_json::{Value, json};
+use serde_json::Map;
 
 use super::super::context::Ctx;
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
+use crate::api_types::audit::{AuditRecordResponse, VerificationResponse};
 use crate::app::accounts;
 use crate::dispatcher::AuditVerification;
 use crate::domain::Timestamp;
@@ -77,17 +78,19 @@ impl AuditFilter {
     }
 
     /// Adds a record to `found` if it matches; returns whether to continue with older records.
-    fn take(&self, found: &mut Vec<Value>, record: &AuditRecord) -> bool {
+    fn take(&self, found: &mut Vec<AuditRecordResponse>, record: &AuditRecord) -> bool {
         let is_older = record.number <= self.after || record.at.0 / 1_000_000_000 < self.since;
         if is_older || found.len() >= self.limit {
             return false;
         }
         let event = AuditEvent::read(&record.text);
         if self.matches(record.at, &event) {
-            let mut shown = serde_json::to_value(&event).unwrap_or_default();
-            shown["Number"] = record.number.into();
-            shown["At"] = record.at.to_string().into();
-            found.push(shown);
+            found.push(AuditRecordResponse {
+                number: record.number,
+                at: record.at.to_string(),
+                event,
+                unknown_fields: Map::new(),
+            });
         }
         true
     }
@@ -101,11 +104,13 @@ pub(in crate::api) async fn list(
     let filter = AuditFilter::of(&req)?;
     let read = ctx.read(&req).await?;
     let log = ctx.app.dispatcher()?.audit();
-    let take = move |found: &mut Vec<Value>, record: &AuditRecord| filter.take(found, record);
+    let take = move |found: &mut Vec<AuditRecordResponse>, record: &AuditRecord| {
+        filter.take(found, record)
+    };
     let found = log.search(read.view.clone(), Vec::new(), take).await;
     let mut found = found.map_err(|error| unreadable(&error))?;
     found.reverse();
-    Ok(read.json(&Value::Array(found)))
+    Ok(read.json(&found))
 }
 
 fn unreadable(error: &std::io::Error) -> Error {
@@ -128,16 +133,16 @@ pub(in crate::api) async fn verify(
         let node = read.view.nodes.values().find(|node| node.manager.is_some_and(is_it));
         node.map_or_else(|| addr.to_string(), |node| node.title())
     };
-    let shown = |name: String, check: Result<AuditVerification, String>| match check {
+    let shown = |manager: String, check: Result<AuditVerification, String>| match check {
         Ok(AuditVerification { first, last, flaws }) => {
-            json!({ "Manager": name, "First": first, "Last": last, "Flaws": flaws })
+            VerificationResponse::Checked { manager, first, last, flaws }
         }
-        Err(error) => json!({ "Manager": name, "Error": error }),
+        Err(error) => VerificationResponse::Failed { manager, error },
     };
     let others = others.into_iter().map(|(addr, check)| shown(name(addr), check));
     let all: Vec<_> =
         std::iter::once(shown(own_name.unwrap_or_default(), own)).chain(others).collect();
-    Ok(read.json(&Value::Array(all)))
+    Ok(read.json(&all))
 }
 
 /// `GET /x/v1/audit/limits`.
@@ -148,7 +153,7 @@ pub(in crate::api) async fn limits(
     let read = ctx.read(&req).await?;
     let access = read.view.cluster.as_ref().and_then(|it| it.spec.access.clone());
     let limits = access.and_then(|it| it.audit).unwrap_or_default();
-    Ok(read.json(&json!(limits)))
+    Ok(read.json(&limits))
 }
 
 /// `POST /x/v1/audit/limits`: sets how long records are kept.

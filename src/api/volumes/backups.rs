@@ -4,16 +4,18 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use bytes::Bytes;
 use http::HeaderMap;
-use serde_json::json;
 
 use super::steps;
 use crate::api::context::Ctx;
 use crate::api::error::Error;
 use crate::api::extract::ApiRequest;
-use crate::api::recovery::PASSPHRASE_HEADER;
+use crate::api_types::cluster_backups::PASSPHRASE_HEADER;
+use crate::api_types::volumes::{ListedBackup, VolumeBackupList};
 use crate::app::volumes::backups::{self, RestoreVolumeRequest};
 use crate::app::volumes::dumps;
-use crate::app::volumes::stored_backups::{self, BackupSource, reading_node};
+use crate::app::volumes::stored_backups::{
+    self, BackupSource, StoredBackup, StoredBackups, reading_node,
+};
 use crate::dispatcher::{BackupOptions, DumpLoadCommand};
 use crate::domain::NodeId;
 use crate::domain::backup::plan::timeout_seconds;
@@ -112,8 +114,23 @@ pub(in crate::api) async fn list(
     let read = ctx.read(&req).await?;
     let node = reading_node(&ctx.app, &read.view, &name, req.params.non_empty("node"))?;
     let source = source(&read.view, &name, &req, "location")?;
-    let list = stored_backups::list(&ctx.app, &read.view, (node, &name), &source).await?;
-    Ok(read.json(&json!(list)))
+    let StoredBackups { location, listed_by, backups } =
+        stored_backups::list(&ctx.app, &read.view, (node, &name), &source).await?;
+    let backups = backups.into_iter().map(listed_backup).collect();
+    Ok(read.json(&VolumeBackupList { location, listed_by, backups }))
+}
+
+fn listed_backup(StoredBackup { name, path, size, is_current }: StoredBackup) -> ListedBackup {
+    ListedBackup {
+        name: name.to_string(),
+        path,
+        time: name.time.brief(),
+        size,
+        kind: name.kind,
+        node: name.node,
+        data_set: name.data_set,
+        current: is_current,
+    }
 }
 
 fn restore_request(

@@ -9,45 +9,24 @@ use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::context::{Ctx, json as answer};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
 use super::schemas;
-use crate::app::volumes::choices::{self, named};
-use crate::app::volumes::space::{
-    self, RemoveVolumeRequest, UnusedVolume, VolumeUsageByNode, disk_usage,
+use crate::api_types::volumes::{
+    ApiVolume, DetachResponse, StandbyCopyStatus, UnusedVolume, VolumeBackupStatus, VolumeRemoval,
+    VolumeSelection,
 };
+use crate::app::volumes::choices::{self, named};
+use crate::app::volumes::space::{self, RemoveVolumeRequest, VolumeUsageByNode, disk_usage};
 use crate::domain::Timestamp;
 use crate::domain::volume::BackupState;
 use crate::health::name_of;
 use crate::health::volumes::{CopyStatus, VolumeRow, volumes};
 use crate::state::View;
-
-/// The body of a request that names a volume.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeReferenceBody {
-    /// `NAME` or `NODE/NAME`.
-    volume: String,
-    /// Further copies on the same node, for `use`.
-    #[serde(default)]
-    with: Vec<String>,
-}
-
-/// The body of a request to remove a volume.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct VolumeRemovalBody {
-    /// `NAME` or `NODE/NAME`.
-    volume: String,
-    /// Whether to succeed if the volume does not exist.
-    #[serde(default)]
-    force: bool,
-}
 
 /// `GET /x/v1/volumes`: lists volumes. `size` adds their sizes; `volume=NODE/NAME` selects one volume.
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
@@ -64,54 +43,51 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     if let Some(text) = req.params.get("volume") {
         let row = named(&rows, text)?;
         let spaces = disk_usage(&ctx.app, &read.view, &[row.node], &row.name).await;
-        return Ok(read.json(&volume_json(&read.view, row, Some(&spaces))));
+        return Ok(read.json(&api_volume(&read.view, row, Some(&spaces))));
     }
     let nodes: Vec<_> = rows.iter().map(|row| row.node).collect();
     let spaces = match req.params.flag("size") {
         true => Some(disk_usage(&ctx.app, &read.view, &nodes, "").await),
         false => None,
     };
-    Ok(read.json(&rows.iter().map(|row| volume_json(&read.view, row, spaces.as_ref())).collect::<Vec<_>>()))
+    Ok(read.json(
+        &rows.iter().map(|row| api_volume(&read.view, row, spaces.as_ref())).collect::<Vec<_>>(),
+    ))
 }
 
-fn volume_json(view: &View, row: &VolumeRow, spaces: Option<&VolumeUsageByNode>) -> Value {
-    let mut shown = json!({
-        "Node": row.node.to_string(),
-        "Hostname": row.host,
-        "Name": row.name,
-        "Services": row.owners,
-        "LastUse": row.last_use.map(|at| at.to_string()),
-        "State": row.state.as_str(),
-        "Standing": row.standing.map(CopyStatus::as_str),
-        "Tied": row.tied,
-    });
-    if let Some(CopyStatus::Other(_, Some(as_of))) = row.standing {
-        shown["AsOf"] = as_of.to_string().into();
-    }
+fn api_volume(view: &View, row: &VolumeRow, spaces: Option<&VolumeUsageByNode>) -> ApiVolume {
+    let time_if_set = |at: Timestamp| (at != Timestamp::default()).then(|| at.to_string());
+    let as_of = match row.standing {
+        Some(CopyStatus::Other(_, as_of)) => as_of,
+        _ => None,
+    };
     let other = || view.data().other_copy(row.node, &row.name)?.data_set;
     let current = view.data().claimed_copy(row.node, &row.name).and_then(|it| it.data_set());
-    if let Some(data_set) = current.or_else(other) {
-        shown["DataSet"] = data_set.to_string().into();
-    }
     let held =
         view.node(row.node).and_then(|it| it.volumes().iter().find(|it| it.name == row.name));
-    if let Some(backup) = held.map(|it| &it.backup).filter(|it| **it != BackupState::default()) {
-        let last = (backup.last != Timestamp::default()).then(|| backup.last.to_string());
-        shown["Backup"] = json!({ "Last": last, "Error": backup.error });
-    }
+    let backup = held.map(|it| &it.backup).filter(|it| **it != BackupState::default());
     let copy = view.claims_on(row.node, &row.name).find_map(|claim| claim.standby.as_ref());
-    if let Some(copy) = copy {
-        shown["Copy"] = json!({
-            "Node": view.node(copy.node).map(|node| name_of(node)),
-            "Every": copy.every,
-            "Of": (copy.copied != Timestamp::default()).then(|| copy.copied.to_string()),
-            "Error": copy.error,
-        });
+    ApiVolume {
+        node: row.node.to_string(),
+        hostname: row.host.clone(),
+        name: row.name.clone(),
+        services: row.owners.clone(),
+        last_use: row.last_use.map(|at| at.to_string()),
+        state: row.state.as_str().to_owned(),
+        standing: row.standing.map(|it| it.as_str().to_owned()),
+        tied: row.tied.clone(),
+        as_of: as_of.map(|at| at.to_string()),
+        data_set: current.or_else(other).map(|it| it.to_string()),
+        backup: backup
+            .map(|it| VolumeBackupStatus { last: time_if_set(it.last), error: it.error.clone() }),
+        copy: copy.map(|it| StandbyCopyStatus {
+            node: view.node(it.node).map(|node| name_of(node)),
+            every: it.every,
+            of: time_if_set(it.copied),
+            error: it.error.clone(),
+        }),
+        size: spaces.map(|all| all.get(&(row.node, row.name.clone())).and_then(|it| it.bytes)),
     }
-    if let Some(spaces) = spaces {
-        shown["Size"] = json!(spaces.get(&(row.node, row.name.clone())).and_then(|it| it.bytes));
-    }
-    shown
 }
 
 /// `POST /x/v1/volumes/detach`: lets the service start with an empty volume on another node.
@@ -120,9 +96,9 @@ pub(super) async fn detach(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let request: VolumeReferenceBody = extract::typed(extract::json(&body, schemas::VOLUME)?)?;
+    let request: VolumeSelection = extract::typed(extract::json(&body, schemas::VOLUME)?)?;
     let warnings = choices::detach(&ctx.app, &req.by, &request.volume).await?;
-    Ok(answer(StatusCode::OK, &json!({ "Warnings": warnings })))
+    Ok(answer(StatusCode::OK, &DetachResponse { warnings }))
 }
 
 /// `POST /x/v1/volumes/use`: switches the service to the copy of its data on another node.
@@ -131,8 +107,7 @@ pub(super) async fn adopt(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let VolumeReferenceBody { volume, with } =
-        extract::typed(extract::json(&body, schemas::VOLUME)?)?;
+    let VolumeSelection { volume, with } = extract::typed(extract::json(&body, schemas::VOLUME)?)?;
     choices::adopt(&ctx.app, &req.by, &[vec![volume], with].concat()).await?;
     Ok(answer(StatusCode::OK, &json!({})))
 }
@@ -143,17 +118,17 @@ pub(super) async fn unused(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Re
     let read = ctx.read(&req).await?;
     let (view, all) = (&read.view, req.params.flag("all"));
     let found = space::unused(&ctx.app, view, req.params.non_empty("node")).await?;
-    let shown = |it: UnusedVolume| {
-        json!({
-            "Node": it.node.to_string(),
-            "Hostname": view.node(it.node).map(|node| name_of(node)),
-            "Name": it.name,
-            "Anonymous": it.is_anonymous,
-            "Services": it.owners,
-            "Size": it.bytes,
-        })
+    let shown = |it: space::UnusedVolume| UnusedVolume {
+        node: it.node.to_string(),
+        hostname: view.node(it.node).map(|node| name_of(node)),
+        name: it.name,
+        anonymous: it.is_anonymous,
+        services: it.owners,
+        size: it.bytes,
     };
-    Ok(read.json(&found.into_iter().filter(|it| all || it.is_anonymous).map(shown).collect::<Vec<_>>()))
+    Ok(read.json(
+        &found.into_iter().filter(|it| all || it.is_anonymous).map(shown).collect::<Vec<_>>(),
+    ))
 }
 
 /// `POST /x/v1/volumes/remove`.
@@ -162,7 +137,7 @@ pub(super) async fn remove(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let VolumeRemovalBody { volume, force } =
+    let VolumeRemoval { volume, force } =
         extract::typed(extract::json(&body, schemas::VOLUME_REMOVAL)?)?;
     let read = ctx.read(&req).await?;
     space::remove(&ctx.app, &req.by, &read, &RemoveVolumeRequest { volume, force }).await?;

@@ -4,57 +4,57 @@ use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
 use http::header;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::error::Error;
+use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeStep};
 use crate::app::volumes::steps::{ProgressEvent, ProgressReceiver};
 use crate::dispatcher::{OutputChunk, TransferPassKind};
 use crate::domain::text::base64;
 
 /// Streams progress events to the client as they occur.
 pub(super) fn stream_progress(events: ProgressReceiver) -> Response {
-    let lines =
-        ReceiverStream::new(events).map(|step| Bytes::from(format!("{}\n", event_json(step))));
+    let lines = ReceiverStream::new(events)
+        .map(|step| Bytes::from(format!("{}\n", json!(volume_step(step)))));
     let body = Body::from_stream(lines.map(Ok::<_, std::convert::Infallible>));
     ([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response()
 }
 
-fn event_json(step: ProgressEvent) -> Value {
-    match step {
+fn volume_step(event: ProgressEvent) -> VolumeStep {
+    match event {
         ProgressEvent::Planned { host, volumes, services } => {
-            json!({ "Step": "planned", "Node": host, "Volumes": volumes, "Services": services })
+            VolumeStep::Planned(MovePlan { node: host, volumes, services })
         }
-        ProgressEvent::Warning(text) => json!({ "Step": "warning", "Message": text }),
+        ProgressEvent::Warning(message) => VolumeStep::Warning { message },
         ProgressEvent::Passing(kind, it) => {
-            let step = if kind == TransferPassKind::Live { "copying" } else { "finishing" };
-            json!({ "Step": step, "Done": it.done, "Total": it.total, "Sent": it.sent })
+            let progress = TransferProgress { done: it.done, total: it.total, sent: it.sent };
+            if kind == TransferPassKind::Live {
+                VolumeStep::Copying(progress)
+            } else {
+                VolumeStep::Finishing(progress)
+            }
         }
         ProgressEvent::Interrupted(error) => {
-            json!({ "Step": "interrupted", "Message": Error::from(error).message })
+            VolumeStep::Interrupted { message: Error::from(error).message }
         }
-        ProgressEvent::Switching(services) => json!({ "Step": "switching", "Services": services }),
+        ProgressEvent::Switching(services) => VolumeStep::Switching { services },
         ProgressEvent::Moved(pause) => {
-            let pause = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
-            json!({ "Step": "moved", "Pause": pause })
+            VolumeStep::Moved { pause: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX) }
         }
-        ProgressEvent::Reading => json!({ "Step": "reading" }),
-        ProgressEvent::Stored { file, bytes } => {
-            json!({ "Step": "stored", "File": file, "Bytes": bytes })
-        }
-        ProgressEvent::Copied => json!({ "Step": "copied" }),
-        ProgressEvent::Selected(file) => json!({ "Step": "selected", "File": file }),
+        ProgressEvent::Reading => VolumeStep::Reading,
+        ProgressEvent::Stored { file, bytes } => VolumeStep::Stored { file, bytes },
+        ProgressEvent::Copied => VolumeStep::Copied,
+        ProgressEvent::Selected(file) => VolumeStep::Selected { file },
         ProgressEvent::Output(OutputChunk::Stdout(data)) => {
-            json!({ "Step": "stdout", "Data": base64::encode(&data) })
+            VolumeStep::Stdout { data: base64::encode(&data) }
         }
         ProgressEvent::Output(OutputChunk::Stderr(data)) => {
-            json!({ "Step": "stderr", "Data": base64::encode(&data) })
+            VolumeStep::Stderr { data: base64::encode(&data) }
         }
-        ProgressEvent::Unpacking => json!({ "Step": "unpacking" }),
-        ProgressEvent::Restored(former) => json!({ "Step": "restored", "Former": former }),
-        ProgressEvent::Done => json!({ "Step": "done" }),
-        ProgressEvent::Failed(error) => {
-            json!({ "Step": "failed", "Error": Error::from(error).message })
-        }
+        ProgressEvent::Unpacking => VolumeStep::Unpacking,
+        ProgressEvent::Restored(former) => VolumeStep::Restored { former },
+        ProgressEvent::Done => VolumeStep::Done,
+        ProgressEvent::Failed(error) => VolumeStep::Failed { error: Error::from(error).message },
     }
 }

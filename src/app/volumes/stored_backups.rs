@@ -14,7 +14,6 @@ use crate::dispatcher::{BackupLocationContent, RestoreOptions};
 use crate::domain::NodeId;
 use crate::domain::admission::MountAccess;
 use crate::domain::backup::choice::backup_to_restore;
-use crate::domain::backup::list::{ListedBackup, VolumeBackupList};
 use crate::domain::backup::name::{BackupKind, BackupName};
 use crate::domain::backup::plan::{BackupPlan, is_bucket};
 use crate::domain::node::Reachability;
@@ -150,13 +149,35 @@ pub(crate) fn reading_node(
     }
 }
 
+/// The backups of a volume in a directory or under a prefix.
+#[derive(Debug)]
+pub(crate) struct StoredBackups {
+    pub(crate) location: String,
+    /// The name of the node that listed the location.
+    pub(crate) listed_by: String,
+    /// The verified backups, newest first.
+    pub(crate) backups: Vec<StoredBackup>,
+}
+
+/// A verified backup.
+#[derive(Debug)]
+pub(crate) struct StoredBackup {
+    pub(crate) name: BackupName,
+    /// The backup's path or URL, as a restore takes it.
+    pub(crate) path: String,
+    /// The size in bytes.
+    pub(crate) size: u64,
+    /// Whether the volume has the backup's data set now.
+    pub(crate) is_current: bool,
+}
+
 /// Lists the backups of a volume.
 pub(crate) async fn list(
     app: &App,
     view: &View,
     (node, volume): (NodeId, &str),
     source: &BackupSource,
-) -> Result<VolumeBackupList, Error> {
+) -> Result<StoredBackups, Error> {
     let location = source.location.clone();
     let found = if source.is_snapshot() {
         BackupLocationContent::File
@@ -171,18 +192,14 @@ pub(crate) async fn list(
     backups.sort_unstable_by_key(|(name, _)| Reverse(name.clone()));
     let current =
         data_set_of(view, node, volume).map_or_else(|| data_sets(view, volume), |it| vec![it]);
-    let listed = |(name, size): (BackupName, u64)| ListedBackup {
-        name: name.to_string(),
+    let listed = |(name, size): (BackupName, u64)| StoredBackup {
         path: source.path_of(&name),
-        time: name.time.brief(),
         size,
-        kind: name.kind,
-        current: name.data_set.is_some_and(|it| current.contains(&it)),
-        data_set: name.data_set,
-        node: name.node,
+        is_current: name.data_set.is_some_and(|it| current.contains(&it)),
+        name,
     };
     let backups = backups.into_iter().map(listed).collect();
-    Ok(VolumeBackupList { location, listed_by: node_name(view, node), backups })
+    Ok(StoredBackups { location, listed_by: node_name(view, node), backups })
 }
 
 /// The current data sets of the volumes with a name, on all nodes.

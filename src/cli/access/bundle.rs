@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::IssuedCredential;
+use crate::api_types::accounts::IssuedCredential;
 
 /// Returns a Docker context archive that connects to `host` with the client certificate in `issued`.
 pub(super) fn context_archive(
@@ -11,13 +11,13 @@ pub(super) fn context_archive(
     issued: &IssuedCredential,
 ) -> std::io::Result<Vec<u8>> {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    let port = if issued.port == 0 { 2376 } else { issued.port };
+    let port = if issued.connection.port == 0 { 2376 } else { issued.connection.port };
     let endpoint = json!({"Host": format!("tcp://{host}:{port}"), "SkipTLSVerify": false});
     let meta = json!({"Name": name, "Metadata": {}, "Endpoints": {"docker": endpoint}});
     let mut archive = tar::Builder::new(Vec::new());
     for (path, content) in [
         ("meta.json", meta.to_string().as_str()),
-        ("tls/docker/ca.pem", &issued.root),
+        ("tls/docker/ca.pem", &issued.connection.root),
         ("tls/docker/cert.pem", &issued.certificate),
         ("tls/docker/key.pem", &issued.key),
     ] {

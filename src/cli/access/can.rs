@@ -2,9 +2,7 @@
 
 use anyhow::bail;
 use clap::Args;
-use serde::Deserialize;
 
-use super::users_path;
 use crate::cli::shell::Shell;
 
 /// `swarm can`.
@@ -26,12 +24,6 @@ pub(crate) struct CanArgs {
 impl CanArgs {
     /// Prints `yes` if the account is authorized, and otherwise returns an error with the reason.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct AuthorizationResponse {
-            may: bool,
-            reason: String,
-        }
         let (method, route) = api_route(&self.kind, &self.act);
         let id = self.object.unwrap_or_default();
         if route.contains("{id}") && id.is_empty() {
@@ -43,9 +35,7 @@ impl CanArgs {
                 self.act
             );
         }
-        let path = users_path().join([self.name.as_str(), "may"]);
-        let path = path.query("method", method).query("route", &route).query("id", &id);
-        let verdict: AuthorizationResponse = shell.client.get(&path).await?;
+        let verdict = shell.client.check_access(&self.name, (method, &route), &id).await?;
         if !verdict.may {
             bail!("no: {}", verdict.reason);
         }

@@ -9,8 +9,6 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use serde::Deserialize;
-use serde_json::json;
 
 pub(crate) use can::CanArgs;
 pub(crate) use provider::ProviderCommand;
@@ -18,7 +16,9 @@ pub(crate) use provider::ProviderCommand;
 use super::os;
 use super::shell::Shell;
 use super::text::rows::{Row, TableLayout};
-use crate::client::ApiPath;
+use crate::api_types::accounts::{
+    AccountResponse, ConnectionDetails, CreateAccountRequest, IssueKeyRequest, UpdateAccountRequest,
+};
 use crate::domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
 use crate::domain::text::duration::DurationSyntax;
 
@@ -198,50 +198,27 @@ fn parse_lifetime(text: &str) -> Result<u64, String> {
     seconds.filter(|seconds| *seconds > 0).ok_or_else(wrong)
 }
 
-/// An account in the response to `GET /x/v1/users`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct AccountResponse {
-    name: String,
-    program: bool,
-    disabled: bool,
-    grants: Vec<RoleGrant>,
-    keys: Vec<KeyResponse>,
+/// Returns the dashboard's URL, or `None` if the remote API port is disabled.
+fn dashboard_url(connection: &ConnectionDetails, address: Option<&str>) -> Option<String> {
+    let host = address.or_else(|| connection.managers.first().map(String::as_str))?;
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    (connection.port != 0).then(|| format!("https://{host}:{}/", connection.port))
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct KeyResponse {
-    #[serde(rename = "ID")]
-    id: String,
-    kind: KeyKind,
-    until: String,
-    ended: bool,
+/// Whether a command adds a grant or removes it.
+#[derive(Clone, Copy, Debug)]
+enum GrantChange {
+    Grant,
+    Revoke,
 }
 
-/// A newly issued token or client certificate. The daemon returns the secret parts only in this response.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct IssuedCredential {
-    #[serde(default)]
-    token: String,
-    #[serde(default)]
-    certificate: String,
-    #[serde(default)]
-    key: String,
-    root: String,
-    #[serde(default)]
-    until: String,
-    managers: Vec<String>,
-    port: u16,
-}
-
-impl IssuedCredential {
-    /// Returns the dashboard's URL, or `None` if the remote API port is disabled.
-    fn dashboard_url(&self, address: Option<&str>) -> Option<String> {
-        let host = address.or_else(|| self.managers.first().map(String::as_str))?;
-        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-        (self.port != 0).then(|| format!("https://{host}:{}/", self.port))
+impl GrantChange {
+    /// Returns the fields `grant` and `revoke` of an update request.
+    const fn fields<T>(self, grant: T) -> (Option<T>, Option<T>) {
+        match self {
+            Self::Grant => (Some(grant), None),
+            Self::Revoke => (None, Some(grant)),
+        }
     }
 }
 
@@ -267,10 +244,6 @@ const KEYS: TableLayout = TableLayout {
     ],
 };
 
-fn users_path() -> ApiPath {
-    ApiPath::new(["x", "v1", "users"])
-}
-
 impl UserCommand {
     /// Runs a `swarm user` subcommand.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
@@ -278,7 +251,7 @@ impl UserCommand {
             Self::Add(add) => add.run(shell).await,
             Self::Renew(renew) => renew.bundle.write(shell, &renew.name).await,
             Self::Ls(list) => {
-                let accounts: Vec<AccountResponse> = shell.client.get(&users_path()).await?;
+                let accounts = shell.client.list_accounts().await?;
                 let rows = accounts.iter().map(|account| {
                     let grants: Vec<_> = account.grants.iter().map(ToString::to_string).collect();
                     Row::default()
@@ -290,11 +263,11 @@ impl UserCommand {
                 });
                 ACCOUNTS.print(&mut shell.out, list.format.as_deref(), rows.collect())
             }
-            Self::Disable(names) => names.update(shell, &json!({ "Disabled": true })).await,
-            Self::Enable(names) => names.update(shell, &json!({ "Disabled": false })).await,
+            Self::Disable(names) => names.set_disabled(shell, true).await,
+            Self::Enable(names) => names.set_disabled(shell, false).await,
             Self::Rm(AccountNames { names }) => {
                 for name in &names {
-                    shell.client.delete(&users_path().join([name.as_str()])).await?;
+                    shell.client.remove_account(name).await?;
                     shell.out.line(name)?;
                 }
                 Ok(())
@@ -304,10 +277,11 @@ impl UserCommand {
 }
 
 impl AccountNames {
-    async fn update(&self, shell: &mut Shell, request: &serde_json::Value) -> anyhow::Result<()> {
+    async fn set_disabled(&self, shell: &mut Shell, disabled: bool) -> anyhow::Result<()> {
+        let request =
+            UpdateAccountRequest { disabled: Some(disabled), ..UpdateAccountRequest::default() };
         for name in &self.names {
-            let path = users_path().join([name.as_str(), "update"]);
-            shell.client.post(&path, request).await?;
+            shell.client.update_account(name, &request).await?;
             shell.out.line(name)?;
         }
         Ok(())
@@ -317,7 +291,7 @@ impl AccountNames {
 impl AddUserArgs {
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let Self { name, program, bundle } = self;
-        shell.client.post(&users_path(), &json!({ "Name": name, "Program": program })).await?;
+        shell.client.create_account(&CreateAccountRequest { name: name.clone(), program }).await?;
         if program {
             shell.out.line(&name)?;
             shell
@@ -337,12 +311,17 @@ impl AddUserArgs {
 impl ContextFileArgs {
     /// Issues a client certificate and writes it to files for `docker context import`.
     async fn write(&self, shell: &mut Shell, name: &str) -> anyhow::Result<()> {
-        let request =
-            json!({"Kind": "certificate", "Seconds": self.expires, "Address": self.address});
-        let path = users_path().join([name, "keys"]);
-        let made: IssuedCredential = shell.client.post_for(&path, &request, None).await?;
-        warn_if_remote_api_disabled(shell, &made)?;
-        let hosts = self.address.clone().map_or_else(|| made.managers.clone(), |host| vec![host]);
+        let request = IssueKeyRequest {
+            kind: KeyKind::Certificate,
+            seconds: self.expires,
+            address: self.address.clone(),
+        };
+        let made = shell.client.issue_key(name, &request).await?;
+        warn_if_remote_api_disabled(shell, &made.connection)?;
+        let hosts = self
+            .address
+            .clone()
+            .map_or_else(|| made.connection.managers.clone(), |host| vec![host]);
         for (index, host) in hosts.iter().enumerate() {
             let context =
                 if index == 0 { name.to_owned() } else { format!("{name}-{}", index + 1) };
@@ -359,7 +338,7 @@ impl ContextFileArgs {
              To use it: docker context import {name} {name}.dockercontext && docker context use \
              {name}"
         ))?;
-        if let Some(page) = made.dashboard_url(self.address.as_deref()) {
+        if let Some(page) = dashboard_url(&made.connection, self.address.as_deref()) {
             shell.out.note(format_args!(
                 "Dashboard: {page} (log in with a token from `swarm token create {name}`)"
             ))?;
@@ -374,8 +353,11 @@ impl ContextFileArgs {
     }
 }
 
-fn warn_if_remote_api_disabled(shell: &mut Shell, made: &IssuedCredential) -> anyhow::Result<()> {
-    if made.port == 0 {
+fn warn_if_remote_api_disabled(
+    shell: &mut Shell,
+    connection: &ConnectionDetails,
+) -> anyhow::Result<()> {
+    if connection.port == 0 {
         shell.out.note(
             "WARNING: the remote API is disabled on this manager (api-port is 0), so remote \
              clients cannot connect to it",
@@ -390,7 +372,7 @@ impl TokenCommand {
         match self {
             Self::Create(create) => create.run(shell).await,
             Self::Ls(list) => {
-                let accounts: Vec<AccountResponse> = shell.client.get(&users_path()).await?;
+                let accounts = shell.client.list_accounts().await?;
                 let is_wanted =
                     |it: &&AccountResponse| list.name.as_ref().is_none_or(|name| *name == it.name);
                 let wanted: Vec<_> = accounts.iter().filter(is_wanted).collect();
@@ -414,10 +396,7 @@ impl TokenCommand {
             }
             Self::Rm(RemoveKeyArgs { name, keys }) => {
                 for key in &keys {
-                    shell
-                        .client
-                        .delete(&users_path().join([name.as_str(), "keys", key.as_str()]))
-                        .await?;
+                    shell.client.remove_key(&name, key).await?;
                     shell.out.line(key)?;
                 }
                 Ok(())
@@ -428,18 +407,21 @@ impl TokenCommand {
 
 impl CreateTokenArgs {
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let request = json!({"Kind": "token", "Seconds": self.expires, "Address": self.address});
-        let path = users_path().join([self.name.as_str(), "keys"]);
-        let made: IssuedCredential = shell.client.post_for(&path, &request, None).await?;
-        warn_if_remote_api_disabled(shell, &made)?;
+        let request = IssueKeyRequest {
+            kind: KeyKind::Token,
+            seconds: self.expires,
+            address: self.address.clone(),
+        };
+        let made = shell.client.issue_key(&self.name, &request).await?;
+        warn_if_remote_api_disabled(shell, &made.connection)?;
         shell.out.line(&made.token)?;
         if let Some(file) = &self.ca {
-            std::fs::write(file, &made.root)
+            std::fs::write(file, &made.connection.root)
                 .with_context(|| format!("cannot write {}", file.display()))?;
         }
         let until = made.until.split('T').next().unwrap_or_default();
         shell.out.note(format_args!("The token is shown only once. It is valid until {until}."))?;
-        if let Some(page) = made.dashboard_url(self.address.as_deref()) {
+        if let Some(page) = dashboard_url(&made.connection, self.address.as_deref()) {
             shell.out.note(format_args!("The token also logs in to the dashboard: {page}"))?;
         }
         Ok(())
@@ -449,22 +431,23 @@ impl CreateTokenArgs {
 impl GrantArgs {
     /// Grants a role to an account or to an identity provider's logins.
     pub(crate) async fn grant(self, shell: &mut Shell) -> anyhow::Result<()> {
-        self.send(shell, "Grant").await
+        self.send(shell, GrantChange::Grant).await
     }
 
     /// Revokes a role from an account or from an identity provider's logins.
     pub(crate) async fn revoke(self, shell: &mut Shell) -> anyhow::Result<()> {
-        self.send(shell, "Revoke").await
+        self.send(shell, GrantChange::Revoke).await
     }
 
-    async fn send(self, shell: &mut Shell, what: &str) -> anyhow::Result<()> {
+    async fn send(self, shell: &mut Shell, change: GrantChange) -> anyhow::Result<()> {
         let grant = RoleGrant { role: self.role, stack: self.stack, label: self.label };
         if !self.claims.is_empty() {
             let to = Entitlement::Role(grant);
-            return provider::update_claim_grant(shell, what, &self.name, self.claims, to).await;
+            return provider::update_claim_grant(shell, change, &self.name, self.claims, to).await;
         }
-        let path = users_path().join([self.name.as_str(), "update"]);
-        shell.client.post(&path, &json!({ what: grant })).await?;
+        let (grant, revoke) = change.fields(grant);
+        let request = UpdateAccountRequest { disabled: None, grant, revoke };
+        shell.client.update_account(&self.name, &request).await?;
         shell.out.line(&self.name)?;
         Ok(())
     }

@@ -5,14 +5,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use serde::Deserialize;
-use serde_json::json;
 
-use super::{IssuedCredential, warn_if_remote_api_disabled};
+use super::{GrantChange, dashboard_url, warn_if_remote_api_disabled};
+use crate::api_types::accounts::{CreateProviderRequest, UpdateProviderRequest};
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
-use crate::client::ApiPath;
 use crate::domain::access::{ClaimGrant, Entitlement};
 
 /// The maximum size of an OIDC client secret, in bytes.
@@ -139,31 +137,19 @@ pub(super) fn parse_claim(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Grants or revokes a role or an account link for the provider's logins that match `claims`. `what` is the request's
-/// JSON key: `Grant` or `Revoke`.
+/// Grants or revokes a role or an account link for the provider's logins that match `claims`.
 pub(super) async fn update_claim_grant(
     shell: &mut Shell,
-    what: &str,
+    change: GrantChange,
     provider: &str,
     claims: Vec<(String, String)>,
     to: Entitlement,
 ) -> anyhow::Result<()> {
-    let grant = ClaimGrant { claims: BTreeMap::from_iter(claims), to };
-    let path = providers_path().join([provider, "update"]);
-    shell.client.post(&path, &json!({ what: grant })).await?;
+    let (grant, revoke) = change.fields(ClaimGrant { claims: BTreeMap::from_iter(claims), to });
+    let request = UpdateProviderRequest { grant, revoke, ..UpdateProviderRequest::default() };
+    shell.client.update_provider(provider, &request).await?;
     shell.out.line(provider)?;
     Ok(())
-}
-
-/// An identity provider in the response to `GET /x/v1/providers`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ProviderResponse {
-    name: String,
-    issuer: String,
-    audience: String,
-    client: String,
-    grants: Vec<ClaimGrant>,
 }
 
 const PROVIDERS: TableLayout = TableLayout {
@@ -176,10 +162,6 @@ const PROVIDERS: TableLayout = TableLayout {
         ("Grants", "GRANTS"),
     ],
 };
-
-fn providers_path() -> ApiPath {
-    ApiPath::new(["x", "v1", "providers"])
-}
 
 fn read_client_secret(file: Option<&str>) -> anyhow::Result<Option<String>> {
     let Some(file) = file else { return Ok(None) };
@@ -199,7 +181,7 @@ impl ProviderCommand {
         match self {
             Self::Add(add) => add.run(shell).await,
             Self::Ls(list) => {
-                let all: Vec<ProviderResponse> = shell.client.get(&providers_path()).await?;
+                let all = shell.client.list_providers().await?;
                 let rows = all.iter().map(|it| {
                     let grants: Vec<_> = it.grants.iter().map(ToString::to_string).collect();
                     Row::default()
@@ -212,35 +194,27 @@ impl ProviderCommand {
                 PROVIDERS.print(&mut shell.out, list.format.as_deref(), rows.collect())
             }
             Self::Update(UpdateProviderArgs { name, settings }) => {
-                let request = json!({
-                    "Audience": settings.audience,
-                    "Client": settings.client_id,
-                    "Secret": read_client_secret(settings.client_secret.as_deref())?,
-                });
-                shell
-                    .client
-                    .post(&providers_path().join([name.as_str(), "update"]), &request)
-                    .await?;
+                let request = UpdateProviderRequest {
+                    audience: settings.audience,
+                    client: settings.client_id,
+                    secret: read_client_secret(settings.client_secret.as_deref())?,
+                    ..UpdateProviderRequest::default()
+                };
+                shell.client.update_provider(&name, &request).await?;
                 shell.out.line(&name)?;
                 Ok(())
             }
             Self::Link(LinkArgs { provider, account, claims }) => {
-                update_claim_grant(shell, "Grant", &provider, claims, Entitlement::Account(account))
-                    .await
+                let to = Entitlement::Account(account);
+                update_claim_grant(shell, GrantChange::Grant, &provider, claims, to).await
             }
             Self::Unlink(LinkArgs { provider, account, claims }) => {
-                update_claim_grant(
-                    shell,
-                    "Revoke",
-                    &provider,
-                    claims,
-                    Entitlement::Account(account),
-                )
-                .await
+                let to = Entitlement::Account(account);
+                update_claim_grant(shell, GrantChange::Revoke, &provider, claims, to).await
             }
             Self::Rm(ProviderNames { names }) => {
                 for name in &names {
-                    shell.client.delete(&providers_path().join([name.as_str()])).await?;
+                    shell.client.remove_provider(name).await?;
                     shell.out.line(name)?;
                 }
                 Ok(())
@@ -252,23 +226,23 @@ impl ProviderCommand {
 impl AddProviderArgs {
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let Self { name, issuer, settings, address, ca } = self;
-        let request = json!({
-            "Name": name,
-            "Issuer": issuer,
-            "Audience": settings.audience.unwrap_or_default(),
-            "Client": settings.client_id.clone().unwrap_or_default(),
-            "Secret": read_client_secret(settings.client_secret.as_deref())?.unwrap_or_default(),
-            "Address": address,
-        });
-        let made: IssuedCredential =
-            shell.client.post_for(&providers_path(), &request, None).await?;
-        warn_if_remote_api_disabled(shell, &made)?;
+        let request = CreateProviderRequest {
+            name: name.clone(),
+            issuer,
+            audience: settings.audience.unwrap_or_default(),
+            client: settings.client_id.clone().unwrap_or_default(),
+            secret: read_client_secret(settings.client_secret.as_deref())?.unwrap_or_default(),
+            address: address.clone(),
+        };
+        let connection = shell.client.create_provider(&request).await?.connection;
+        warn_if_remote_api_disabled(shell, &connection)?;
         shell.out.line(&name)?;
         if let Some(file) = &ca {
-            std::fs::write(file, &made.root)
+            std::fs::write(file, &connection.root)
                 .with_context(|| format!("cannot write {}", file.display()))?;
         }
-        if let (Some(_), Some(page)) = (settings.client_id, made.dashboard_url(address.as_deref()))
+        if let (Some(_), Some(page)) =
+            (settings.client_id, dashboard_url(&connection, address.as_deref()))
         {
             shell.out.note(format_args!(
                 "Register this redirect URI at {name}: {page}x/v1/login/{name}/done"

@@ -2,9 +2,8 @@
 
 use anyhow::bail;
 use clap::Args;
-use serde::Deserialize;
-use serde_json::json;
 
+use crate::api_types::network_rules::ApiRule;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::client::ApiPath;
@@ -73,15 +72,6 @@ const RULES: TableLayout = TableLayout {
     headings: &[("Service", "SERVICE"), ("Rule", "RULE"), ("Source", "SET BY")],
 };
 
-/// A network policy rule and the service that stores it.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ApiRule {
-    service: String,
-    rule: String,
-    source: String,
-}
-
 impl RuleArgs {
     /// Adds or removes rules. All rules are validated before the first is sent.
     pub(crate) async fn run(self, verdict: RuleVerdict, shell: &mut Shell) -> anyhow::Result<()> {
@@ -89,12 +79,11 @@ impl RuleArgs {
         let rules = self.to.iter().cloned().map(rule).collect::<Result<Vec<_>, _>>();
         for rule in rules.map_err(anyhow::Error::msg)? {
             let text = rule.to_string();
-            let route = ApiPath::new(["x", "v1", "services", rule.owning_service(), "rules"]);
             if self.rm {
-                shell.client.delete(&route.query("rule", &text)).await?;
+                shell.client.remove_network_rule(&rule).await?;
                 shell.out.line(format_args!("removed: {text}"))?;
             } else {
-                shell.client.post(&route, &json!({ "Rule": text })).await?;
+                shell.client.add_network_rule(&rule).await?;
                 shell.out.line(text)?;
             }
         }
@@ -105,17 +94,11 @@ impl RuleArgs {
 impl RulesArgs {
     /// Lists the rules.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct DeniedConnectionsResponse {
-            rules: Vec<ApiRule>,
-        }
         if let Some(name) = &self.service {
             // An unknown service is an error, not an empty list.
             shell.client.get_raw(&ApiPath::new(["services", name])).await?;
         }
-        let all: DeniedConnectionsResponse =
-            shell.client.get(&ApiPath::new(["x", "v1", "network", "rules"])).await?;
+        let all = shell.client.network_rules().await?;
         let names = |rule: &NetworkRule, name: &str| rule.services().any(|it| it == name);
         let is_asked = |it: &&ApiRule| {
             let Some(name) = &self.service else { return true };
@@ -149,21 +132,7 @@ const REFUSED: TableLayout = TableLayout {
 impl DeniedConnectionsArgs {
     /// Lists the connections that the nodes denied in the last hour.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct DeniedConnection {
-            from: String,
-            to: String,
-            packets: u64,
-            node: String,
-        }
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct DeniedConnectionsResponse {
-            refused: Vec<DeniedConnection>,
-        }
-        let all: DeniedConnectionsResponse =
-            shell.client.get(&ApiPath::new(["x", "v1", "network", "refused"])).await?;
+        let all = shell.client.denied_connections().await?;
         let rows = all.refused.iter().map(|it| {
             Row::default()
                 .with("From", it.from.as_str())
@@ -178,15 +147,7 @@ impl DeniedConnectionsArgs {
 impl PolicyTestArgs {
     /// Prints why a connection is allowed, or returns an error with the reason if it is denied.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct PolicyTestResponse {
-            permitted: bool,
-            reason: String,
-        }
-        let route = ApiPath::new(["x", "v1", "network", "test"]);
-        let route = route.query("from", &self.from).query("to", &self.to);
-        let response: PolicyTestResponse = shell.client.get(&route).await?;
+        let response = shell.client.test_network_policy(&self.from, &self.to).await?;
         if !response.permitted {
             bail!("no: {}", response.reason);
         }

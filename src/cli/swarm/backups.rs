@@ -2,12 +2,11 @@
 
 use anyhow::bail;
 use clap::Args;
-use serde::Deserialize;
 
+use crate::api_types::cluster_backups::{BackupFileResponse, BackupsResponse};
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{self, Row, TableLayout};
 use crate::cli::text::units;
-use crate::client::ApiPath;
 
 /// `swarm backup ls`.
 #[derive(Args, Clone, Debug)]
@@ -37,70 +36,43 @@ const LISTING: TableLayout = TableLayout {
     ],
 };
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct BackupsResponse {
-    directory: String,
-    last: Option<String>,
-    next: Option<String>,
-    failed: Option<String>,
-    error: String,
-    files: Vec<BackupRow>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct BackupRow {
-    name: String,
-    size: i64,
-    #[serde(default)]
-    created: String,
-    #[serde(default)]
-    index: u64,
-    #[serde(default)]
-    nodes: u64,
-    #[serde(default)]
-    services: u64,
-    error: String,
-}
-
 impl BackupListArgs {
     pub(super) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let reply: BackupsResponse =
-            shell.client.get(&ApiPath::new(["x", "v1", "backups"])).await?;
+        let BackupsResponse { schedule, files } = shell.client.scheduled_backups().await?;
         if self.quiet {
-            for file in &reply.files {
+            for file in &files {
                 shell.out.line(&file.name)?;
             }
         } else {
-            let rows = reply.files.iter().map(row).collect();
+            let rows = files.iter().map(row).collect();
             LISTING.print(&mut shell.out, self.format.as_deref(), rows)?;
         }
         if !self.quiet && rows::explicit_format(self.format.as_deref()).is_none() {
-            let (last, next) = (reply.last.as_deref(), reply.next.as_deref());
+            let (last, next) = (schedule.last.as_deref(), schedule.next.as_deref());
             shell.out.line(format_args!(
                 "\nDirectory: {}. Last: {}. Next: {}.",
-                reply.directory,
+                schedule.directory,
                 last.unwrap_or("none yet"),
                 next.unwrap_or("now")
             ))?;
         }
-        match reply.failed {
-            Some(at) => bail!("the last backup attempt, at {at}, failed: {}", reply.error),
+        match schedule.failed {
+            Some(at) => bail!("the last backup attempt, at {at}, failed: {}", schedule.error),
             None => Ok(()),
         }
     }
 }
 
-fn row(file: &BackupRow) -> Row {
+fn row(file: &BackupFileResponse) -> Row {
     // A backup file gets its final name only after verification; this state shows whether the file is still intact.
     let state = if file.error.is_empty() { "verified" } else { file.error.as_str() };
+    let summary = file.summary.clone().unwrap_or_default();
     Row::default()
         .with("Name", file.name.as_str())
-        .with("Created", file.created.as_str())
-        .with("Size", units::bytes_size(file.size))
-        .with("Services", file.services)
-        .with("Nodes", file.nodes)
-        .with("Index", file.index)
+        .with("Created", summary.created.as_str())
+        .with("Size", units::bytes_size(i64::try_from(file.size).unwrap_or(i64::MAX)))
+        .with("Services", summary.services)
+        .with("Nodes", summary.nodes)
+        .with("Index", summary.index)
         .with("State", state)
 }

@@ -5,21 +5,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 
 use super::admin::{self, JoinRole};
 use super::backups::BackupListArgs;
 use super::membership::availability;
 use super::start;
+use crate::api_types::cluster_backups::RecoverResponse;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
+use crate::client::extensions::cluster_backups::ManagerAddresses;
 use crate::domain::node::Availability;
-use crate::domain::text::base64;
 use crate::values::UsageError;
 
-/// The request header that carries the backup's passphrase.
-pub(crate) const PASSPHRASE_HEADER: &str = "X-Swarm-Passphrase";
 /// The maximum size of a backup file, in bytes.
 const MAX_BACKUP_BYTES: usize = 256 << 20;
 /// The maximum size of a passphrase file, in bytes.
@@ -155,8 +152,8 @@ pub(crate) struct RecoveryAddressFlags {
 }
 
 impl RecoveryAddressFlags {
-    fn add_to_query(&self, route: ApiPath) -> ApiPath {
-        route.query("advertise-addr", &self.advertise_addr).query("listen-addr", &self.listen_addr)
+    fn addresses(&self) -> ManagerAddresses<'_> {
+        ManagerAddresses { advertise: &self.advertise_addr, listen: &self.listen_addr }
     }
 }
 
@@ -177,9 +174,9 @@ impl PassphraseSource {
         Ok(Some(text.to_vec()))
     }
 
-    fn header(&self) -> anyhow::Result<String> {
+    fn read_required(&self) -> anyhow::Result<Vec<u8>> {
         match self.read()? {
-            Some(secret) => Ok(base64::encode(&secret)),
+            Some(secret) => Ok(secret),
             None => {
                 let text = "a passphrase is required: use --passphrase-file FILE, or '-' to read it \
                      from standard input";
@@ -222,13 +219,8 @@ impl BackupCommand {
 
 impl BackupCreateArgs {
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let secret = self.secret.header()?;
-        let mut route = ApiPath::new(["x", "v1", "backup"]);
-        if self.stale {
-            route = route.query("stale", "true");
-        }
-        let file =
-            shell.client.post_bytes(&route, Vec::new(), (PASSPHRASE_HEADER, &secret)).await?;
+        let secret = self.secret.read_required()?;
+        let file = shell.client.back_up_cluster(&secret, self.stale).await?;
         write(&self.file, &file)?;
         let kilobytes = file.len().div_ceil(1024);
         shell.out.line(format_args!(
@@ -252,13 +244,11 @@ fn write(file: &Path, content: &[u8]) -> anyhow::Result<()> {
 
 impl RestoreArgs {
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let (content, secret) = (read_backup(&self.file)?, self.secret.header()?);
+        let (content, secret) = (read_backup(&self.file)?, self.secret.read_required()?);
         start::ensure_daemon_running(shell).await?;
-        let route = self.places.add_to_query(ApiPath::new(["x", "v1", "restore"]));
-        let route = route.query("availability", self.availability.as_str());
-        let reply = shell.client.post_bytes(&route, content, (PASSPHRASE_HEADER, &secret)).await?;
-        let id: String = serde_json::from_slice(&reply)
-            .context("invalid response from the daemon to the restore request")?;
+        let addresses = self.places.addresses();
+        let id =
+            shell.client.restore_cluster(content, &secret, addresses, self.availability).await?;
         shell.out.text(format_args!(
             "Swarm restored: current node ({id}) is its only manager.\n\n\
              The old managers are no longer members: run `swarm leave --force` on each, then join it \
@@ -268,48 +258,17 @@ impl RestoreArgs {
     }
 }
 
-/// The response to `POST /x/v1/recover`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct RecoverResponse {
-    #[serde(rename = "NodeID")]
-    node: String,
-    addr: String,
-    last_term: u64,
-    last_index: u64,
-    committed_index: u64,
-    last_change: String,
-    removed_managers: Vec<RemovedManager>,
-    nodes: u64,
-    services: u64,
-    tasks: u64,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct RemovedManager {
-    #[serde(rename = "ID")]
-    id: String,
-    hostname: String,
-}
-
 impl RecoverArgs {
     /// Gives the node new addresses of its managers, or recovers the cluster. Without `--force` the command only previews
     /// the recovery.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         if !self.managers.is_empty() {
-            let route =
-                ApiPath::new(["x", "v1", "meet"]).query("manager", &self.managers.join(","));
-            shell.client.post_empty(&route).await?;
+            shell.client.set_manager_addresses(&self.managers).await?;
             let text =
                 "Manager addresses updated. Use `swarm status` to check that this node reconnects.";
             return Ok(shell.out.line(text)?);
         }
-        let mut route = self.places.add_to_query(ApiPath::new(["x", "v1", "recover"]));
-        if !self.force {
-            route = route.query("dry-run", "true");
-        }
-        let recovery: RecoverResponse = shell.client.post_empty_for(&route).await?;
+        let recovery = shell.client.recover_cluster(self.places.addresses(), !self.force).await?;
         let RecoverResponse { node, addr, last_index, last_term, committed_index, .. } = &recovery;
         let verb = if self.force { "is" } else { "would be" };
         let mut lines = vec![
@@ -330,7 +289,7 @@ impl RecoverArgs {
             " Kept: {} services, {} tasks, {} of {} nodes",
             recovery.services,
             recovery.tasks,
-            recovery.nodes.saturating_sub(recovery.removed_managers.len() as u64),
+            recovery.nodes.saturating_sub(recovery.removed_managers.len()),
             recovery.nodes
         ));
         for manager in &recovery.removed_managers {

@@ -1,11 +1,10 @@
 //! `swarm volume use`: makes another copy of a volume the current one.
 
 use clap::Args;
-use serde_json::json;
 
-use super::{find_volume, ls};
+use super::ls;
+use crate::api_types::volumes::VolumeSelection;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
 
 /// The arguments of `swarm volume use`.
 #[derive(Args, Clone, Debug)]
@@ -18,15 +17,12 @@ pub(crate) struct UseArgs {
 pub(super) async fn run(shell: &mut Shell, args: &UseArgs) -> anyhow::Result<()> {
     let mut volumes = Vec::new();
     for text in &args.volumes {
-        volumes.push(find_volume(shell, text).await?);
+        volumes.push(shell.client.volume(text).await?);
     }
-    let names: Vec<_> = volumes.iter().map(|it| format!("{}/{}", it.node, it.name)).collect();
-    let body = match names.split_first() {
-        Some((first, [])) => json!({ "Volume": first }),
-        Some((first, others)) => json!({ "Volume": first, "With": others }),
-        None => return Ok(()),
-    };
-    shell.client.post(&ApiPath::new(["x", "v1", "volumes", "use"]), &body).await?;
+    let mut names = volumes.iter().map(|it| format!("{}/{}", it.node, it.name));
+    let Some(first) = names.next() else { return Ok(()) };
+    let request = VolumeSelection { volume: first, with: names.collect() };
+    shell.client.use_volumes(&request).await?;
     for volume in volumes {
         let name = format!("{}/{}", volume.hostname, volume.name);
         if volume.as_of.is_some() {

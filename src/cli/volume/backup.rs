@@ -5,10 +5,12 @@ use clap::Args;
 
 use super::dump::copy_output;
 use super::steps::follow;
+use crate::api_types::volumes::VolumeStep;
 use crate::cli::shell::Shell;
-use crate::cli::swarm::recovery::{PASSPHRASE_HEADER, PassphraseSource};
-use crate::client::{ApiPath, ResponseStream};
-use crate::domain::text::base64;
+use crate::cli::swarm::recovery::PassphraseSource;
+use crate::client::extensions::volumes::{
+    RestoreSource, RestoreTarget, VolumeBackupOptions, VolumeOnNode, VolumeSteps,
+};
 
 /// `swarm volume backup`.
 #[derive(Args, Clone, Debug)]
@@ -78,26 +80,30 @@ pub(crate) struct VolumeRestoreFlags {
 
 impl VolumeBackupFlags {
     pub(super) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let members = [
-            ("directory", &self.to),
-            ("command", &self.command),
-            ("dump", &self.dump),
-            ("pre", &self.pre),
-            ("post", &self.post),
-            ("keep", &self.keep),
-            ("credentials", &self.credentials),
-            ("service", &self.service),
-            ("timeout", &self.timeout),
-        ];
-        let route = volume_route(&self.volume, "backup", &members)?;
+        let volume = parse_volume(&self.volume)?;
         let done = async {
-            let steps = post(shell, &route, &self.secret).await?;
+            let passphrase = self.secret.read()?;
+            let options = VolumeBackupOptions {
+                directory: self.to.as_deref(),
+                command: self.command.as_deref(),
+                dump: self.dump.as_deref(),
+                pre: self.pre.as_deref(),
+                post: self.post.as_deref(),
+                keep: self.keep.as_deref(),
+                credentials: self.credentials.as_deref(),
+                service: self.service.as_deref(),
+                timeout: self.timeout.as_deref(),
+                passphrase: passphrase.as_deref(),
+            };
+            let steps = shell.client.back_up_volume(volume, &options).await?;
             follow(shell, steps).await
         };
         let done = done.await;
         let done = done.with_context(|| format!("cannot back up {}", self.volume))?;
-        if !done.file.is_empty() {
-            shell.out.line(&done.file)?;
+        if let Some(VolumeStep::Stored { file, .. }) = done
+            && !file.is_empty()
+        {
+            shell.out.line(file)?;
         }
         Ok(())
     }
@@ -107,63 +113,57 @@ impl VolumeRestoreFlags {
     pub(super) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let name = &self.volume;
         if self.stdout {
-            let written = self.restore_dump(shell, "download").await;
+            let written = self.restore_dump(shell, RestoreTarget::Download).await;
             return written.with_context(|| format!("cannot write the backup of {name}"));
         }
-        if self.exec.is_some() {
-            let loaded = self.restore_dump(shell, "load").await;
+        if let Some(command) = &self.exec {
+            let (service, timeout) = (self.service.as_deref(), self.timeout.as_deref());
+            let target = RestoreTarget::Command { command, service, timeout };
+            let loaded = self.restore_dump(shell, target).await;
             loaded.with_context(|| format!("loading the dump of {name} failed"))?;
             return Ok(shell.out.note(format!("loaded the dump of {name}"))?);
         }
         let done = async {
-            let steps = self.begin(shell, "restore").await?;
+            let steps = self.begin(shell, RestoreTarget::Volume).await?;
             follow(shell, steps).await
         };
         let done =
             done.await.with_context(|| format!("the restore failed, {name} is unchanged"))?;
-        let text = match done.former.as_str() {
-            "" => format!("{name} is restored"),
-            former => format!("{name} is restored; its previous data is in the volume {former}"),
+        let text = match done {
+            Some(VolumeStep::Restored { former }) if !former.is_empty() => {
+                format!("{name} is restored; its previous data is in the volume {former}")
+            }
+            _ => format!("{name} is restored"),
         };
         Ok(shell.out.line(text)?)
     }
 
-    async fn restore_dump(&self, shell: &mut Shell, verb: &str) -> anyhow::Result<()> {
-        let steps = self.begin(shell, verb).await?;
+    async fn restore_dump(
+        &self,
+        shell: &mut Shell,
+        target: RestoreTarget<'_>,
+    ) -> anyhow::Result<()> {
+        let steps = self.begin(shell, target).await?;
         copy_output(&mut shell.out, steps).await
     }
 
-    async fn begin(&self, shell: &Shell, verb: &str) -> anyhow::Result<ResponseStream> {
-        let members = [
-            ("file", &self.from),
-            ("credentials", &self.credentials),
-            ("command", &self.exec),
-            ("service", &self.service),
-            ("timeout", &self.timeout),
-        ];
-        post(shell, &volume_route(&self.volume, verb, &members)?, &self.secret).await
+    async fn begin(&self, shell: &Shell, target: RestoreTarget<'_>) -> anyhow::Result<VolumeSteps> {
+        let (volume, passphrase) = (parse_volume(&self.volume)?, self.secret.read()?);
+        let source = RestoreSource {
+            file: self.from.as_deref(),
+            credentials: self.credentials.as_deref(),
+            passphrase: passphrase.as_deref(),
+        };
+        shell.client.restore_volume(volume, &source, target).await
     }
 }
 
-/// Returns the API path of an action on `[NODE/]VOLUME`, with the query parameters that were given.
-pub(super) fn volume_route(
-    volume: &str,
-    verb: &str,
-    members: &[(&str, &Option<String>)],
-) -> anyhow::Result<ApiPath> {
-    let (node, name) = volume.split_once('/').unwrap_or(("", volume));
-    ensure!(!name.is_empty() && !name.contains('/'), "{volume:?}: expected VOLUME or NODE/VOLUME");
-    let route = ApiPath::new(["x", "v1", "volumes", name, verb]).query("node", node);
-    let given = members.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
-    Ok(given.fold(route, |route, (key, value)| route.query(key, value)))
-}
-
-async fn post(
-    shell: &Shell,
-    route: &ApiPath,
-    secret: &PassphraseSource,
-) -> anyhow::Result<ResponseStream> {
-    let secret = secret.read()?.map(|secret| base64::encode(&secret));
-    let header = secret.as_deref().map(|secret| (PASSPHRASE_HEADER, secret));
-    shell.client.post_stream(route, header).await
+/// Parses and validates the argument `[NODE/]VOLUME`.
+pub(super) fn parse_volume(text: &str) -> anyhow::Result<VolumeOnNode<'_>> {
+    let volume = VolumeOnNode::parse(text);
+    ensure!(
+        !volume.name.is_empty() && !volume.name.contains('/'),
+        "{text:?}: expected VOLUME or NODE/VOLUME"
+    );
+    Ok(volume)
 }

@@ -2,11 +2,11 @@
 
 use clap::Args;
 
-use super::backup::volume_route;
+use super::backup::parse_volume;
+use crate::api_types::volumes::{ListedBackup, VolumeBackupList};
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::cli::text::units;
-use crate::domain::backup::list::{ListedBackup, VolumeBackupList};
 
 const BACKUPS: TableLayout = TableLayout {
     template: "{{.Time}}\t{{.Size}}\t{{.Kind}}\t{{.Node}}\t{{.DataSet}}\t{{.Current}}\t{{.Path}}",
@@ -43,9 +43,9 @@ pub(crate) struct VolumeBackupsArgs {
 }
 
 pub(super) async fn run(shell: &mut Shell, args: &VolumeBackupsArgs) -> anyhow::Result<()> {
-    let given = [("location", &args.from), ("credentials", &args.credentials)];
-    let list: VolumeBackupList =
-        shell.client.get(&volume_route(&args.volume, "backups", &given)?).await?;
+    let (location, credentials) = (args.from.as_deref(), args.credentials.as_deref());
+    let list =
+        shell.client.volume_backups(parse_volume(&args.volume)?, location, credentials).await?;
     if list.backups.is_empty() {
         let VolumeBackupList { location, listed_by, .. } = &list;
         shell

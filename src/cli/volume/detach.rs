@@ -2,12 +2,10 @@
 
 use anyhow::bail;
 use clap::Args;
-use serde_json::json;
 
-use super::find_volume;
+use crate::api_types::volumes::VolumeSelection;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::{ApiPath, reply};
 
 /// The arguments of `swarm volume detach`.
 #[derive(Args, Clone, Debug)]
@@ -21,7 +19,7 @@ pub(crate) struct DetachArgs {
 }
 
 pub(super) async fn run(shell: &mut Shell, args: &DetachArgs) -> anyhow::Result<()> {
-    let volume = find_volume(shell, &args.volume).await?;
+    let volume = shell.client.volume(&args.volume).await?;
     let (name, host) = (&volume.name, &volume.hostname);
     let services = volume.services.join(", ");
     if !args.yes && !volume.services.is_empty() {
@@ -34,9 +32,8 @@ pub(super) async fn run(shell: &mut Shell, args: &DetachArgs) -> anyhow::Result<
             bail!("nothing was changed");
         }
     }
-    let body = json!({ "Volume": format!("{}/{name}", volume.node) });
-    let route = ApiPath::new(["x", "v1", "volumes", "detach"]);
-    let detached: reply::UpdateResponse = shell.client.post_for(&route, &body, None).await?;
-    detached.warnings.iter().flatten().try_for_each(|warning| shell.out.note(warning))?;
+    let request = VolumeSelection { volume: format!("{}/{name}", volume.node), with: Vec::new() };
+    let detached = shell.client.detach_volume(&request).await?;
+    detached.warnings.iter().try_for_each(|warning| shell.out.note(warning))?;
     Ok(shell.out.line(format!("{host}/{name}"))?)
 }

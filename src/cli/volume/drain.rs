@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, bail};
 
-use super::ApiVolume;
 use super::transfer::{plan_move, relocate};
+use crate::api_types::volumes::ApiVolume;
 use crate::cli::os;
 use crate::cli::shell::{Shell, StdoutKind};
 use crate::client::filters::FilterArgs;
@@ -12,10 +12,9 @@ use crate::client::{ApiPath, reply};
 /// Returns the volumes that pin services to a node.
 async fn pinning_volumes(shell: &Shell, node: &str) -> anyhow::Result<Vec<ApiVolume>> {
     let node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", node])).await?;
-    let route =
-        ApiPath::new(["x", "v1", "volumes"]).filters(&FilterArgs::default().with("node", &node.id));
+    let filters = FilterArgs::default().with("node", &node.id);
     // Older daemons do not support volume claims, so an error counts as an empty list.
-    let mut found: Vec<ApiVolume> = shell.client.get(&route).await.unwrap_or_default();
+    let mut found = shell.client.list_volumes(&filters, false).await.unwrap_or_default();
     found.retain(|it| !it.tied.is_empty());
     Ok(found)
 }

@@ -4,7 +4,6 @@ use clap::Args;
 
 use crate::cli::inspect::InspectResults;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
 
 /// The arguments of `swarm volume inspect`.
 #[derive(Args, Clone, Debug)]
@@ -20,8 +19,7 @@ pub(crate) struct InspectArgs {
 pub(super) async fn run(shell: &mut Shell, args: &InspectArgs) -> anyhow::Result<()> {
     let mut found = InspectResults::default();
     for name in &args.volumes {
-        let route = ApiPath::new(["x", "v1", "volumes"]).query("volume", name);
-        found.add(shell.client.get_raw(&route).await)?;
+        found.add(shell.client.volume_json(name).await)?;
     }
     found.print(&mut shell.out, args.format.as_deref())?;
     found.end()

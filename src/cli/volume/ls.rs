@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::ApiVolume;
+use crate::api_types::volumes::ApiVolume;
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{ListArgs, Row, TableLayout};
 use crate::cli::text::units;
-use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::domain::Timestamp;
 
@@ -62,9 +61,7 @@ pub(super) fn copy_status(volume: &ApiVolume) -> String {
 pub(super) async fn run(shell: &mut Shell, args: &VolumeListArgs) -> anyhow::Result<()> {
     let VolumeListArgs { list: args, size } = args;
     let filters = FilterArgs::parse(&args.filters)?;
-    let route = ApiPath::new(["x", "v1", "volumes"]).filters(&filters);
-    let route = if *size { route.query("size", "1") } else { route };
-    let found: Vec<ApiVolume> = shell.client.get(&route).await?;
+    let found = shell.client.list_volumes(&filters, *size).await?;
     if args.quiet {
         for volume in found {
             shell.out.line(format!("{}/{}", volume.hostname, volume.name))?;
@@ -80,7 +77,7 @@ pub(super) async fn run(shell: &mut Shell, args: &VolumeListArgs) -> anyhow::Res
         Row::default()
             .with("Node", volume.hostname.as_str())
             .with("Name", volume.name.as_str())
-            .with("Size", volume.size.map(units::human_size).unwrap_or_default())
+            .with("Size", volume.size.flatten().map(units::human_size).unwrap_or_default())
             .with("Service", volume.services.join(", "))
             .with("LastUse", last_use)
             .with("State", volume.state.as_str())

@@ -14,12 +14,10 @@ mod steps;
 mod transfer;
 
 use clap::Subcommand;
-use serde::Deserialize;
 
 use self::backup::{VolumeBackupFlags, VolumeRestoreFlags};
 use self::transfer::{CopyFlags, TransferFlags};
 use super::shell::Shell;
-use crate::client::ApiPath;
 
 /// `swarm volume`.
 #[derive(Clone, Debug, Subcommand)]
@@ -121,33 +119,4 @@ impl VolumeCommand {
             Self::Restore(flags) => flags.run(shell).await,
         }
     }
-}
-
-/// A volume in the responses of `/x/v1/volumes`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct ApiVolume {
-    pub(crate) node: String,
-    pub(crate) hostname: String,
-    pub(crate) name: String,
-    pub(crate) services: Vec<String>,
-    pub(crate) last_use: Option<String>,
-    pub(crate) state: String,
-    /// `current`, `standby`, `superseded` or `incomplete`; `None` if the cluster does not track the data.
-    #[serde(default)]
-    pub(crate) standing: Option<String>,
-    /// For a copy that is not current, the point in time that its data reflects.
-    #[serde(default)]
-    pub(crate) as_of: Option<String>,
-    /// The service slots that are pinned to the volume's node.
-    #[serde(default)]
-    pub(crate) tied: Vec<String>,
-    /// The size on disk in bytes, if it was requested and is known.
-    #[serde(default)]
-    pub(crate) size: Option<u64>,
-}
-
-/// Looks up a volume by `NAME` or `NODE/NAME`.
-pub(crate) async fn find_volume(shell: &Shell, name: &str) -> anyhow::Result<ApiVolume> {
-    shell.client.get(&ApiPath::new(["x", "v1", "volumes"]).query("volume", name)).await
 }

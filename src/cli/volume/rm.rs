@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use clap::Args;
-use serde::Deserialize;
-use serde_json::json;
 
+use crate::api_types::volumes::{UnusedVolume, VolumeRemoval};
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::cli::text::units::human_size;
-use crate::client::ApiPath;
 
 /// The arguments of `swarm volume rm`.
 #[derive(Args, Clone, Debug)]
@@ -40,18 +38,6 @@ pub(crate) struct PruneArgs {
     force: bool,
 }
 
-/// An unused volume that `prune` can remove.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct UnusedVolume {
-    node: String,
-    hostname: String,
-    name: String,
-    anonymous: bool,
-    services: Vec<String>,
-    size: Option<u64>,
-}
-
 pub(super) async fn run(shell: &mut Shell, args: &RmArgs) -> anyhow::Result<()> {
     let if_missing = if args.force { IfMissing::Ignore } else { IfMissing::Fail };
     let mut failed = Vec::new();
@@ -76,16 +62,13 @@ enum IfMissing {
 }
 
 async fn remove(shell: &Shell, volume: &str, if_missing: IfMissing) -> anyhow::Result<()> {
-    let body = json!({ "Volume": volume, "Force": if_missing == IfMissing::Ignore });
-    shell.client.post(&ApiPath::new(["x", "v1", "volumes", "remove"]), &body).await?;
-    Ok(())
+    let request =
+        VolumeRemoval { volume: volume.to_owned(), force: if_missing == IfMissing::Ignore };
+    shell.client.remove_volume(&request).await
 }
 
 pub(super) async fn prune(shell: &mut Shell, args: &PruneArgs) -> anyhow::Result<()> {
-    let route = ApiPath::new(["x", "v1", "volumes", "unused"]);
-    let route = route.query("all", if args.all { "1" } else { "" });
-    let route = route.query("node", args.node.as_deref().unwrap_or_default());
-    let found: Vec<UnusedVolume> = shell.client.get(&route).await?;
+    let found = shell.client.unused_volumes(args.node.as_deref(), args.all).await?;
     if found.is_empty() {
         let more = if args.all { "" } else { "; use --all to include named volumes" };
         return Ok(shell.out.line(format!("no unused volumes{more}"))?);
@@ -125,8 +108,9 @@ fn prune_summary(found: &[UnusedVolume]) -> Vec<String> {
     let mut lines = Vec::new();
     for volume in found {
         let size = volume.size.unwrap_or_default();
+        let host = volume.hostname.as_deref().unwrap_or(&volume.node);
         if volume.anonymous {
-            let (number, bytes) = nameless.entry(&volume.hostname).or_default();
+            let (number, bytes) = nameless.entry(host).or_default();
             *number += 1;
             *bytes += size;
             continue;
@@ -135,7 +119,7 @@ fn prune_summary(found: &[UnusedVolume]) -> Vec<String> {
             [] => String::new(),
             services => format!(", the data of {}", services.join(", ")),
         };
-        lines.push(format!("{}/{}: {}{of}", volume.hostname, volume.name, human_size(size)));
+        lines.push(format!("{host}/{}: {}{of}", volume.name, human_size(size)));
     }
     let nameless = nameless.into_iter().map(|(host, (number, bytes))| {
         format!("{host}: {} without a name: {}", count(number), human_size(bytes))
@@ -152,7 +136,7 @@ mod tests {
     fn prune_summary_lists_volumes_and_their_services() {
         let volume = |name: &str, services: &[&str], anonymous| UnusedVolume {
             node: "id".to_owned(),
-            hostname: "host-1".to_owned(),
+            hostname: Some("host-1".to_owned()),
             name: name.to_owned(),
             anonymous,
             services: services.iter().map(|it| (*it).to_owned()).collect(),

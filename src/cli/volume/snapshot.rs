@@ -6,7 +6,7 @@ use clap::Args;
 use super::steps::follow;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
+use crate::client::extensions::volumes::VolumeOnNode;
 
 /// The arguments of `swarm volume snapshot`.
 #[derive(Args, Clone, Debug)]
@@ -20,15 +20,14 @@ pub(crate) struct SnapshotArgs {
 }
 
 pub(super) async fn run(shell: &mut Shell, args: &SnapshotArgs) -> anyhow::Result<()> {
-    let (node, volume) = args.volume.split_once('/').unwrap_or(("", &args.volume));
+    let source = VolumeOnNode::parse(&args.volume);
+    let volume = source.name;
     let name = args.name.clone().unwrap_or_else(|| {
         let now = os::now().to_string();
         let stamp: String = now.chars().take(19).filter(|it| *it != ':').collect();
         format!("{volume}-{stamp}Z")
     });
-    let route = ApiPath::new(["x", "v1", "volumes", volume, "snapshot"]);
-    let route = route.query("node", node).query("as", &name);
-    let steps = shell.client.post_stream(&route, None).await;
+    let steps = shell.client.snapshot_volume(source, &name).await;
     let done = follow(shell, steps.with_context(|| format!("cannot snapshot {volume}"))?).await;
     done.with_context(|| format!("cannot snapshot {volume}"))?;
     Ok(shell.out.line(name)?)

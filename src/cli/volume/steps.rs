@@ -4,34 +4,11 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use serde::Deserialize;
 
+use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeStep};
 use crate::cli::shell::{Shell, StdoutKind};
 use crate::cli::text::units::{human_duration, human_size};
-use crate::client::ResponseStream;
-
-/// A progress message in the daemon's streamed response to a volume operation.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct VolumeStep {
-    step: String,
-    done: u64,
-    total: u64,
-    sent: u64,
-    services: Vec<String>,
-    /// The destination node of a move; `volumes` lists the volumes that move.
-    pub(super) node: String,
-    pub(super) volumes: Vec<String>,
-    /// How long the volume was unavailable, in milliseconds.
-    pause: u64,
-    /// The path of a backup.
-    pub(super) file: String,
-    bytes: u64,
-    /// The volume that holds the data from before a restore.
-    pub(super) former: String,
-    message: String,
-    error: String,
-}
+use crate::client::extensions::volumes::VolumeSteps;
 
 /// The error for a connection to the daemon that was lost during an operation, or cannot be reestablished yet.
 #[derive(Clone, Copy, Debug)]
@@ -44,24 +21,26 @@ impl fmt::Display for ConnectionLost {
 }
 
 /// Reads the first step, which describes the planned move.
-pub(super) async fn planned(mut steps: ResponseStream) -> anyhow::Result<VolumeStep> {
-    let step = steps.next_object::<VolumeStep>().await?.filter(|it| it.step == "planned");
-    step.context("the daemon did not report the volume's destination: upgrade the daemon")
+pub(super) async fn planned(mut steps: VolumeSteps) -> anyhow::Result<MovePlan> {
+    match steps.next().await? {
+        Some(VolumeStep::Planned(plan)) => Ok(plan),
+        _ => bail!("the daemon did not report the volume's destination: upgrade the daemon"),
+    }
 }
 
 /// Shows the progress until the operation ends. Returns the second-to-last step, which holds the result.
 pub(super) async fn follow(
     shell: &mut Shell,
-    mut steps: ResponseStream,
-) -> anyhow::Result<VolumeStep> {
-    let (mut said, mut last) = (String::new(), VolumeStep::default());
-    while let Some(step) = steps.next_object::<VolumeStep>().await.context(ConnectionLost)? {
-        if matches!(step.step.as_str(), "done" | "failed") {
+    mut steps: VolumeSteps,
+) -> anyhow::Result<Option<VolumeStep>> {
+    let (mut said, mut last) = (String::new(), None);
+    while let Some(step) = steps.next().await.context(ConnectionLost)? {
+        if matches!(step, VolumeStep::Done | VolumeStep::Failed { .. }) {
             if !said.is_empty() && matches!(shell.out.screen(), StdoutKind::Terminal(_)) {
                 shell.out.line("")?;
             }
-            if step.step == "failed" {
-                bail!("{}", step.error);
+            if let VolumeStep::Failed { error } = step {
+                bail!("{error}");
             }
             return Ok(last);
         }
@@ -81,48 +60,54 @@ pub(super) async fn follow(
             }
             said = line;
         }
-        last = step;
+        last = Some(step);
     }
     Err(anyhow::Error::msg(ConnectionLost))
 }
 
 /// Returns the message of a step that stays on the screen instead of being overwritten.
 fn persistent_message(step: &VolumeStep) -> Option<String> {
-    match (step.step.as_str(), step.volumes.split_first()) {
-        ("warning", _) => Some(step.message.clone()),
-        ("planned", Some((first, others @ [_, ..]))) => Some(format!(
-            "{first} moves together with {}, for {}",
-            others.join(", "),
-            step.services.join(", ")
-        )),
+    match step {
+        VolumeStep::Warning { message } => Some(message.clone()),
+        VolumeStep::Planned(MovePlan { volumes, services, .. }) => {
+            let [first, others @ ..] = volumes.as_slice() else { return None };
+            let (names, services) = (others.join(", "), services.join(", "));
+            (!others.is_empty())
+                .then(|| format!("{first} moves together with {names}, for {services}"))
+        }
         _ => None,
     }
 }
 
 /// Formats a step as a progress line. Percentages are whole numbers, which limits the lines written to files and pipes.
 fn progress_line(step: &VolumeStep) -> String {
-    let percent = step.done.saturating_mul(100).checked_div(step.total).unwrap_or(100);
-    match step.step.as_str() {
-        "copying" | "finishing" => {
-            let (total, sent) = (human_size(step.total), human_size(step.sent));
-            format!("{}: {percent}% of {total} compared, {sent} sent", step.step)
+    match step {
+        VolumeStep::Copying(progress) => transfer_line("copying", progress),
+        VolumeStep::Finishing(progress) => transfer_line("finishing", progress),
+        VolumeStep::Switching { services } if services.is_empty() => {
+            "waiting until no container uses it".to_owned()
         }
-        "switching" if step.services.is_empty() => "waiting until no container uses it".to_owned(),
-        "switching" => format!("restarting {}", step.services.join(", ")),
-        "moved" => {
-            let pause = Duration::from_millis(step.pause);
+        VolumeStep::Switching { services } => format!("restarting {}", services.join(", ")),
+        VolumeStep::Moved { pause } => {
+            let pause = Duration::from_millis(*pause);
             match pause.as_secs() {
                 0..60 => format!("moved; unavailable for {:.1}s", pause.as_secs_f64()),
                 _ => format!("moved; unavailable for {}", human_duration(pause)),
             }
         }
-        "reading" => "reading the volume".to_owned(),
-        "selected" => format!("restoring {}", step.file),
-        "unpacking" => "unpacking the backup next to the volume".to_owned(),
-        "stored" => format!("{} written and verified", human_size(step.bytes)),
-        "interrupted" => format!("{}; trying again", step.message),
+        VolumeStep::Reading => "reading the volume".to_owned(),
+        VolumeStep::Selected { file } => format!("restoring {file}"),
+        VolumeStep::Unpacking => "unpacking the backup next to the volume".to_owned(),
+        VolumeStep::Stored { bytes, .. } => format!("{} written and verified", human_size(*bytes)),
+        VolumeStep::Interrupted { message } => format!("{message}; trying again"),
         _ => String::new(),
     }
+}
+
+fn transfer_line(phase: &str, progress: &TransferProgress) -> String {
+    let percent = progress.done.saturating_mul(100).checked_div(progress.total).unwrap_or(100);
+    let (total, sent) = (human_size(progress.total), human_size(progress.sent));
+    format!("{phase}: {percent}% of {total} compared, {sent} sent")
 }
 
 #[cfg(test)]

@@ -5,10 +5,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 
-use super::steps::{ConnectionLost, VolumeStep, follow, planned};
+use super::steps::{ConnectionLost, follow, planned};
+use crate::api_types::volumes::MovePlan;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::{ApiError, ApiPath};
+use crate::client::ApiError;
+use crate::client::extensions::volumes::{TransferKind, VolumeOnNode};
 use crate::domain::Nanos;
 use crate::domain::text::duration;
 use crate::domain::volume::short_duration;
@@ -46,8 +48,8 @@ pub(crate) struct CopyFlags {
 impl CopyFlags {
     /// Creates a standby copy of a volume.
     pub(super) async fn copy(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let every = self.every.map(|every| every.duration().as_secs().to_string());
-        self.transfer.transfer(shell, "copy", every.as_deref()).await?;
+        let every = self.every.map(|every| every.duration().as_secs());
+        self.transfer.transfer(shell, TransferKind::Copy { every }).await?;
         let TransferFlags { volume, node, .. } = self.transfer;
         let text = match self.every {
             None => format!("{node} has a standby copy of {volume}; no container uses it"),
@@ -71,10 +73,9 @@ pub(super) async fn plan_move(
     shell: &Shell,
     (from, volume): (&str, &str),
     to: &str,
-) -> anyhow::Result<VolumeStep> {
-    let route = ApiPath::new(["x", "v1", "volumes", volume, "move"]);
-    let route = route.query("from", from).query("to", to).query("dry-run", "1");
-    planned(shell.client.post_stream(&route, None).await?).await
+) -> anyhow::Result<MovePlan> {
+    let volume = VolumeOnNode { node: from, name: volume };
+    planned(shell.client.plan_volume_move(volume, to).await?).await
 }
 
 /// Moves a volume as part of another command, and reports the result on standard error.
@@ -85,34 +86,27 @@ pub(super) async fn relocate(
 ) -> anyhow::Result<()> {
     let flags =
         TransferFlags { volume: format!("{from}/{volume}"), node: to.to_owned(), limit: None };
-    flags.transfer(shell, "move", None).await?;
+    flags.transfer(shell, TransferKind::Move).await?;
     Ok(shell.out.note(format!("{volume} is on {to} now"))?)
 }
 
 impl TransferFlags {
     /// Moves a volume with its service.
     pub(super) async fn relocate(self, shell: &mut Shell) -> anyhow::Result<()> {
-        self.transfer(shell, "move", None).await?;
+        self.transfer(shell, TransferKind::Move).await?;
         let Self { volume, node, .. } = self;
         let text =
             format!("{volume} is on {node} now; the previous copy is kept until you remove it");
         Ok(shell.out.line(text)?)
     }
 
-    async fn transfer(
-        &self,
-        shell: &mut Shell,
-        verb: &str,
-        every: Option<&str>,
-    ) -> anyhow::Result<()> {
-        let (from, volume) = self.volume.split_once('/').unwrap_or(("", &self.volume));
-        let limit = self.limit.unwrap_or_default().to_string();
-        let route = ApiPath::new(["x", "v1", "volumes", volume, verb]);
-        let route = route.query("from", from).query("to", &self.node).query("limit", &limit);
-        let route = route.query("every", every.unwrap_or_default());
+    async fn transfer(&self, shell: &mut Shell, kind: TransferKind) -> anyhow::Result<()> {
+        let source = VolumeOnNode::parse(&self.volume);
+        let (volume, limit) = (source.name, self.limit.unwrap_or_default());
         let mut tries = 0;
         loop {
-            let followed = match shell.client.post_stream(&route, None).await {
+            let followed = match shell.client.transfer_volume(source, &self.node, kind, limit).await
+            {
                 Ok(steps) => follow(shell, steps).await.map(drop),
                 Err(error) if tries > 0 && !is_permanent_error(&error) => {
                     Err(error.context(ConnectionLost))

@@ -1,1 +1,97 @@
-//! TODO
+//! The routes below `/x/v1/users` and `/x/v1/providers`.
+
+use crate::api_types::accounts::{
+    AccountResponse, AuthorizationResponse, CreateAccountRequest, CreateProviderRequest,
+    CreatedProvider, IssueKeyRequest, IssuedCredential, ProviderResponse, UpdateAccountRequest,
+    UpdateProviderRequest,
+};
+use crate::client::{ApiPath, Client};
+
+fn users_path() -> ApiPath {
+    ApiPath::new(["x", "v1", "users"])
+}
+
+fn providers_path() -> ApiPath {
+    ApiPath::new(["x", "v1", "providers"])
+}
+
+impl Client {
+    /// Lists the accounts with their grants and keys.
+    pub(crate) async fn list_accounts(&self) -> anyhow::Result<Vec<AccountResponse>> {
+        self.get(&users_path()).await
+    }
+
+    /// Creates an account without any permissions.
+    pub(crate) async fn create_account(
+        &self,
+        request: &CreateAccountRequest,
+    ) -> anyhow::Result<()> {
+        self.post(&users_path(), request).await
+    }
+
+    /// Enables or disables an account, or changes its grants.
+    pub(crate) async fn update_account(
+        &self,
+        name: &str,
+        request: &UpdateAccountRequest,
+    ) -> anyhow::Result<()> {
+        self.post(&users_path().join([name, "update"]), request).await
+    }
+
+    /// Removes an account with its keys.
+    pub(crate) async fn remove_account(&self, name: &str) -> anyhow::Result<()> {
+        self.delete(&users_path().join([name])).await
+    }
+
+    /// Issues a token or a client certificate for an account.
+    pub(crate) async fn issue_key(
+        &self,
+        account: &str,
+        request: &IssueKeyRequest,
+    ) -> anyhow::Result<IssuedCredential> {
+        self.post_for(&users_path().join([account, "keys"]), request, None).await
+    }
+
+    /// Revokes one key of an account.
+    pub(crate) async fn remove_key(&self, account: &str, key: &str) -> anyhow::Result<()> {
+        self.delete(&users_path().join([account, "keys", key])).await
+    }
+
+    /// Checks whether an account may call a route, such as `/services/{id}`, for the object `id`.
+    pub(crate) async fn check_access(
+        &self,
+        account: &str,
+        (method, route): (&str, &str),
+        id: &str,
+    ) -> anyhow::Result<AuthorizationResponse> {
+        let path = users_path().join([account, "may"]);
+        self.get(&path.query("method", method).query("route", route).query("id", id)).await
+    }
+
+    /// Lists the identity providers with their grants.
+    pub(crate) async fn list_providers(&self) -> anyhow::Result<Vec<ProviderResponse>> {
+        self.get(&providers_path()).await
+    }
+
+    /// Adds an identity provider without any grants.
+    pub(crate) async fn create_provider(
+        &self,
+        request: &CreateProviderRequest,
+    ) -> anyhow::Result<CreatedProvider> {
+        self.post_for(&providers_path(), request, None).await
+    }
+
+    /// Changes the settings or the grants of an identity provider.
+    pub(crate) async fn update_provider(
+        &self,
+        name: &str,
+        request: &UpdateProviderRequest,
+    ) -> anyhow::Result<()> {
+        self.post(&providers_path().join([name, "update"]), request).await
+    }
+
+    /// Removes an identity provider and ends its sessions.
+    pub(crate) async fn remove_provider(&self, name: &str) -> anyhow::Result<()> {
+        self.delete(&providers_path().join([name])).await
+    }
+}

@@ -1,1 +1,73 @@
-//! TODO
+//! The routes for cluster backups and disaster recovery.
+
+use anyhow::Context as _;
+use bytes::Bytes;
+
+use crate::api_types::cluster_backups::{BackupsResponse, PASSPHRASE_HEADER, RecoverResponse};
+use crate::client::{ApiPath, Client};
+use crate::domain::node::Availability;
+use crate::domain::text::base64;
+
+/// The addresses of a restored or recovered manager. An empty address selects the default.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ManagerAddresses<'a> {
+    pub(crate) advertise: &'a str,
+    pub(crate) listen: &'a str,
+}
+
+impl ManagerAddresses<'_> {
+    fn add_to_query(self, path: ApiPath) -> ApiPath {
+        path.query("advertise-addr", self.advertise).query("listen-addr", self.listen)
+    }
+}
+
+impl Client {
+    /// Returns the cluster's state as one encrypted file. A stale backup needs no leader.
+    pub(crate) async fn back_up_cluster(
+        &self,
+        passphrase: &[u8],
+        allow_stale: bool,
+    ) -> anyhow::Result<Bytes> {
+        let path = ApiPath::new(["x", "v1", "backup"])
+            .optional_queries(&[("stale", allow_stale.then_some("true"))]);
+        self.post_bytes(&path, Vec::new(), (PASSPHRASE_HEADER, &base64::encode(passphrase))).await
+    }
+
+    /// Returns the state and the files of the manager's scheduled backups.
+    pub(crate) async fn scheduled_backups(&self) -> anyhow::Result<BackupsResponse> {
+        self.get(&ApiPath::new(["x", "v1", "backups"])).await
+    }
+
+    /// Creates a cluster from a backup, and returns the ID of this node, its only manager.
+    pub(crate) async fn restore_cluster(
+        &self,
+        backup: Vec<u8>,
+        passphrase: &[u8],
+        addresses: ManagerAddresses<'_>,
+        availability: Availability,
+    ) -> anyhow::Result<String> {
+        let path = addresses.add_to_query(ApiPath::new(["x", "v1", "restore"]));
+        let path = path.query("availability", availability.as_str());
+        let reply = self
+            .post_bytes(&path, backup, (PASSPHRASE_HEADER, &base64::encode(passphrase)))
+            .await?;
+        serde_json::from_slice(&reply)
+            .context("invalid response from the daemon to the restore request")
+    }
+
+    /// Makes this manager the only one of its cluster. A dry run only returns the effects.
+    pub(crate) async fn recover_cluster(
+        &self,
+        addresses: ManagerAddresses<'_>,
+        dry_run: bool,
+    ) -> anyhow::Result<RecoverResponse> {
+        let path = addresses.add_to_query(ApiPath::new(["x", "v1", "recover"]));
+        self.post_empty_for(&path.optional_queries(&[("dry-run", dry_run.then_some("true"))])).await
+    }
+
+    /// Gives the node the new addresses of managers that it cannot reach.
+    pub(crate) async fn set_manager_addresses(&self, managers: &[String]) -> anyhow::Result<()> {
+        self.post_empty(&ApiPath::new(["x", "v1", "meet"]).query("manager", &managers.join(",")))
+            .await
+    }
+}

@@ -1,1 +1,246 @@
-//! TODO
+//! The routes below `/x/v1/volumes`.
+
+use bytes::Bytes;
+
+use crate::api_types::cluster_backups::PASSPHRASE_HEADER;
+use crate::api_types::volumes::{
+    ApiVolume, DetachResponse, UnusedVolume, VolumeBackupList, VolumeRemoval, VolumeSelection,
+    VolumeStep,
+};
+use crate::client::filters::FilterArgs;
+use crate::client::{ApiPath, Client, ResponseStream};
+use crate::domain::text::base64;
+
+/// A volume's name and the node that has it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VolumeOnNode<'a> {
+    /// The node's name or ID; empty if the manager is to find the node.
+    pub(crate) node: &'a str,
+    pub(crate) name: &'a str,
+}
+
+impl<'a> VolumeOnNode<'a> {
+    /// Splits `NAME` or `NODE/NAME`.
+    pub(crate) fn parse(text: &'a str) -> Self {
+        let (node, name) = text.split_once('/').unwrap_or(("", text));
+        Self { node, name }
+    }
+
+    fn path(self, action: &str) -> ApiPath {
+        volumes_path().join([self.name, action]).query("node", self.node)
+    }
+
+    fn transfer_path(self, action: &str, to: &str) -> ApiPath {
+        volumes_path().join([self.name, action]).query("from", self.node).query("to", to)
+    }
+}
+
+/// Whether a transfer moves a volume or leaves a standby copy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TransferKind {
+    /// Creates a standby copy. `every` sets the interval of its syncs in seconds; 0 stops them.
+    Copy { every: Option<u64> },
+    /// Moves the volume with its services.
+    Move,
+}
+
+/// The options of a volume backup, as `swarm volume backup` documents them.
+#[derive(Clone, Copy)]
+pub(crate) struct VolumeBackupOptions<'a> {
+    pub(crate) directory: Option<&'a str>,
+    pub(crate) command: Option<&'a str>,
+    pub(crate) dump: Option<&'a str>,
+    pub(crate) pre: Option<&'a str>,
+    pub(crate) post: Option<&'a str>,
+    pub(crate) keep: Option<&'a str>,
+    pub(crate) credentials: Option<&'a str>,
+    pub(crate) service: Option<&'a str>,
+    pub(crate) timeout: Option<&'a str>,
+    pub(crate) passphrase: Option<&'a [u8]>,
+}
+
+/// The backup that a restore reads. Missing settings come from the volume's labels.
+#[derive(Clone, Copy)]
+pub(crate) struct RestoreSource<'a> {
+    /// A backup, a location with backups, or a snapshot.
+    pub(crate) file: Option<&'a str>,
+    /// The name of the secret with the object store's credentials.
+    pub(crate) credentials: Option<&'a str>,
+    pub(crate) passphrase: Option<&'a [u8]>,
+}
+
+/// Where a restore writes the backup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum RestoreTarget<'a> {
+    /// The backup replaces the volume's files.
+    Volume,
+    /// The backup is piped into a command in the service's container.
+    Command { command: &'a str, service: Option<&'a str>, timeout: Option<&'a str> },
+    /// The backup is streamed to the client.
+    Download,
+}
+
+/// The streamed response to a long-running volume operation.
+#[derive(Debug)]
+pub(crate) struct VolumeSteps(ResponseStream);
+
+impl VolumeSteps {
+    /// Returns the next step, or `None` at the end of the stream.
+    pub(crate) async fn next(&mut self) -> anyhow::Result<Option<VolumeStep>> {
+        self.0.next_object().await
+    }
+}
+
+fn volumes_path() -> ApiPath {
+    ApiPath::new(["x", "v1", "volumes"])
+}
+
+impl Client {
+    /// Lists the volumes of all nodes. Measuring their sizes can be slow.
+    pub(crate) async fn list_volumes(
+        &self,
+        filters: &FilterArgs,
+        with_sizes: bool,
+    ) -> anyhow::Result<Vec<ApiVolume>> {
+        let path = volumes_path().filters(filters);
+        self.get(&path.optional_queries(&[("size", with_sizes.then_some("1"))])).await
+    }
+
+    /// Looks up a volume by `NAME` or `NODE/NAME`.
+    pub(crate) async fn volume(&self, name: &str) -> anyhow::Result<ApiVolume> {
+        self.get(&volumes_path().query("volume", name)).await
+    }
+
+    /// Returns a volume as the daemon's JSON, including fields that this release does not know.
+    pub(crate) async fn volume_json(&self, name: &str) -> anyhow::Result<Bytes> {
+        self.get_raw(&volumes_path().query("volume", name)).await
+    }
+
+    /// Lists the unused volumes of one node or of all nodes.
+    pub(crate) async fn unused_volumes(
+        &self,
+        node: Option<&str>,
+        include_named: bool,
+    ) -> anyhow::Result<Vec<UnusedVolume>> {
+        let path =
+            volumes_path().join(["unused"]).query("all", if include_named { "1" } else { "" });
+        self.get(&path.query("node", node.unwrap_or_default())).await
+    }
+
+    /// Removes a volume and its data.
+    pub(crate) async fn remove_volume(&self, request: &VolumeRemoval) -> anyhow::Result<()> {
+        self.post(&volumes_path().join(["remove"]), request).await
+    }
+
+    /// Abandons a volume's data, so that its services start with an empty volume.
+    pub(crate) async fn detach_volume(
+        &self,
+        request: &VolumeSelection,
+    ) -> anyhow::Result<DetachResponse> {
+        self.post_for(&volumes_path().join(["detach"]), request, None).await
+    }
+
+    /// Makes the selected copies the current ones.
+    pub(crate) async fn use_volumes(&self, request: &VolumeSelection) -> anyhow::Result<()> {
+        self.post(&volumes_path().join(["use"]), request).await
+    }
+
+    /// Checks a move without changing anything. The first step is the plan.
+    pub(crate) async fn plan_volume_move(
+        &self,
+        volume: VolumeOnNode<'_>,
+        to: &str,
+    ) -> anyhow::Result<VolumeSteps> {
+        self.volume_steps(&volume.transfer_path("move", to).query("dry-run", "1"), None).await
+    }
+
+    /// Copies or moves a volume to a node. `limit` is in bytes per second; 0 means no limit.
+    pub(crate) async fn transfer_volume(
+        &self,
+        volume: VolumeOnNode<'_>,
+        to: &str,
+        kind: TransferKind,
+        limit: i64,
+    ) -> anyhow::Result<VolumeSteps> {
+        let (action, every) = match kind {
+            TransferKind::Copy { every } => ("copy", every),
+            TransferKind::Move => ("move", None),
+        };
+        let every = every.map(|seconds| seconds.to_string()).unwrap_or_default();
+        let path = volume.transfer_path(action, to).query("limit", &limit.to_string());
+        self.volume_steps(&path.query("every", &every), None).await
+    }
+
+    /// Copies a volume to the new volume `name` on the same node.
+    pub(crate) async fn snapshot_volume(
+        &self,
+        volume: VolumeOnNode<'_>,
+        name: &str,
+    ) -> anyhow::Result<VolumeSteps> {
+        self.volume_steps(&volume.path("snapshot").query("as", name), None).await
+    }
+
+    /// Backs up a volume.
+    pub(crate) async fn back_up_volume(
+        &self,
+        volume: VolumeOnNode<'_>,
+        options: &VolumeBackupOptions<'_>,
+    ) -> anyhow::Result<VolumeSteps> {
+        let parameters = [
+            ("directory", options.directory),
+            ("command", options.command),
+            ("dump", options.dump),
+            ("pre", options.pre),
+            ("post", options.post),
+            ("keep", options.keep),
+            ("credentials", options.credentials),
+            ("service", options.service),
+            ("timeout", options.timeout),
+        ];
+        self.volume_steps(&volume.path("backup").optional_queries(&parameters), options.passphrase)
+            .await
+    }
+
+    /// Restores, loads or downloads a backup of a volume.
+    pub(crate) async fn restore_volume(
+        &self,
+        volume: VolumeOnNode<'_>,
+        source: &RestoreSource<'_>,
+        target: RestoreTarget<'_>,
+    ) -> anyhow::Result<VolumeSteps> {
+        let path = |action| {
+            volume
+                .path(action)
+                .optional_queries(&[("file", source.file), ("credentials", source.credentials)])
+        };
+        let path = match target {
+            RestoreTarget::Volume => path("restore"),
+            RestoreTarget::Command { command, service, timeout } => path("load")
+                .query("command", command)
+                .optional_queries(&[("service", service), ("timeout", timeout)]),
+            RestoreTarget::Download => path("download"),
+        };
+        self.volume_steps(&path, source.passphrase).await
+    }
+
+    /// Lists the backups of a volume. Missing settings come from the volume's labels.
+    pub(crate) async fn volume_backups(
+        &self,
+        volume: VolumeOnNode<'_>,
+        location: Option<&str>,
+        credentials: Option<&str>,
+    ) -> anyhow::Result<VolumeBackupList> {
+        let parameters = [("location", location), ("credentials", credentials)];
+        self.get(&volume.path("backups").optional_queries(&parameters)).await
+    }
+
+    async fn volume_steps(
+        &self,
+        path: &ApiPath,
+        passphrase: Option<&[u8]>,
+    ) -> anyhow::Result<VolumeSteps> {
+        let encoded = passphrase.map(base64::encode);
+        let header = encoded.as_deref().map(|encoded| (PASSPHRASE_HEADER, encoded));
+        self.post_stream(path, header).await.map(VolumeSteps)
+    }
+}
