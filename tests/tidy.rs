@@ -294,6 +294,90 @@ fn folders_import_only_from_those_below_them() {
     report(&problems);
 }
 
+/// The module directly below `api` that a file belongs to, and how deep the file lies in it, counted from 1.
+fn api_module(name: &str) -> Option<(&str, usize)> {
+    let path = name.strip_prefix("api/")?.trim_end_matches(".rs").trim_end_matches("/mod");
+    (path != "mod").then(|| (folder(path), path.split('/').count()))
+}
+
+/// The first segments of the paths that follow `prefix` in a text: `a` and `d` for `super::{a::{b, c}, d}`.
+fn names_after<'a>(text: &'a str, prefix: &str) -> Vec<&'a str> {
+    let first_word = |text: &'a str| text.trim_start().split(is_no_word).next().unwrap();
+    let mut names = Vec::new();
+    for (at, _) in text.match_indices(prefix) {
+        let rest = &text[at + prefix.len()..];
+        if !rest.starts_with('{') {
+            names.push(first_word(rest));
+            continue;
+        }
+        let mut depth = 0;
+        for (at, char) in rest.char_indices() {
+            depth += i32::from(char == '{') - i32::from(char == '}');
+            match (depth, char) {
+                (0, _) => break,
+                (1, '{' | ',') => names.push(first_word(&rest[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    names
+}
+
+/// One cycle in a graph of imports, from a module back to itself.
+fn import_cycle<'a>(mut imports: BTreeMap<&'a str, BTreeSet<String>>) -> Option<Vec<&'a str>> {
+    let next = |imports: &BTreeMap<&'a str, BTreeSet<String>>, module: &str| {
+        imports.keys().copied().find(|other| *other != module && imports[module].contains(*other))
+    };
+    // A module that imports none of the remaining modules is not part of a cycle.
+    while let Some(leaf) = imports.keys().copied().find(|it| next(&imports, it).is_none()) {
+        imports.remove(leaf);
+    }
+    let mut path = vec![*imports.keys().next()?];
+    loop {
+        let module = next(&imports, path.last()?)?;
+        let start = path.iter().position(|it| *it == module);
+        path.push(module);
+        if let Some(start) = start {
+            return Some(path.split_off(start));
+        }
+    }
+}
+
+/// The imports between the modules directly below `api`. A module's children count as that module.
+fn api_imports(files: &[(String, String)]) -> BTreeMap<&str, BTreeSet<String>> {
+    let mut imports = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, text) in files.iter().filter(|(name, _)| !is_tests(name)) {
+        let Some((module, depth)) = api_module(name) else { continue };
+        let text = production(text).map(|(_, line)| line).collect::<Vec<_>>().join("\n");
+        for prefix in ["crate::api::", &"super::".repeat(depth)] {
+            let names = names_after(&text, prefix).into_iter().map(str::to_owned);
+            imports.entry(module).or_default().extend(names);
+        }
+    }
+    imports
+}
+
+#[test]
+fn api_modules_have_no_import_cycle() {
+    if let Some(cycle) = import_cycle(api_imports(&library())) {
+        panic!("import cycle in src/api: {}; move the shared item down", cycle.join(" -> "));
+    }
+}
+
+#[test]
+fn import_cycle_is_found_through_children_and_groups() {
+    let files = [
+        ("api/a.rs", "use super::{\n    leaf::{x, y}, b,\n};"),
+        ("api/b/mod.rs", "use super::leaf;"),
+        ("api/b/child.rs", "use super::a;\nuse super::super::c::C;"),
+        ("api/leaf.rs", "#[cfg(test)]\nuse super::a;"),
+        ("api/c.rs", "fn c() { crate::api::a::run() }"),
+    ]
+    .map(|(name, text)| (name.to_owned(), text.to_owned()));
+    assert_eq!(import_cycle(api_imports(&files)), Some(vec!["a", "b", "c", "a"]));
+    assert_eq!(import_cycle(api_imports(&files[..4])), None);
+}
+
 #[test]
 fn a_dependency_is_named_in_its_home_only() {
     let mut problems = Vec::new();

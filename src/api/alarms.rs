@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::context::Ctx;
-use super::events::ApiEventMessage;
+use super::ApiDeps;
+use super::convert::event::ApiEventMessage;
+use super::event_hub::EventHub;
 use super::node_control::NodeDiagnostics;
 use crate::domain::Timestamp;
 use crate::health::{self, AlarmTracker, HealthChange, HealthInputs, HealthReport, RaisedAlarm};
@@ -21,9 +22,17 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const KIND: &str = "alarm";
 
 /// The alarms of this node. Cheap to clone.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Alarms {
+    deps: Arc<ApiDeps>,
+    events: EventHub,
     tracker: Arc<Mutex<AlarmTracker>>,
+}
+
+impl Alarms {
+    pub(super) fn new(deps: Arc<ApiDeps>, events: EventHub) -> Self {
+        Self { deps, events, tracker: Arc::default() }
+    }
 }
 
 /// The result of one alarm check: the raised alarms and the inputs that they were derived from.
@@ -48,29 +57,30 @@ impl AlarmCheck {
 }
 
 /// Checks the alarms for as long as the API serves.
-pub(super) async fn run(ctx: Ctx) {
+pub(super) async fn run(context: impl AsRef<Alarms>) {
     loop {
-        let clock = &ctx.deps.env.clock;
+        let clock = &context.as_ref().deps.env.clock;
         clock.sleep(clock.aligned_interval(CHECK_INTERVAL)).await;
-        check(&ctx);
+        check(&context);
     }
 }
 
 /// Checks the alarms now, and publishes changes as events.
-pub(super) fn check(ctx: &Ctx) -> AlarmCheck {
-    let now = ctx.deps.env.clock.now();
-    let mut diagnostics = ctx.deps.control.diagnostics();
-    let store = ctx.deps.store.borrow().clone();
+pub(super) fn check(context: &impl AsRef<Alarms>) -> AlarmCheck {
+    let alarms = context.as_ref();
+    let now = alarms.deps.env.clock.now();
+    let mut diagnostics = alarms.deps.control.diagnostics();
+    let store = alarms.deps.store.borrow().clone();
     if let Some(store) = &store {
         diagnostics.local.has_leader = Some(store.leadership().borrow().leader.is_some());
     }
     let view = store.as_ref().map(Store::view);
     let facts = HealthInputs { now, local: &diagnostics.local, state: view.as_deref() };
-    let mut tracker = ctx.alarms.tracker.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut tracker = alarms.tracker.lock().unwrap_or_else(PoisonError::into_inner);
     let changes = tracker.update(now, health::alarms(&facts));
     let raised = tracker.raised();
     // Events are published under the lock, so that two simultaneous checks cannot swap theirs.
-    changes.iter().for_each(|change| ctx.events.publish(Arc::new(event(change, now))));
+    changes.iter().for_each(|change| alarms.events.publish(Arc::new(event(change, now))));
     drop(tracker);
     AlarmCheck { diagnostics, view, raised, now }
 }

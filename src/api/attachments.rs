@@ -12,8 +12,8 @@ use serde_json::{Map, Value, json};
 
 use super::context::Ctx;
 use super::error::Error;
-use super::extract::ApiRequest;
-use super::router::{ApiVersion, BODY_BYTES_MAX, RequestedVersion, VersionPrefix};
+use super::extract::{ApiRequest, BODY_BYTES_MAX};
+use super::version::{ApiVersion, RequestedVersion, VersionPrefix};
 use crate::app::attachments::{
     self, ExistingContainer, bridge, exists_on_engine, is_predefined, release, reserve,
 };

@@ -1,28 +1,27 @@
-//! The context shared by all handlers (the use cases and the API's own state), and the encoding of JSON responses.
+//! The context shared by all handlers: the use cases and the API's own state.
 
 use std::sync::Arc;
 
-use axum::response::{IntoResponse, Response};
-use http::{HeaderValue, StatusCode, header};
-use serde::Serialize;
-
-use super::access::{HttpOidcClient, RateLimiters};
 use super::alarms::{self, Alarms};
 use super::engine::Engine;
 use super::engines::Engines;
 use super::error::Error;
-use super::events::EventHub;
+use super::event_hub::EventHub;
 use super::exec_sessions::ExecSessions;
 use super::extract::ApiRequest;
-use super::{ApiControl, ApiDeps, map};
+use super::oidc_client::HttpOidcClient;
+use super::rate_limit::RateLimiters;
+use super::view_history::ViewHistory;
+use super::{ApiControl, ApiDeps};
 use crate::app::audit::RecentAuditEvents;
 use crate::app::local_images::FailedImageLookups;
 use crate::app::logins::issuers::IssuerCache;
 use crate::app::volumes::{self, maintenance::VolumeLocks};
-use crate::app::{App, ReadConsistency, full_disks, rebalance};
+use crate::app::{App, full_disks, rebalance};
 use crate::env::Scope;
 use crate::raft::Store;
 
+pub(super) use super::json_response::json;
 pub(super) use crate::app::Read;
 
 /// The context that every handler gets. Cheap to clone.
@@ -34,7 +33,7 @@ pub(super) struct Ctx {
     pub(super) engines: Arc<Engines>,
     pub(super) events: EventHub,
     pub(super) alarms: Alarms,
-    pub(super) maps: map::ViewHistory,
+    pub(super) maps: ViewHistory,
     pub(super) execs: ExecSessions,
     pub(super) rate_limiters: RateLimiters,
     pub(super) scope: Scope,
@@ -45,8 +44,9 @@ impl Ctx {
     pub(super) fn start(deps: ApiDeps, scope: Scope) -> Self {
         let engine = Engine::new(deps.engine.clone(), deps.env.clone(), scope.clone());
         let events = EventHub::start(&deps, &scope);
-        let (alarms, maps) = (Alarms::default(), map::ViewHistory::default());
         let deps = Arc::new(deps);
+        let alarms = Alarms::new(Arc::clone(&deps), events.clone());
+        let maps = ViewHistory::default();
         let engines = Arc::new(Engines { own: engine.clone(), deps: Arc::clone(&deps) });
         let app = App {
             env: deps.env.clone(),
@@ -62,7 +62,8 @@ impl Ctx {
             volume_locks: VolumeLocks::default(),
             scope: scope.clone(),
         };
-        let (execs, rate_limiters) = (ExecSessions::default(), RateLimiters::default());
+        let (execs, rate_limiters) =
+            (ExecSessions::default(), RateLimiters::new(Arc::clone(&deps.env.clock)));
         let ctx =
             Self { app, deps, engine, engines, events, alarms, maps, execs, rate_limiters, scope };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
@@ -91,30 +92,8 @@ impl Ctx {
     }
 }
 
-impl Read {
-    /// Returns a 200 response with a JSON body; a header marks a response that may be stale.
-    pub(super) fn json(&self, value: &impl Serialize) -> Response {
-        let mut response = json(StatusCode::OK, value);
-        let revision = HeaderValue::from(self.view.position.index);
-        response.headers_mut().insert("x-swarm-revision", revision);
-        if self.freshness == ReadConsistency::Stale {
-            response.headers_mut().insert("x-swarm-stale", HeaderValue::from_static("true"));
-        }
-        response
+impl AsRef<Alarms> for Ctx {
+    fn as_ref(&self) -> &Alarms {
+        &self.alarms
     }
-}
-
-/// Returns a JSON response as Docker writes it, with a trailing newline.
-///
-/// The body goes through a [`serde_json::Value`], so the order of its keys does not depend on the order of a struct's fields.
-pub(super) fn json(status: StatusCode, value: &impl Serialize) -> Response {
-    let (status, value) = match serde_json::to_value(value) {
-        Ok(value) => (status, value),
-        Err(error) => {
-            let message = format!("the response could not be encoded as JSON: {error}");
-            (StatusCode::INTERNAL_SERVER_ERROR, serde_json::json!({ "message": message }))
-        }
-    };
-    let body = format!("{value}\n");
-    (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }

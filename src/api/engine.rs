@@ -7,6 +7,8 @@
 //! A forwarded request uses an API version that the engine supports: the client's, or the nearest one, translated to keep
 //! its meaning (`version_translation`).
 
+mod version_translation;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,11 +24,11 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 
+use self::version_translation::VersionTranslation;
 use super::error::Error;
 use super::exec_sessions::ExecStart;
 use super::raw_stream;
-use super::router::{ApiVersion, VERSION_MAX};
-use super::version_translation::{self, VersionTranslation};
+use super::version::{ApiVersion, VERSION_MAX};
 use crate::app::{Caller, LocalEngine};
 use crate::domain::text::url;
 use crate::domain::volume::image_volume::declared_volumes;

@@ -1,11 +1,10 @@
 //! `GET /events`: the events of the cluster's objects, merged with the local engine's events.
 //!
-//! One task converts the store's events to Docker's and keeps the most recent ones, as dockerd does, so that `since`
+//! `event_hub` converts the store's events to Docker's and keeps the most recent ones, as dockerd does, so that `since`
 //! finds them. A stream that would miss events, or that ends before its `until`, is aborted, so that its client notices
 //! and can reconnect.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -13,24 +12,19 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use http::header;
-use serde_json::{Value, json};
-use tokio::sync::{broadcast, mpsc, watch};
+use serde_json::Value;
+use tokio::sync::{broadcast, mpsc};
 
-use super::ApiDeps;
 use super::context::Ctx;
-use super::convert::event;
+use super::convert::event::ApiEventMessage;
 use super::error::Error;
 use super::extract::{ApiRequest, QueryParams};
 use super::filter::FilterMap;
-use super::router::{ApiVersion, RequestedVersion};
 use super::stream_body::{self, IncompleteStream};
+use super::version::{ApiVersion, RequestedVersion};
 use crate::domain::Timestamp;
 use crate::domain::text::url;
-use crate::env::{Faults, InjectedBug, Scope};
-use crate::raft::Store;
 
-/// The number of events kept for `since` (dockerd keeps 256) and queued for a slow reader.
-const HISTORY_SIZE: usize = 256;
 /// The number of the engine's lines queued for a slow reader; the engine waits when the queue is
 /// full.
 const ENGINE_QUEUE_SIZE: usize = 64;
@@ -46,114 +40,6 @@ const EVENTS_MISSED: IncompleteStream = IncompleteStream("the client has missed 
 /// The event types that the engine does not send: a stream of these only does not depend on the
 /// engine.
 const CLUSTER_ONLY_TYPES: [&str; 5] = ["alarm", "config", "node", "secret", "service"];
-
-/// A cluster event in Docker's format.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct ApiEventMessage {
-    pub(super) kind: &'static str,
-    pub(super) action: &'static str,
-    pub(super) id: String,
-    pub(super) attributes: BTreeMap<String, String>,
-    pub(super) at: Timestamp,
-}
-
-impl ApiEventMessage {
-    fn line(&self) -> Bytes {
-        let value = json!({
-            "Type": self.kind,
-            "Action": self.action,
-            "Actor": {"ID": self.id, "Attributes": self.attributes},
-            "scope": "swarm",
-            "time": self.at.0 / 1_000_000_000,
-            "timeNano": self.at.0,
-        });
-        format!("{value}\n").into()
-    }
-}
-
-/// The hub that keeps recent cluster events and sends new ones to all readers.
-#[derive(Clone, Debug)]
-pub(super) struct EventHub {
-    sender: broadcast::Sender<Arc<ApiEventMessage>>,
-    history: Arc<Mutex<VecDeque<Arc<ApiEventMessage>>>>,
-}
-
-impl EventHub {
-    /// Starts the task that follows the store whenever this node has one.
-    pub(super) fn start(deps: &ApiDeps, scope: &Scope) -> Self {
-        let hub = Self { sender: broadcast::Sender::new(HISTORY_SIZE), history: Arc::default() };
-        scope.spawn("events", hub.clone().follow(deps.store.clone(), deps.env.faults));
-        hub
-    }
-
-    async fn follow(self, mut stores: watch::Receiver<Option<Store>>, faults: Faults) {
-        loop {
-            let store = stores.borrow_and_update().clone();
-            let Some(store) = store else {
-                if stores.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            };
-            tokio::select! {
-                biased;
-                changed = stores.changed() => if changed.is_err() { return },
-                () = self.follow_one(&store, faults) => {
-                    // The store is closing; `stores` announces the next one.
-                    if stores.changed().await.is_err() { return }
-                }
-            }
-        }
-    }
-
-    async fn follow_one(&self, store: &Store, faults: Faults) {
-        let mut events = store.events();
-        loop {
-            match events.recv().await {
-                Ok(batch) => {
-                    let view = store.view();
-                    let is_lost = view.position.index.is_multiple_of(32);
-                    if is_lost && faults.has(InjectedBug::ApiEventLost) {
-                        continue;
-                    }
-                    batch.iter().filter_map(|one| event::docker_event(one, &view)).for_each(
-                        |message| {
-                            self.publish(Arc::new(message));
-                        },
-                    );
-                }
-                Err(broadcast::error::RecvError::Lagged(missed)) => {
-                    tracing::warn!(missed, "the event stream missed changes");
-                }
-                Err(broadcast::error::RecvError::Closed) => return,
-            }
-        }
-    }
-
-    /// Sends an event to all readers and keeps it for later requests with `since`.
-    pub(super) fn publish(&self, message: Arc<ApiEventMessage>) {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        if history.len() == HISTORY_SIZE {
-            history.pop_front();
-        }
-        history.push_back(Arc::clone(&message));
-        // Sending fails only when nobody reads events, which is no error.
-        drop(self.sender.send(message));
-    }
-
-    /// The kept events since a time, and a receiver of all later ones, without a gap.
-    fn subscribe(
-        &self,
-        since: Option<Timestamp>,
-    ) -> (Vec<Arc<ApiEventMessage>>, broadcast::Receiver<Arc<ApiEventMessage>>) {
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        let receiver = self.sender.subscribe();
-        let past = since.map_or_else(Vec::new, |since| {
-            history.iter().filter(|message| message.at >= since).cloned().collect()
-        });
-        (past, receiver)
-    }
-}
 
 /// The filters of a client's event stream.
 struct EventFilter {
@@ -367,6 +253,10 @@ pub(super) fn timestamp(text: &str) -> Result<Timestamp, Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use serde_json::json;
+
     use super::*;
 
     #[test]

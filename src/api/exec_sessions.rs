@@ -13,7 +13,7 @@ use http::{Method, Request, StatusCode, response};
 use serde::Deserialize;
 
 use super::error::Error;
-use super::router::split_prefix;
+use super::version::split_prefix;
 use crate::app::Caller;
 use crate::domain::NodeId;
 

@@ -16,6 +16,9 @@ use crate::domain::Revision;
 use crate::domain::container::RegistryAuth;
 use crate::domain::text::url;
 
+/// The largest request body that the API itself reads: a base64-encoded config of 1000 KiB, with a margin.
+pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
+
 /// The query parameters of a request. Unknown ones are ignored; if a name is repeated, the first value applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct QueryParams(BTreeMap<String, String>);
@@ -75,6 +78,13 @@ impl QueryParams {
                 "invalid {kind} version '{text}': strconv.ParseUint: parsing {text:?}: invalid syntax"
             ))
         })
+    }
+}
+
+impl Caller {
+    /// Returns the caller of a request; anonymous if the middleware has not authenticated it.
+    pub(super) fn of(extensions: &http::Extensions) -> Self {
+        extensions.get::<Self>().cloned().unwrap_or_default()
     }
 }
 

@@ -12,8 +12,8 @@ use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::schemas;
 use crate::app::{instances, services};
-use crate::domain::service::instance::{ExternalInstance, InstanceHealth, Registration};
-use crate::domain::{Service, TaskId, TaskState, Timestamp};
+use crate::domain::service::instance::{InstanceHealth, Registration};
+use crate::domain::{Service, TaskId, TaskState};
 
 /// `POST /api/services/register`.
 pub(super) async fn register(
@@ -39,21 +39,6 @@ pub(super) async fn deregister(
         None => services::remove(&ctx.app, &req.by, &text).await?,
     }
     Ok(StatusCode::OK.into_response())
-}
-
-/// The instances of a service as `GET /services/{id}` shows them.
-pub(super) fn instances_json(service: &Service) -> Value {
-    let one = |it: &ExternalInstance| {
-        let mut shown = serde_json::to_value(&it.registration).unwrap_or_default();
-        shown["Health"] = it.health.as_str().into();
-        shown["Since"] = it.since.to_string().into();
-        shown["Message"] = it.message.clone().into();
-        if it.expires_at > Timestamp(0) {
-            shown["ExpiresAt"] = it.expires_at.to_string().into();
-        }
-        shown
-    };
-    service.instances.iter().map(one).collect()
 }
 
 /// The instances of a service in the form of tasks, so that `docker service ps` lists them.

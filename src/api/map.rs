@@ -5,8 +5,7 @@
 //! line. A client that reconnects soon with `?since=REVISION`, the revision of its last line, gets
 //! only the changes since then.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -21,6 +20,7 @@ use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::instances;
+use super::view_history::ViewHistory;
 use crate::app::Caller;
 use crate::domain::access::{Account, Permission};
 use crate::domain::node::Role;
@@ -37,35 +37,6 @@ use crate::state::{State as Replicated, View};
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// The time after which an empty line is sent, which detects a reader that is gone.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-
-/// The number of states kept for clients that reconnect. The states share their equal parts in
-/// memory.
-const HISTORY_SIZE: usize = 64;
-
-/// The states most recently sent to clients, from which a reconnecting client can resume.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ViewHistory(Arc<Mutex<VecDeque<View>>>);
-
-impl ViewHistory {
-    fn views(&self) -> MutexGuard<'_, VecDeque<View>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn remember(&self, view: &View) {
-        let mut views = self.views();
-        if views.back().is_none_or(|last| last.position < view.position) {
-            views.push_back(view.clone());
-            if views.len() > HISTORY_SIZE {
-                views.pop_front();
-            }
-        }
-    }
-
-    fn find(&self, revision: &str) -> Option<View> {
-        let revision = revision.parse::<u64>().ok()?;
-        self.views().iter().find(|view| view.position.index == revision).cloned()
-    }
-}
 
 /// `GET /x/v1/map`.
 pub(super) async fn stream(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {

@@ -5,6 +5,10 @@
 //! decodes the request (`member_names`, serde into the domain's specs), calls a use case (`app`) and encodes the result
 //! (`convert`). `engine` gets requests that do not concern the cluster.
 //!
+//! Imports point one way, which `tests/tidy.rs` checks. From the bottom: decoding and encoding, the state that `context`
+//! holds, `context`, the handlers and the middleware, `table`, `router`, `server`. Code below `table` that needs the routes
+//! gets a `RouteTable` from the router.
+//!
 //! The API runs before any cluster exists and on workers: the store is optional, and actions on
 //! this node itself are behind [`NodeControl`].
 
@@ -22,6 +26,7 @@ mod dashboard;
 mod engine;
 mod engines;
 mod error;
+mod event_hub;
 mod events;
 mod exec_sessions;
 mod explain;
@@ -31,6 +36,7 @@ mod filter;
 pub(crate) mod fuzz;
 mod images;
 mod instances;
+mod json_response;
 mod log_merge;
 mod log_source;
 mod map;
@@ -40,15 +46,18 @@ mod network_rules;
 mod network_spec;
 mod networks;
 mod nodes;
+mod oidc_client;
 mod payloads;
 mod ports;
 mod preserved_fields;
+mod rate_limit;
 mod raw_stream;
 mod rebalance;
 mod recovery;
 mod registry_auth;
 mod remote;
 mod rest;
+mod route_entry;
 mod router;
 mod routes;
 mod schemas;
@@ -65,19 +74,20 @@ mod table;
 mod task_containers;
 mod tasks;
 mod usage;
-mod version_translation;
+mod version;
+mod view_history;
 mod volumes;
 
 pub use crate::app::usage::UsageSource;
 use crate::app::{lookup, node_control};
 pub use log_source::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
 
-pub use access::ApiControl;
 pub use node_control::{
     BackupStatus, ClientCertificate, ControlError, InitRequest, JoinRequest, JoinTokens, LeaveMode,
     LocalNodeState, LocalState, NodeAddresses, NodeControl, NodeDiagnostics, RecoverRequest,
     Recovery, RestoreRequest, RunMode,
 };
+pub use oidc_client::ApiControl;
 pub use server::{Handle, LocalApi, RemoteApi, ServeError, serve};
 
 use std::net::SocketAddr;

@@ -12,7 +12,7 @@ use super::context::{Ctx, json};
 use super::error::{Code, Error};
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
-use super::router::{RequestedVersion, VersionPrefix};
+use super::version::{RequestedVersion, VersionPrefix};
 use super::{convert, lookup, network_spec, schemas};
 use crate::app::networks;
 use crate::domain::Network;
@@ -146,7 +146,7 @@ pub(super) async fn create(
     request: Request<Body>,
 ) -> Result<Response, Error> {
     let (parts, body) = request.into_parts();
-    let body = axum::body::to_bytes(body, super::router::BODY_BYTES_MAX)
+    let body = axum::body::to_bytes(body, extract::BODY_BYTES_MAX)
         .await
         .map_err(|error| Error::bad_request(error.to_string()))?;
     let wanted = extract::json(&body, schemas::NETWORK)?;

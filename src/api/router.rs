@@ -1,8 +1,6 @@
 //! The router built from the route table, the handling of the version prefix, and the headers of every response.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::Router;
@@ -17,53 +15,11 @@ use tower::ServiceExt;
 use super::container_list::TaskContainerQuery;
 use super::context::Ctx;
 use super::error::Error;
-use super::table::{self, ApiRoute};
-use super::{access, secret_masking, task_containers};
+use super::extract::BODY_BYTES_MAX;
+use super::route_entry::ApiRoute;
+use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN, split_prefix};
+use super::{access, secret_masking, table, task_containers};
 use crate::env::{ApiRequestClass, Env, StatusClass};
-
-/// The largest request body that the API itself reads: a base64-encoded config of 1000 KiB, with a margin.
-pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
-
-/// A version of Docker's API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ApiVersion {
-    major: u32,
-    minor: u32,
-}
-
-/// The newest version that the API supports and announces to clients. Newer clients negotiate down to it, and those of
-/// Docker 29.0 to 29.2 reject every older one.
-pub(super) const VERSION_MAX: ApiVersion = ApiVersion::new(1, 44);
-/// The oldest version whose paths the API accepts.
-pub(super) const VERSION_MIN: ApiVersion = ApiVersion::new(1, 24);
-
-impl ApiVersion {
-    pub(super) const fn new(major: u32, minor: u32) -> Self {
-        Self { major, minor }
-    }
-
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let (major, minor) = text.split_once('.')?;
-        Some(Self { major: number(major)?, minor: number(minor)? })
-    }
-}
-
-fn number(text: &str) -> Option<u32> {
-    u32::from_str(text).ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
-}
-
-impl fmt::Display for ApiVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.major, self.minor)
-    }
-}
-
-/// The version that the client's path named; `None` without a prefix.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct RequestedVersion(pub(super) Option<ApiVersion>);
-
-/// The extractor by which handlers get the requested version.
-pub(super) type VersionPrefix = axum::Extension<RequestedVersion>;
 
 /// The API as an HTTP service that turns requests into responses. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -84,6 +40,7 @@ impl Api {
             .into_router(&ctx)
             .method_not_allowed_fallback(async || Error::no_route())
             .fallback_service(others)
+            .layer(axum::Extension(table::all()))
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .with_state(ctx);
         Self { router, paths, env }
@@ -159,7 +116,7 @@ impl Routes {
 
 /// Wraps a route's handlers in the authentication middleware.
 fn with_auth(ctx: &Ctx, path: &'static str, serve: MethodRouter<Ctx>) -> MethodRouter<Ctx> {
-    serve.layer(from_fn_with_state((ctx.clone(), path), access::auth_middleware))
+    serve.layer(from_fn_with_state((ctx.clone(), table::all(), path), access::auth_middleware))
 }
 
 /// Classifies a request, for metrics and for deciding whether it continues after its client disconnects.
@@ -234,14 +191,6 @@ fn unprefixed(uri: &Uri) -> Result<(Option<ApiVersion>, Uri), Error> {
         )));
     }
     Ok((Some(version), rest.parse().map_err(|_| Error::no_route())?))
-}
-
-/// The version that a path begins with, and the rest of the path.
-pub(super) fn split_prefix(path: &str) -> Option<(ApiVersion, &str)> {
-    let after = path.strip_prefix("/v")?;
-    let end = after.find('/')?;
-    let (version, rest) = after.split_at(end);
-    Some((ApiVersion::parse(version)?, rest))
 }
 
 /// Adds the headers that describe the server to a response.

@@ -24,8 +24,8 @@ use super::extract::{ApiRequest, QueryParams};
 use super::log_merge::LogMerger;
 use super::log_source::{LogItem, LogStream, ServiceLogOptions};
 use super::lookup;
-use super::router::{ApiVersion, RequestedVersion};
 use super::stream_body::{self, IncompleteStream};
+use super::version::{ApiVersion, RequestedVersion};
 #[cfg(test)]
 use crate::domain::NodeId;
 use crate::domain::container::auxiliary::LABEL_CONTAINER;

@@ -14,7 +14,7 @@ use super::context::{Ctx, json};
 use super::convert;
 use super::error::Error;
 use super::node_control::{LocalNodeState, LocalState};
-use super::router::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN};
+use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN};
 use crate::app::{Caller, local_images};
 use crate::domain::node::Role;
 use crate::domain::text::url;

@@ -3,15 +3,13 @@
 //! The router, the authorization middleware, the OpenAPI document and the tests are derived from it. A request that
 //! matches no route requires an admin.
 
-mod route;
-
 use axum::routing::{MethodFilter, any, on};
 use serde_json::json;
 
-pub(super) use self::route::{AccessRule, ApiRoute};
 use super::access::{code_flow, login, providers, users};
 use super::audit::search;
 use super::rest::{self, containers, document, example, policies};
+use super::route_entry::{AccessRule, ApiRoute, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
     attachments, autoscale, backups, capacity, dashboard, events, explain, images, instances, map,
@@ -23,16 +21,8 @@ use crate::app::authorization::ResourceKind::{Config, Container, Network, Secret
 use crate::domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
 
 /// All routes.
-pub(super) const fn all() -> &'static [ApiRoute] {
-    ROUTES
-}
-
-/// Returns the access rule of a route. `path` is the route pattern, or "" for a request that matches no route.
-pub(super) fn access_rule(method: &str, path: &str) -> AccessRule {
-    let method = if method == "HEAD" { "GET" } else { method };
-    let is_it = |row: &&AccessRule| row.1 == path && (row.0 == method || row.0 == "ANY");
-    let found = ROUTES.iter().map(|route| &route.access).find(is_it);
-    found.copied().unwrap_or(AccessRule("ANY", "", Admin, Swarm))
+pub(super) const fn all() -> RouteTable {
+    RouteTable(ROUTES)
 }
 
 /// Declares a route by its method, path, handler, required permission and permission scope. `ANY` stands for all methods.

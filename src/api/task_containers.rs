@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::context::Ctx;
 use super::error::Error;
 use super::exec_sessions::RemoteTaskNode;
-use super::router::ApiVersion;
+use super::version::ApiVersion;
 use crate::app::Caller;
 use crate::app::remote_access::{self, task};
 use crate::domain::NodeId;

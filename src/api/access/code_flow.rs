@@ -12,7 +12,7 @@ use super::super::context::{Ctx, json};
 use super::super::dashboard;
 use super::super::error::Error;
 use super::super::extract::ApiRequest;
-use super::issuers::form;
+use super::super::oidc_client::form;
 use super::login;
 use crate::api_types::login::LoginProvider;
 use crate::app;

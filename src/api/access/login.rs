@@ -75,7 +75,7 @@ pub(in crate::api) async fn login(
     let actor = req.by.actor.unwrap_or_default();
     let done = browser::log_in(&ctx.app, actor.clone(), &token).await;
     if done.as_ref().is_err_and(|error| error.kind == ErrorKind::Unauthorised) {
-        ctx.throttle_auth_failure(&actor.from).await;
+        ctx.rate_limiters.throttle_auth_failure(&actor.from).await;
     }
     let (name, credentials) = done?;
     let response = json(StatusCode::OK, &LoginResponse { name, page: credentials.page_secret });

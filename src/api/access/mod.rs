@@ -6,10 +6,8 @@
 
 pub(super) mod code_flow;
 mod connection;
-mod issuers;
 pub(super) mod login;
 pub(super) mod providers;
-mod rate_limit;
 mod redaction;
 mod relayed;
 pub(super) mod users;
@@ -26,15 +24,12 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 
 pub(super) use connection::RemoteConnection;
-pub use issuers::ApiControl;
-pub(super) use issuers::HttpOidcClient;
-pub(super) use rate_limit::RateLimiters;
 use relayed::ForwardedReadRequest;
 
 use super::audit::AuditedRequest;
 use super::context::Ctx;
 use super::error::Error;
-use super::table;
+use super::route_entry::{AccessRule, RouteTable};
 use crate::app::accounts::digest;
 use crate::app::audit::Actor;
 use crate::app::logins::{exchange, key_id};
@@ -60,24 +55,18 @@ pub(super) enum RequestSource {
     Remote(Arc<RemoteConnection>),
 }
 
-impl Caller {
-    /// Returns the caller of a request; anonymous if the middleware has not authenticated it.
-    pub(in crate::api) fn of(extensions: &http::Extensions) -> Self {
-        extensions.get::<Self>().cloned().unwrap_or_default()
-    }
-}
-
 /// The authentication and authorization middleware of a route; `path` is "" for requests that match no route.
 pub(super) async fn auth_middleware(
-    State((ctx, path)): State<(Ctx, &'static str)>,
+    State((ctx, table, path)): State<(Ctx, RouteTable, &'static str)>,
     mut request: Request<Body>,
     next: Next,
 ) -> Response {
+    let rule = table.access_rule(request.method().as_str(), path);
     let connection = match request.extensions().get::<RequestSource>() {
         Some(RequestSource::Socket(user)) => {
             let actor = Actor::at_socket(*user);
             request.extensions_mut().insert(Caller::Root);
-            let read = ForwardedReadRequest::of(&ctx, path, &request);
+            let read = ForwardedReadRequest::of(&ctx, rule, &request);
             let response = run_audited(&ctx, path, actor, request, next).await;
             return match read {
                 Some(read) => read.forward(&ctx, response).await,
@@ -87,13 +76,13 @@ pub(super) async fn auth_middleware(
         Some(RequestSource::Monitor) => return next.run(request).await,
         Some(RequestSource::Container(role)) => {
             let role = *role;
-            return handle_container_request(&ctx, path, role, request, next).await;
+            return handle_container_request(&ctx, path, rule, role, request, next).await;
         }
         Some(RequestSource::Remote(connection)) => Arc::clone(connection),
         None => return unauthorized(&AuthenticationError::Nobody),
     };
     let (mut parts, body) = request.into_parts();
-    let admitted = authenticate_and_authorize(&ctx, path, &connection, &mut parts).await;
+    let admitted = authenticate_and_authorize(&ctx, path, rule, &connection, &mut parts).await;
     let AuthorizedRequest { account, actor, view, id } = match admitted {
         Ok(Some(found)) => found,
         Ok(None) => {
@@ -118,7 +107,7 @@ pub(super) async fn auth_middleware(
     set_caller(&mut parts, &account);
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
     let response = run_audited(&ctx, path, actor, Request::from_parts(parts, body), next).await;
-    let response = ctx.limit_streams(&account.name, path, response);
+    let response = ctx.rate_limiters.limit_streams(&account.name, path, response);
     if !matches!(method, Method::GET | Method::HEAD) {
         let (status, from) = (response.status().as_u16(), connection.addr);
         tracing::info!(account = account.name, %method, path = uri.path(), status, %from, "handled a remote API request");
@@ -126,21 +115,20 @@ pub(super) async fn auth_middleware(
     if account.is_admin() || method == Method::HEAD {
         return response;
     }
-    let row = table::access_rule(method.as_str(), path);
-    redaction::redact_response(&account, &view, (row, &id), response).await
+    redaction::redact_response(&account, &view, (rule, &id), response).await
 }
 
 /// Authorizes and handles a request from a container.
 async fn handle_container_request(
     ctx: &Ctx,
     path: &'static str,
+    rule: AccessRule,
     role: AccessRole,
     request: Request<Body>,
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    let row = table::access_rule(parts.method.as_str(), path);
-    if row.2 == Permission::Ask {
+    if rule.2 == Permission::Ask {
         return next.run(Request::from_parts(parts, body)).await;
     }
     let name = format!("{LABEL_API}={}", role.as_str());
@@ -153,17 +141,17 @@ async fn handle_container_request(
         Err(error) => return error.into_response(),
     };
     let id = object_reference(&mut parts).await;
-    if let Err(error) = row.authorize(&view, &account, &id) {
+    if let Err(error) = rule.authorize(&view, &account, &id) {
         ctx.app.audit_denied(&actor, AuditedRequest::new(parts.method, path, parts.uri).to_event());
         return error.into_response();
     }
-    if let Err(busy) = ctx.throttle_account(&account.name).await {
+    if let Err(busy) = ctx.rate_limiters.throttle_account(&account.name).await {
         return busy;
     }
     set_caller(&mut parts, &account);
     // All containers with this role share the name, so their streams are not counted.
     let response = run_audited(ctx, path, actor, Request::from_parts(parts, body), next).await;
-    redaction::redact_response(&account, &view, (row, &id), response).await
+    redaction::redact_response(&account, &view, (rule, &id), response).await
 }
 
 /// Passes the caller to the handler. A read need not confirm that its state is current, because the middleware just has.
@@ -212,11 +200,11 @@ struct AuthorizedRequest {
 async fn authenticate_and_authorize(
     ctx: &Ctx,
     path: &'static str,
+    rule: AccessRule,
     connection: &RemoteConnection,
     parts: &mut Parts,
 ) -> Result<Option<AuthorizedRequest>, (Response, Actor)> {
-    let row = table::access_rule(parts.method.as_str(), path);
-    if row.2 == Permission::Ask {
+    if rule.2 == Permission::Ask {
         return Ok(None);
     }
     let mut actor =
@@ -260,7 +248,7 @@ async fn authenticate_and_authorize(
         Ok((account, credential)) => (Arc::new(account), credential),
         Err(auth_error) => {
             if auth_error != AuthenticationError::Nobody {
-                ctx.throttle_auth_failure(&actor.from).await;
+                ctx.rate_limiters.throttle_auth_failure(&actor.from).await;
             }
             return Err((unauthorized(&auth_error), actor));
         }
@@ -269,10 +257,10 @@ async fn authenticate_and_authorize(
     ctx.app.audit_key_use(&actor);
     connection.remember(credential, &account);
     let id = object_reference(parts).await;
-    if let Err(error) = row.authorize(&view, &account, &id) {
+    if let Err(error) = rule.authorize(&view, &account, &id) {
         return Err((error.into_response(), actor));
     }
-    if let Err(busy) = ctx.throttle_account(&account.name).await {
+    if let Err(busy) = ctx.rate_limiters.throttle_account(&account.name).await {
         return Err((busy, actor));
     }
     Ok(Some(AuthorizedRequest { account, actor, view, id }))

@@ -7,7 +7,7 @@ use http::header;
 use serde_json::{Map, Value};
 
 use super::super::error::Error;
-use super::super::table::AccessRule;
+use super::super::route_entry::AccessRule;
 use crate::app::authorization::{self, PermissionScope, ResourceKind};
 use crate::domain::access::{Account, NO_LABELS, Permission};
 use crate::domain::{Labels, ServiceId};

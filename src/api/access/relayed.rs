@@ -6,8 +6,8 @@ use http::{HeaderMap, Method, Request, StatusCode, Uri};
 
 use super::super::context::Ctx;
 use super::super::node_control::LocalNodeState;
-use super::super::router::RequestedVersion;
-use super::super::table;
+use super::super::route_entry::AccessRule;
+use super::super::version::RequestedVersion;
 use crate::domain::access::Permission;
 
 /// A read request that a worker cannot handle itself and forwards to a manager.
@@ -19,8 +19,8 @@ pub(super) struct ForwardedReadRequest {
 
 impl ForwardedReadRequest {
     /// Captures the request if it is a read that this node must forward.
-    pub(super) fn of(ctx: &Ctx, path: &'static str, request: &Request<Body>) -> Option<Self> {
-        let permission = table::access_rule(request.method().as_str(), path).2;
+    pub(super) fn of(ctx: &Ctx, rule: AccessRule, request: &Request<Body>) -> Option<Self> {
+        let AccessRule(_, _, permission, _) = rule;
         let is_read = *request.method() == Method::GET
             && (Permission::Know..=Permission::See).contains(&permission);
         if !is_read || ctx.deps.store.borrow().is_some() {

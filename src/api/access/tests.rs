@@ -40,7 +40,7 @@ async fn the_router_takes_the_methods_of_the_table() {
 #[test]
 fn unlisted_routes_require_an_admin() {
     for (method, path) in [("GET", ""), ("GET", "/images/json"), ("PUT", "/services")] {
-        assert_eq!(table::access_rule(method, path).2, Permission::Admin, "{method} {path}");
+        assert_eq!(table::all().access_rule(method, path).2, Permission::Admin, "{method} {path}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
@@ -10,7 +11,7 @@ use http::StatusCode;
 use super::super::context::{Ctx, json};
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
-use super::super::table::{self, AccessRule};
+use super::super::route_entry::{AccessRule, RouteTable};
 use crate::api_types::accounts::{
     AccountResponse, AuthorizationResponse, ConnectionDetails, CreateAccountRequest,
     CreatedAccount, IssueKeyRequest, IssuedCredential, KeyResponse, UpdateAccountRequest,
@@ -135,13 +136,14 @@ pub(in crate::api) async fn remove_key(
 /// request, and names the missing permission if not.
 pub(in crate::api) async fn check_access(
     State(ctx): State<Ctx>,
+    Extension(table): Extension<RouteTable>,
     Path(name): Path<String>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let [method, route, id] =
         ["method", "route", "id"].map(|name| req.params.get(name).unwrap_or_default());
-    let AccessRule(_, _, permission, scope) = table::access_rule(method, route);
+    let AccessRule(_, _, permission, scope) = table.access_rule(method, route);
     let refused =
         authorization::denial_reason(&read.view, &req.by.caller, &name, (permission, scope), id)?;
     Ok(read.json(&AuthorizationResponse {

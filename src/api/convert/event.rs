@@ -2,10 +2,38 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::events::ApiEventMessage;
+use bytes::Bytes;
+use serde_json::json;
+
+use crate::domain::Timestamp;
 use crate::domain::node::Description;
 use crate::domain::{Network, Node, Service};
 use crate::state::{Event, EventKind, Object, State};
+
+/// A cluster event in Docker's format.
+#[derive(Clone, Debug, PartialEq)]
+pub(in crate::api) struct ApiEventMessage {
+    pub(in crate::api) kind: &'static str,
+    pub(in crate::api) action: &'static str,
+    pub(in crate::api) id: String,
+    pub(in crate::api) attributes: BTreeMap<String, String>,
+    pub(in crate::api) at: Timestamp,
+}
+
+impl ApiEventMessage {
+    /// Encodes the event as one line of the event stream.
+    pub(in crate::api) fn line(&self) -> Bytes {
+        let value = json!({
+            "Type": self.kind,
+            "Action": self.action,
+            "Actor": {"ID": self.id, "Attributes": self.attributes},
+            "scope": "swarm",
+            "time": self.at.0 / 1_000_000_000,
+            "timeNano": self.at.0,
+        });
+        format!("{value}\n").into()
+    }
+}
 
 /// The event that Docker sends for a change; `None` where Docker sends none.
 pub(in crate::api) fn docker_event(event: &Event, state: &State) -> Option<ApiEventMessage> {

@@ -6,9 +6,10 @@ use serde_json::{Map, Value, json};
 
 use super::network::addresses;
 use super::{common_members, put, spec_value, value};
-use crate::api::{instances, schemas};
+use crate::api::schemas;
 use crate::app::services::CreatedService;
 use crate::domain::service::autoscale::AutoscaleState;
+use crate::domain::service::instance::ExternalInstance;
 use crate::domain::service::job::JobSchedule;
 use crate::domain::service::policy::UpdatePolicy;
 use crate::domain::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
@@ -55,7 +56,7 @@ pub(in crate::api) fn service(state: &State, service: &Service) -> Value {
         put(&mut members, "Warnings", warnings.into());
     }
     if service.is_external() {
-        put(&mut members, "Instances", instances::instances_json(service));
+        put(&mut members, "Instances", instances_json(service));
     }
     let stopped: Vec<String> = service.stopped_slots().map(|slot| slot.to_string()).collect();
     if !stopped.is_empty() {
@@ -246,4 +247,19 @@ pub(in crate::api) fn created_service(created: CreatedService) -> Value {
         made["Warnings"] = created.warnings.into();
     }
     made
+}
+
+/// The instances of a service as `GET /services/{id}` shows them.
+fn instances_json(service: &Service) -> Value {
+    let one = |it: &ExternalInstance| {
+        let mut shown = serde_json::to_value(&it.registration).unwrap_or_default();
+        shown["Health"] = it.health.as_str().into();
+        shown["Since"] = it.since.to_string().into();
+        shown["Message"] = it.message.clone().into();
+        if it.expires_at > Timestamp(0) {
+            shown["ExpiresAt"] = it.expires_at.to_string().into();
+        }
+        shown
+    };
+    service.instances.iter().map(one).collect()
 }

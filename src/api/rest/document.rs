@@ -1,31 +1,31 @@
 //! The OpenAPI document, generated from the table of routes. Schemas are derived from examples,
 //! which the API's own code creates.
 
-use axum::extract::State;
+use axum::Extension;
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Map, Value, json};
 
 use super::example;
-use crate::api::context::{Ctx, json};
-use crate::api::table::{self, ApiRoute};
+use crate::api::context::json;
+use crate::api::route_entry::{ApiRoute, RouteTable};
 
 /// The version of the OpenAPI format.
 pub(in crate::api) const VERSION: &str = "3.1.0";
 
 /// `GET /api/openapi.json`.
-pub(in crate::api) async fn serve(State(_): State<Ctx>) -> Response {
-    json(StatusCode::OK, &document())
+pub(in crate::api) async fn serve(Extension(table): Extension<RouteTable>) -> Response {
+    json(StatusCode::OK, &document(table))
 }
 
 /// The routes that the document describes.
-pub(super) fn routes() -> impl Iterator<Item = &'static ApiRoute> {
-    table::all().iter().filter(|route| !route.about.is_empty())
+pub(super) fn routes(table: RouteTable) -> impl Iterator<Item = &'static ApiRoute> {
+    table.iter().filter(|route| !route.about.is_empty())
 }
 
-pub(super) fn document() -> Value {
+pub(super) fn document(table: RouteTable) -> Value {
     let mut paths = Map::new();
-    for route in routes() {
+    for route in routes(table) {
         let path = paths.entry(route.path()).or_insert_with(|| json!({}));
         path[route.method().to_ascii_lowercase()] = operation(route);
     }

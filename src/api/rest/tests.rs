@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::document::{document, routes, schema};
 use super::*;
-use crate::api::table::{self, ApiRoute};
+use crate::api::route_entry::ApiRoute;
+use crate::api::table;
 use crate::api::tests::{TestApi, node_usage, put, running};
 use crate::state::Object;
 
@@ -36,7 +37,7 @@ fn fits(value: &Value, schema: &Value) -> bool {
 
 #[test]
 fn all_routes_below_api_are_described_and_no_others() {
-    for route in table::all() {
+    for route in table::all().iter() {
         let is_described = !route.about.is_empty();
         assert_eq!(is_described, route.path().starts_with("/api/"), "{:?}", route.access);
     }
@@ -46,8 +47,8 @@ fn all_routes_below_api_are_described_and_no_others() {
 async fn every_documented_path_responds_as_described() {
     let api = TestApi::manager().await;
     let shown = api.get("/api/openapi.json").await.json();
-    assert_eq!(shown, document());
-    let mut routes: Vec<_> = routes().copied().collect();
+    assert_eq!(shown, document(table::all()));
+    let mut routes: Vec<_> = routes(table::all()).copied().collect();
     // Routes that create objects come first and those that remove them last; a service with
     // autoscaling cannot be stopped.
     let order = |route: &ApiRoute| match (route.method(), route.path()) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::api::access::HttpOidcClient;
+use crate::api::oidc_client::HttpOidcClient;
 use crate::app::images::ImageStores;
 use crate::app::{self, App, LocalEngine};
 use crate::dispatcher::Dispatcher;

@@ -1,32 +1,50 @@
-//! An entry of the route table.
+//! The types of the route table and of its entries. The routes themselves are in `table`.
 
 use axum::extract::DefaultBodyLimit;
 use axum::routing::MethodRouter;
 use serde_json::Value;
 
-use crate::api::context::Ctx;
-use crate::api::error::Error;
+use super::context::Ctx;
+use super::error::Error;
 use crate::app::authorization::{self, PermissionScope};
 use crate::domain::access::{Account, Permission};
 use crate::state::State;
 
+/// The API's routes. The router passes them to the middleware, and to handlers as a request extension.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RouteTable(pub(super) &'static [ApiRoute]);
+
+impl RouteTable {
+    pub(super) fn iter(self) -> impl Iterator<Item = &'static ApiRoute> {
+        self.0.iter()
+    }
+
+    /// Returns the access rule of a route. `path` is the route pattern, or "" for a request that matches no route.
+    pub(super) fn access_rule(self, method: &str, path: &str) -> AccessRule {
+        let method = if method == "HEAD" { "GET" } else { method };
+        let is_it = |row: &&AccessRule| row.1 == path && (row.0 == method || row.0 == "ANY");
+        let found = self.iter().map(|route| &route.access).find(is_it);
+        found.copied().unwrap_or(AccessRule("ANY", "", Permission::Admin, PermissionScope::Swarm))
+    }
+}
+
 /// An API route: its access rule, its handler and its OpenAPI description.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::api) struct ApiRoute {
-    pub(in crate::api) access: AccessRule,
+pub(super) struct ApiRoute {
+    pub(super) access: AccessRule,
     serve: fn() -> MethodRouter<Ctx>,
     /// The maximum body size in bytes, if it differs from the default.
     body_bytes_max: Option<usize>,
     /// Whether the route is also served on the monitoring address, which has no authentication.
-    pub(in crate::api) is_monitored: bool,
+    pub(super) is_monitored: bool,
     /// The description for users; empty if the OpenAPI document leaves the route out.
-    pub(in crate::api) about: &'static str,
+    pub(super) about: &'static str,
     /// The query parameters, with their descriptions.
-    pub(in crate::api) query: &'static [(&'static str, &'static str)],
+    pub(super) query: &'static [(&'static str, &'static str)],
     /// An example of the body; `null` if the route takes none.
-    pub(in crate::api) body: fn() -> Value,
+    pub(super) body: fn() -> Value,
     /// An example of the response; `null` if the response is empty.
-    pub(in crate::api) response: fn() -> Value,
+    pub(super) response: fn() -> Value,
 }
 
 impl ApiRoute {
@@ -67,16 +85,16 @@ impl ApiRoute {
         Self { response, ..self }
     }
 
-    pub(in crate::api) const fn method(&self) -> &'static str {
+    pub(super) const fn method(&self) -> &'static str {
         self.access.0
     }
 
-    pub(in crate::api) const fn path(&self) -> &'static str {
+    pub(super) const fn path(&self) -> &'static str {
         self.access.1
     }
 
     /// Returns the route's handler, without the authentication middleware.
-    pub(in crate::api) fn handler(&self) -> MethodRouter<Ctx> {
+    pub(super) fn handler(&self) -> MethodRouter<Ctx> {
         let serve = (self.serve)();
         match self.body_bytes_max {
             Some(bytes) => serve.layer(DefaultBodyLimit::max(bytes)),
@@ -87,11 +105,11 @@ impl ApiRoute {
 
 /// The access rule of a route: its method, its path pattern, the required permission and that permission's scope.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::api) struct AccessRule(
-    pub(in crate::api) &'static str,
-    pub(in crate::api) &'static str,
-    pub(in crate::api) Permission,
-    pub(in crate::api) PermissionScope,
+pub(super) struct AccessRule(
+    pub(super) &'static str,
+    pub(super) &'static str,
+    pub(super) Permission,
+    pub(super) PermissionScope,
 );
 
 impl AccessRule {
@@ -99,7 +117,7 @@ impl AccessRule {
     ///
     /// # Errors
     /// 403 with the missing permission, or the lookup error if the object does not exist.
-    pub(in crate::api) fn authorize(
+    pub(super) fn authorize(
         &self,
         state: &State,
         account: &Account,

@@ -23,7 +23,7 @@ pub trait ApiControl: NodeControl {
 
 /// An OIDC client that sends its requests through this node's [`ApiControl`].
 #[derive(Debug)]
-pub(in crate::api) struct HttpOidcClient(pub(in crate::api) Arc<dyn ApiControl>);
+pub(super) struct HttpOidcClient(pub(super) Arc<dyn ApiControl>);
 
 impl OidcClient for HttpOidcClient {
     fn discover<'a>(&'a self, issuer: &'a str) -> BoxFuture<'a, Result<DiscoveryDocument, String>> {

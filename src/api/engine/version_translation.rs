@@ -11,11 +11,12 @@ use axum::response::Response;
 use http::{Method, Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
 
-use super::engine::{Engine, RESPONSE_BYTES_MAX};
-use super::error::Error;
-use super::extract::QueryParams;
-use super::filter::FilterMap;
-use super::router::{ApiVersion, BODY_BYTES_MAX};
+use super::{Engine, RESPONSE_BYTES_MAX};
+use crate::api::error::Error;
+use crate::api::extract::{BODY_BYTES_MAX, QueryParams};
+use crate::api::filter::FilterMap;
+use crate::api::json_response;
+use crate::api::version::ApiVersion;
 use crate::domain::Labels;
 use crate::domain::text::url::escape;
 
@@ -317,7 +318,7 @@ async fn prune_anonymous(
         }
     }
     let response = json!({ "VolumesDeleted": removed, "SpaceReclaimed": freed });
-    Ok(super::context::json(StatusCode::OK, &response))
+    Ok(json_response::json(StatusCode::OK, &response))
 }
 
 /// Whether a volume is unused, anonymous, and matches the filters.

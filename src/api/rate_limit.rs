@@ -10,9 +10,8 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use http_body_util::BodyExt as _;
 
-use super::super::context::Ctx;
-use super::super::error::Error;
-use crate::env::Instant;
+use super::error::Error;
+use crate::env::{Clock, Instant};
 
 /// The parameters of a rate limit: the sustained rate, the burst size and the queue length.
 #[derive(Clone, Copy, Debug)]
@@ -62,39 +61,38 @@ impl RateLimiter {
 }
 
 /// The rate limiters of all callers. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(in crate::api) struct RateLimiters(Arc<Mutex<BTreeMap<String, RateLimiter>>>);
+#[derive(Clone, Debug)]
+pub(super) struct RateLimiters {
+    clock: Arc<dyn Clock>,
+    by_caller: Arc<Mutex<BTreeMap<String, RateLimiter>>>,
+}
 
 impl RateLimiters {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, by_caller: Arc::default() }
+    }
+
     fn with_limiter<T>(
         &self,
         caller: &str,
         now: Instant,
         action: impl FnOnce(&mut RateLimiter) -> T,
     ) -> T {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_caller.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= MAX_TRACKED_CALLERS {
             all.retain(|_, it| it.busy_until > now || Arc::strong_count(&it.streams) > 1);
         }
         action(all.entry(caller.to_owned()).or_default())
     }
-}
 
-fn too_many_requests(text: String) -> Response {
-    let mut response = Error::new(StatusCode::TOO_MANY_REQUESTS, text).into_response();
-    response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
-    response
-}
-
-impl Ctx {
     /// Delays a request until the account's rate limit admits it.
     ///
     /// # Errors
     /// 429 when too many of its requests wait.
     pub(super) async fn throttle_account(&self, account: &str) -> Result<(), Response> {
-        let clock = &self.deps.env.clock;
+        let clock = &self.clock;
         let now = clock.instant();
-        let wait = self.rate_limiters.with_limiter(account, now, |it| it.next(ACCOUNT_LIMIT, now));
+        let wait = self.with_limiter(account, now, |it| it.next(ACCOUNT_LIMIT, now));
         match wait {
             Some(Duration::ZERO) => Ok(()),
             Some(wait) => {
@@ -111,10 +109,9 @@ impl Ctx {
 
     /// Delays the response to a client address that has presented many invalid credentials.
     pub(super) async fn throttle_auth_failure(&self, address: &str) {
-        let clock = &self.deps.env.clock;
+        let clock = &self.clock;
         let now = clock.instant();
-        let wait =
-            self.rate_limiters.with_limiter(address, now, |it| it.next(AUTH_FAILURE_LIMIT, now));
+        let wait = self.with_limiter(address, now, |it| it.next(AUTH_FAILURE_LIMIT, now));
         let wait = wait.unwrap_or(AUTH_FAILURE_LIMIT.interval * AUTH_FAILURE_LIMIT.max_queued);
         if !wait.is_zero() {
             clock.sleep(wait).await;
@@ -126,8 +123,8 @@ impl Ctx {
         if !STREAMING_ROUTES.contains(&path) || !response.status().is_success() {
             return response;
         }
-        let now = self.deps.env.clock.instant();
-        let permit = self.rate_limiters.with_limiter(account, now, |it| Arc::clone(&it.streams));
+        let now = self.clock.instant();
+        let permit = self.with_limiter(account, now, |it| Arc::clone(&it.streams));
         if Arc::strong_count(&permit) > MAX_STREAMS + 1 {
             return too_many_requests(format!(
                 "{account} has {MAX_STREAMS} open streams (events, logs, dashboards): close one first"
@@ -141,6 +138,12 @@ impl Ctx {
             }))
         })
     }
+}
+
+fn too_many_requests(text: String) -> Response {
+    let mut response = Error::new(StatusCode::TOO_MANY_REQUESTS, text).into_response();
+    response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    response
 }
 
 #[cfg(test)]

@@ -1,0 +1,99 @@
+//! The recent events of the cluster in Docker's format, and their delivery to the readers of `GET /events`.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::{broadcast, watch};
+
+use super::ApiDeps;
+use super::convert::event::{self, ApiEventMessage};
+use crate::domain::Timestamp;
+use crate::env::{Faults, InjectedBug, Scope};
+use crate::raft::Store;
+
+/// The number of events kept for `since` (dockerd keeps 256) and queued for a slow reader.
+const HISTORY_SIZE: usize = 256;
+
+/// The hub that keeps recent cluster events and sends new ones to all readers.
+#[derive(Clone, Debug)]
+pub(super) struct EventHub {
+    sender: broadcast::Sender<Arc<ApiEventMessage>>,
+    history: Arc<Mutex<VecDeque<Arc<ApiEventMessage>>>>,
+}
+
+impl EventHub {
+    /// Starts the task that follows the store whenever this node has one.
+    pub(super) fn start(deps: &ApiDeps, scope: &Scope) -> Self {
+        let hub = Self { sender: broadcast::Sender::new(HISTORY_SIZE), history: Arc::default() };
+        scope.spawn("events", hub.clone().follow(deps.store.clone(), deps.env.faults));
+        hub
+    }
+
+    async fn follow(self, mut stores: watch::Receiver<Option<Store>>, faults: Faults) {
+        loop {
+            let store = stores.borrow_and_update().clone();
+            let Some(store) = store else {
+                if stores.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            };
+            tokio::select! {
+                biased;
+                changed = stores.changed() => if changed.is_err() { return },
+                () = self.follow_one(&store, faults) => {
+                    // The store is closing; `stores` announces the next one.
+                    if stores.changed().await.is_err() { return }
+                }
+            }
+        }
+    }
+
+    async fn follow_one(&self, store: &Store, faults: Faults) {
+        let mut events = store.events();
+        loop {
+            match events.recv().await {
+                Ok(batch) => {
+                    let view = store.view();
+                    let is_lost = view.position.index.is_multiple_of(32);
+                    if is_lost && faults.has(InjectedBug::ApiEventLost) {
+                        continue;
+                    }
+                    batch.iter().filter_map(|one| event::docker_event(one, &view)).for_each(
+                        |message| {
+                            self.publish(Arc::new(message));
+                        },
+                    );
+                }
+                Err(broadcast::error::RecvError::Lagged(missed)) => {
+                    tracing::warn!(missed, "the event stream missed changes");
+                }
+                Err(broadcast::error::RecvError::Closed) => return,
+            }
+        }
+    }
+
+    /// Sends an event to all readers and keeps it for later requests with `since`.
+    pub(super) fn publish(&self, message: Arc<ApiEventMessage>) {
+        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        if history.len() == HISTORY_SIZE {
+            history.pop_front();
+        }
+        history.push_back(Arc::clone(&message));
+        // Sending fails only when nobody reads events, which is no error.
+        drop(self.sender.send(message));
+    }
+
+    /// The kept events since a time, and a receiver of all later ones, without a gap.
+    pub(super) fn subscribe(
+        &self,
+        since: Option<Timestamp>,
+    ) -> (Vec<Arc<ApiEventMessage>>, broadcast::Receiver<Arc<ApiEventMessage>>) {
+        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let receiver = self.sender.subscribe();
+        let past = since.map_or_else(Vec::new, |since| {
+            history.iter().filter(|message| message.at >= since).cloned().collect()
+        });
+        (past, receiver)
+    }
+}

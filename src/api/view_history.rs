@@ -1,0 +1,35 @@
+//! The recent states from which a client of `GET /x/v1/map` can resume its stream.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::state::View;
+
+/// The number of states kept for clients that reconnect. The states share their equal parts in
+/// memory.
+const HISTORY_SIZE: usize = 64;
+
+/// The states most recently sent to clients, from which a reconnecting client can resume.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ViewHistory(Arc<Mutex<VecDeque<View>>>);
+
+impl ViewHistory {
+    fn views(&self) -> MutexGuard<'_, VecDeque<View>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn remember(&self, view: &View) {
+        let mut views = self.views();
+        if views.back().is_none_or(|last| last.position < view.position) {
+            views.push_back(view.clone());
+            if views.len() > HISTORY_SIZE {
+                views.pop_front();
+            }
+        }
+    }
+
+    pub(super) fn find(&self, revision: &str) -> Option<View> {
+        let revision = revision.parse::<u64>().ok()?;
+        self.views().iter().find(|view| view.position.index == revision).cloned()
+    }
+}
