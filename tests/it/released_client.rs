@@ -25,9 +25,9 @@ type SpecParts = (
 async fn services(client: &Client, instance: &InstanceRegistration) -> Result<(), Error> {
     let _: Option<SpecParts> = None;
     let _: Vec<KnownService> = client.services().await?;
-    let KnownService { id: _, spec, running: _, wanted, address: _, ports: _, instances } =
+    let KnownService { id: _, spec, running: _, wanted, address: _, ports: _, instances, .. } =
         client.service("web").await?;
-    for KnownInstance { address, health: _, message: _ } in instances {
+    for KnownInstance { address, health: _, message: _, .. } in instances {
         client.deregister("web", &address).await?;
     }
     let _: String = client.create(&spec).await?;
@@ -48,8 +48,8 @@ async fn stacks(client: &Client) -> Result<(), Error> {
         keep_tags: false,
         with_registry_auth: false,
     };
-    let Deployed { name, changes: _, notes: _ } = client.deploy(&stack).await?;
-    let KnownStack { name, deploys: _, services: _, networks: _, secrets: _ } =
+    let Deployed { name, changes: _, notes: _, .. } = client.deploy(&stack).await?;
+    let KnownStack { name, deploys: _, services: _, networks: _, secrets: _, .. } =
         client.stack(&name).await?;
     client.stop_stack(&name).await?;
     client.remove_stack(&name).await
@@ -60,9 +60,10 @@ async fn monitoring(client: &Client) -> Result<(), Error> {
     let health: ServiceHealth = client.service_health("web").await?;
     let _: (usize, bool, u64) = (health.healthy(), health.is_well(), health.wanted);
     let _: Vec<ServiceEndpoint> = client.endpoints("web").await?;
-    let CommandOutput { status: _, stdout: _, stderr: _ } = client.exec("web.1", &["ls"]).await?;
+    let CommandOutput { status: _, stdout: _, stderr: _, .. } =
+        client.exec("web.1", &["ls"]).await?;
     let mut lines = client.logs("web", LogWish { tail: None, follow: false }).await?;
-    while let Some(LogLine { task: _, time: _, is_error: _, text: _ }) =
+    while let Some(LogLine { task: _, time: _, is_error: _, text: _, .. }) =
         lines.next().await.transpose()?
     {}
     let _: Option<ClusterEvent> = client.events().await?.next().await.transpose()?;
