@@ -120,6 +120,8 @@ impl UsageBroker {
         let view = self.store.view();
         let on = |task| view.task(task).and_then(|task| task.node);
         let wanted: BTreeSet<_> = query.tasks.iter().copied().filter_map(on).collect();
+        // A query that was cancelled has not removed its own entry.
+        self.pending_queries().retain(|_, responses| !responses.is_closed());
         self.pending_queries().insert(id, responses);
         let agents = self.tunnels.connected(Format::USAGE).into_iter();
         let asked = agents.filter(|node| query.tasks.is_empty() || wanted.contains(node));
