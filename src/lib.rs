@@ -34,6 +34,7 @@
 //! - `agent`: the worker's side of the agent protocol, which runs a node's tasks
 //! - `app`: the use cases behind the API
 //! - `api`: the Docker Engine API for swarm mode
+//! - `duties`: the list of the leader's background tasks, and their start
 //! - `node`: this node's membership in a cluster, and the components that its role requires
 //! - `values`: parsers for sizes, ports, mounts and other flag values
 //! - `manifest`: stack files
@@ -80,6 +81,8 @@ pub mod dns;
 pub mod domain;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
+pub mod duties;
+#[cfg(feature = "daemon")]
 pub mod env;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]

@@ -33,6 +33,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("agent", &["domain", "env", "wire", "identity", "transport", "runtime", "overlay"]),
     ("app", &["domain", "state", "health", "env", "raft", "dispatcher"]),
     ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app"]),
+    ("duties", &["domain", "env", "raft", "leader", "dispatcher", "acme", "alerts", "app"]),
     ("values", &["domain"]),
     ("manifest", &["domain", "values"]),
     ("client", &["domain", "api_types", "values", "manifest"]),
@@ -59,11 +60,10 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "reverse_proxy",
             "agent",
             "api",
-            "acme",
-            "alerts",
+            "duties",
         ],
     ),
-    ("daemon", &["domain", "env", "api", "node"]),
+    ("daemon", &["domain", "env", "api", "duties", "node"]),
     ("main", &["cli", "daemon", "node", "reverse_proxy", "overlay"]),
     // Tests of input from outside, such as the fuzz targets; they are compiled with the other tests
     // only.

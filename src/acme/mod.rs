@@ -16,14 +16,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{Mutex, broadcast};
 
 use crate::domain::certificate::{AcmeSpec, AcmeStep, CERTIFICATE};
 use crate::domain::{Secret, SecretId, Timestamp};
-use crate::env::{Env, Scope};
+use crate::env::Env;
 use crate::leader::LeaseTable;
-use crate::raft::{ProposeError, Store};
+use crate::raft::{ProposeError, Store, while_leading};
 use crate::state::{Change, Event, Object, Precondition, Rejection, View};
 use acme_client::{AcmeClient, remove};
 
@@ -37,37 +37,49 @@ const RENEWAL_INFO_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 const RENEWAL_INFO_INTERVAL_BOUNDS: (Duration, Duration) =
     (Duration::from_secs(3600), Duration::from_secs(24 * 3600));
 
-/// Starts the async task that manages certificates. It is active while this manager is the leader.
-pub(crate) fn start(env: &Env, store: &Store, leases: LeaseTable, scope: &Scope) {
+/// Manages the certificates while this manager leads.
+pub(crate) async fn run(env: Env, store: Store, leases: LeaseTable) {
     let clock = Arc::clone(&env.clock);
     let acme_client = AcmeClient {
-        env: env.clone(),
-        store: store.clone(),
+        env,
+        store,
         term: 0,
         acme: AcmeSpec::default(),
         root: None,
         resolvers: None,
         applied_revision: Arc::new(move || leases.settled(clock.instant())),
     };
-    scope.spawn("certificates", manage_certificates(acme_client));
+    manage_certificates(acme_client).await;
 }
 
 /// For each certificate, the renewal time that the CA suggests, if any, and the time of the next query.
 type RenewalHints = BTreeMap<SecretId, (Option<Timestamp>, Timestamp)>;
 
-async fn manage_certificates(mut acme_client: AcmeClient) {
+/// The schedule of the requests to the CA and to name servers. It outlasts a term, so that an election repeats none of them.
+#[derive(Default)]
+struct RequestSchedule {
+    hints: RenewalHints,
+    /// The time of the next attempt to remove leftover DNS records.
+    sweep: Option<Timestamp>,
+}
+
+async fn manage_certificates(acme_client: AcmeClient) {
+    let schedule = Mutex::default();
+    // The next leader continues an order; two leaders must not work on it at once.
+    let duty = |term| manage_in_term(AcmeClient { term, ..acme_client.clone() }, &schedule);
+    while_leading(&acme_client.store, duty).await;
+}
+
+async fn manage_in_term(mut acme_client: AcmeClient, schedule: &Mutex<RequestSchedule>) {
     let (env, store) = (acme_client.env.clone(), acme_client.store.clone());
-    let (mut leadership, mut events) = (store.leadership(), store.events());
-    let (mut hints, mut sweep) = (RenewalHints::new(), None);
+    let mut events = store.events();
+    let mut schedule = schedule.lock().await;
+    let RequestSchedule { hints, sweep } = &mut *schedule;
     loop {
-        let Ok(term_info) = leadership.wait_for(|now| now.is_self).await.map(|now| *now) else {
-            return;
-        };
         let view = store.view();
-        acme_client.term = term_info.term;
         acme_client.acme =
             view.cluster.as_ref().and_then(|it| it.spec.acme.clone()).unwrap_or_default();
-        let next_hint_query = refresh_renewal_hints(&acme_client, &view, &mut hints).await;
+        let next_hint_query = refresh_renewal_hints(&acme_client, &view, hints).await;
         let renewals = hints.iter().filter_map(|(id, (renewal, _))| Some((*id, (*renewal)?)));
         let certificates = view.certificates().with_hints(renewals.collect());
         let now = env.clock.now();
@@ -88,8 +100,8 @@ async fn manage_certificates(mut acme_client: AcmeClient) {
                     remove_unneeded(&acme_client, &view, &secrets).await
                 }
                 None => {
-                    acme_client.retry_leftovers(&mut sweep).await?;
-                    let next = duty.again.into_iter().chain(next_hint_query).chain(sweep).min();
+                    acme_client.retry_leftovers(sweep).await?;
+                    let next = duty.again.into_iter().chain(next_hint_query).chain(*sweep).min();
                     let pause = next.map_or(RENEWAL_INFO_INTERVAL, |next| next.since(now));
                     let changed = wait_for_relevant_change(&mut events);
                     let waited = env
@@ -101,14 +113,7 @@ async fn manage_certificates(mut acme_client: AcmeClient) {
                 }
             }
         };
-        // The next leader continues the order; two leaders must not work on it at once.
-        let mut others = store.leadership();
-        let done = tokio::select! {
-            biased;
-            _ = others.wait_for(|now| !now.is_self || now.term != term_info.term) => Ok(()),
-            done = step => done,
-        };
-        if let Err(error) = done {
+        if let Err(error) = step.await {
             tracing::debug!(%error, "cannot store certificate changes; retrying");
             env.clock.sleep(RETRY_DELAY).await;
         }

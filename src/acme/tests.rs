@@ -15,6 +15,7 @@ use crate::domain::certificate::{
 };
 use crate::domain::secret::Sensitive;
 use crate::domain::{Labels, Revision, ServiceSpec};
+use crate::env::Scope;
 use crate::state::fixtures::{self, cluster, create, network, service, version};
 
 /// A certificate for 127.0.0.1, that of its issuer, and its key.

@@ -18,9 +18,9 @@ use crate::domain::cluster::alert::{AlertKey, FiringAlert};
 use crate::domain::node::usage::{UsageKind, UsageQuery};
 use crate::domain::service::autoscale::ServiceUsage;
 use crate::domain::{Cluster, Format, ServiceId, TaskState, Timestamp};
-use crate::env::{Env, ExponentialBackoff, Instant, Scope, crypto};
+use crate::env::{Env, ExponentialBackoff, Instant, crypto};
 use crate::health::alerts::{self, AlertEvaluator, UsageSample};
-use crate::raft::Store;
+use crate::raft::{Store, while_leading};
 use crate::state::{Change, Object, Precondition, View};
 use crate::transport::post_json;
 
@@ -34,33 +34,23 @@ const BACK_OFF: ExponentialBackoff =
 /// How often an idle leader checks for alerts to send; a state change wakes it earlier.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Starts the async tasks that evaluate alerts and send notifications. They run while the manager does.
-pub(crate) fn start(env: &Env, store: &Store, dispatcher: &Dispatcher, scope: &Scope) {
-    scope.spawn("alerts", evaluate_alerts(env.clone(), store.clone(), dispatcher.clone()));
-    scope.spawn("webhooks", send_notifications(env.clone(), store.clone()));
+/// Evaluates the alert rules periodically while this manager leads.
+pub(crate) async fn evaluate_alerts(env: Env, store: Store, dispatcher: Dispatcher) {
+    while_leading(&store, |_| evaluate_in_term(&env, &store, &dispatcher)).await;
 }
 
-async fn evaluate_alerts(env: Env, store: Store, dispatcher: Dispatcher) {
-    let mut leadership = store.leadership();
+async fn evaluate_in_term(env: &Env, store: &Store, dispatcher: &Dispatcher) {
     let mut watch = AlertEvaluator::default();
     loop {
-        if !leadership.borrow_and_update().is_self {
-            watch = AlertEvaluator::default();
-            if leadership.wait_for(|now| now.is_self).await.is_err() {
-                return;
-            }
-        }
         env.clock.sleep(env.clock.aligned_interval(EVALUATION_INTERVAL)).await;
         // A manager of the previous release would drop the firing alerts from the state.
         if !store.view().format().has(Format::ALERTS) {
             continue;
         }
-        let measured = measure(&store, &dispatcher).await;
+        let measured = measure(store, dispatcher).await;
         let (view, now) = (store.view(), env.clock.now());
-        if leadership.borrow().is_self {
-            let firing = watch.evaluate(&view, &measured, now);
-            write(&store, &view, firing).await;
-        }
+        let firing = watch.evaluate(&view, &measured, now);
+        write(store, &view, firing).await;
     }
 }
 
@@ -108,7 +98,9 @@ async fn write(store: &Store, view: &View, firing: Vec<FiringAlert>) -> bool {
 /// The webhooks that failed, each with the time of its next attempt.
 type WebhookBackoffs = BTreeMap<String, (Instant, ExponentialBackoff)>;
 
-async fn send_notifications(env: Env, store: Store) {
+/// Posts alerts to their webhooks while this manager leads. A request is not cancelled when the leadership ends: if its
+/// delivery were not recorded, the next leader would send it again.
+pub(crate) async fn send_notifications(env: Env, store: Store) {
     let (mut leadership, mut views) = (store.leadership(), store.watch());
     let mut failing = WebhookBackoffs::new();
     loop {

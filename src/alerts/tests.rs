@@ -6,6 +6,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::domain::cluster::alert::{Alert, AlertMetric, AlertSubject};
+use crate::env::Scope;
 use crate::state::fixtures::{cluster, put};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -18,8 +18,8 @@ use super::{ApiControl, ApiDeps, map};
 use crate::app::audit::RecentAuditEvents;
 use crate::app::local_images::FailedImageLookups;
 use crate::app::logins::issuers::IssuerCache;
-use crate::app::volumes::{self, maintenance::VolumeLocks};
-use crate::app::{App, ReadConsistency, full_disks, rebalance};
+use crate::app::volumes::maintenance::VolumeLocks;
+use crate::app::{App, ReadConsistency};
 use crate::env::Scope;
 use crate::raft::Store;
 
@@ -41,7 +41,7 @@ pub(super) struct Ctx {
 }
 
 impl Ctx {
-    /// Creates the context and starts its background tasks.
+    /// Creates the context and starts the tasks that publish events and alarms.
     pub(super) fn start(deps: ApiDeps, scope: Scope) -> Self {
         let engine = Engine::new(deps.engine.clone(), deps.env.clone(), scope.clone());
         let events = EventHub::start(&deps, &scope);
@@ -66,12 +66,6 @@ impl Ctx {
         let ctx =
             Self { app, deps, engine, engines, events, alarms, maps, execs, rate_limiters, scope };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
-        volumes::spawn_background_tasks(&ctx.app);
-        ctx.scope.spawn("rebalance", rebalance::run(ctx.app.clone()));
-        ctx.scope.spawn(
-            "full-disks",
-            full_disks::collect_garbage(ctx.app.clone(), Arc::clone(&ctx.deps.usage)),
-        );
         ctx
     }
 

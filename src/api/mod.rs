@@ -68,6 +68,7 @@ mod usage;
 mod version_translation;
 mod volumes;
 
+pub use crate::app::UseCases;
 pub use crate::app::usage::UsageSource;
 use crate::app::{lookup, node_control};
 pub use log_source::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};

@@ -22,6 +22,7 @@ use super::context::Ctx;
 use super::error::Error;
 use super::router::Api;
 use super::{ApiDeps, Settings};
+use crate::app::UseCases;
 use crate::domain::access::AccessRole;
 use crate::env::{Clock, LogThrottle, Scope};
 
@@ -80,13 +81,21 @@ pub enum ServeError {
 #[derive(Clone, Debug)]
 pub struct LocalApi {
     api: Api,
+    use_cases: UseCases,
 }
 
 impl LocalApi {
-    /// Creates the API and starts its background tasks, which end with the scope.
+    /// Creates the API; its async tasks end with the scope.
     #[must_use]
     pub fn new(deps: ApiDeps, scope: &Scope) -> Self {
-        Self { api: Api::new(Ctx::start(deps, scope.child("api"))) }
+        let ctx = Ctx::start(deps, scope.child("api"));
+        Self { use_cases: use_cases(&ctx), api: Api::new(ctx) }
+    }
+
+    /// Returns the use cases behind this API.
+    #[must_use]
+    pub fn use_cases(&self) -> UseCases {
+        self.use_cases.clone()
     }
 
     /// Handles a request as if root had sent it on the Unix socket.
@@ -152,6 +161,12 @@ impl Handle {
         self.remote.clone()
     }
 
+    /// Returns the use cases behind this API.
+    #[must_use]
+    pub fn use_cases(&self) -> UseCases {
+        use_cases(&self.remote.ctx)
+    }
+
     /// Stops accepting, ends open connections and removes the socket file.
     pub async fn shutdown(self, timeout: Duration) {
         if let Err(error) = tokio::fs::remove_file(&self.socket).await {
@@ -183,6 +198,10 @@ pub async fn serve(settings: Settings, deps: ApiDeps, scope: &Scope) -> Result<H
     scope.spawn("accept", accept(listener, api, clock, scope.clone()));
     tracing::info!(socket = %settings.socket.display(), "the API listens");
     Ok(Handle { scope, socket: settings.socket, remote })
+}
+
+fn use_cases(ctx: &Ctx) -> UseCases {
+    UseCases { app: ctx.app.clone(), usage: Arc::clone(&ctx.deps.usage) }
 }
 
 async fn listen(settings: &Settings) -> Result<UnixListener, ServeError> {

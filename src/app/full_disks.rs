@@ -5,12 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Mutex;
+
 use super::usage::UsageSource;
 use super::volumes::space;
 use super::{App, Error, images};
 use crate::domain::NodeId;
 use crate::domain::node::usage::{UsageKind, UsageQuery};
 use crate::env::Instant;
+use crate::raft::Store;
 use crate::state::View;
 
 /// How often the disk usage of the nodes is checked.
@@ -20,31 +23,38 @@ const VOLUME_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Keeps the disk usage of all nodes below the threshold while this manager is the leader.
 pub(crate) async fn collect_garbage(app: App, usage: Arc<dyn UsageSource>) {
-    let mut last_checked: BTreeMap<NodeId, Instant> = BTreeMap::new();
-    loop {
-        app.env.clock.sleep(POLL_INTERVAL).await;
-        let store = app.store.borrow().clone();
-        let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
-        let view = store.view();
-        let limit = view.cluster.as_ref().and_then(|it| it.spec.clean_above);
-        let Some(limit) = limit.filter(|limit| *limit > 0) else { continue };
-        let query = UsageQuery { about: UsageKind::Nodes, ..UsageQuery::default() };
-        let readings = usage.usage(&query).await;
-        let full = readings
-            .iter()
-            .filter(|reading| reading.disk.is_some_and(|disk| disk.percent() >= u64::from(limit)));
-        let full: BTreeSet<NodeId> = full.map(|reading| reading.node).collect();
-        let now = app.env.clock.instant();
-        last_checked.retain(|_, at| now.since(*at) < VOLUME_CHECK_INTERVAL);
-        for node in full {
-            if let Err(error) = images::prune(&app, &view, node).await {
-                tracing::warn!(node.id = %node, %error, "failed to remove unused images from a full disk");
-            }
-            if *last_checked.entry(node).or_insert(now) == now
-                && let Err(error) = clean_volumes(&app, &view, node).await
-            {
-                tracing::warn!(node.id = %node, %error, "failed to remove unused volumes from a full disk");
-            }
+    let last_checked = Mutex::default();
+    let round = |store| clean_full_disks(&app, &*usage, store, &last_checked);
+    app.repeat_while_leading(POLL_INTERVAL, round).await;
+}
+
+/// Cleans each disk that is above the threshold. `last_checked` has the time at which each node's volumes were last checked.
+async fn clean_full_disks(
+    app: &App,
+    usage: &dyn UsageSource,
+    store: Store,
+    last_checked: &Mutex<BTreeMap<NodeId, Instant>>,
+) {
+    let mut last_checked = last_checked.lock().await;
+    let view = store.view();
+    let limit = view.cluster.as_ref().and_then(|it| it.spec.clean_above);
+    let Some(limit) = limit.filter(|limit| *limit > 0) else { return };
+    let query = UsageQuery { about: UsageKind::Nodes, ..UsageQuery::default() };
+    let readings = usage.usage(&query).await;
+    let full = readings
+        .iter()
+        .filter(|reading| reading.disk.is_some_and(|disk| disk.percent() >= u64::from(limit)));
+    let full: BTreeSet<NodeId> = full.map(|reading| reading.node).collect();
+    let now = app.env.clock.instant();
+    last_checked.retain(|_, at| now.since(*at) < VOLUME_CHECK_INTERVAL);
+    for node in full {
+        if let Err(error) = images::prune(app, &view, node).await {
+            tracing::warn!(node.id = %node, %error, "failed to remove unused images from a full disk");
+        }
+        if *last_checked.entry(node).or_insert(now) == now
+            && let Err(error) = clean_volumes(app, &view, node).await
+        {
+            tracing::warn!(node.id = %node, %error, "failed to remove unused volumes from a full disk");
         }
     }
 }

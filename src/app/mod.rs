@@ -29,6 +29,7 @@ pub(crate) mod networks;
 pub(crate) mod node_control;
 pub(crate) mod nodes;
 pub(crate) mod payloads;
+mod periodic;
 pub(crate) mod rebalance;
 pub(crate) mod remote_access;
 pub(crate) mod scaling;
@@ -52,6 +53,7 @@ use self::images::ImageStores;
 use self::local_images::FailedImageLookups;
 use self::logins::issuers::{IssuerCache, OidcClient};
 use self::node_control::{ControlError, LocalNodeState, NodeControl};
+use self::usage::UsageSource;
 use self::volumes::maintenance::VolumeLocks;
 use crate::dispatcher::{Dispatcher, NodeTunnels};
 use crate::domain::node::Role;
@@ -108,6 +110,13 @@ pub(crate) struct App {
     pub(crate) recent_audit_events: RecentAuditEvents,
     pub(crate) volume_locks: VolumeLocks,
     pub(crate) scope: Scope,
+}
+
+/// The use cases behind an API, with everything that their background tasks need; `duties` starts those.
+#[derive(Clone, Debug)]
+pub struct UseCases {
+    pub(crate) app: App,
+    pub(crate) usage: Arc<dyn UsageSource>,
 }
 
 /// The consistency level of a read: whether the response may come from stale state.

@@ -9,6 +9,7 @@ use super::error::Error;
 use super::{App, Read, Requester, admit};
 use crate::domain::service::placement::labels::REBALANCE;
 use crate::domain::{Format, Service, ServiceId};
+use crate::raft::Store;
 use crate::state::rebalance::TaskMove;
 use crate::state::{Change, Object, Precondition};
 
@@ -45,34 +46,32 @@ fn move_changes(read: &Read, moves: &[TaskMove]) -> Vec<Change> {
 
 /// Rebalances periodically while this manager is the leader and automatic rebalancing is enabled.
 pub(crate) async fn run(app: App) {
-    let clock = &app.env.clock;
-    loop {
-        clock.sleep(POLL_INTERVAL).await;
-        let store = app.store.borrow().clone();
-        let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
-        let (view, now) = (store.view(), clock.now());
-        let labels = view.cluster.as_ref().map(|it| &it.spec.labels);
-        let is_wanted = labels.and_then(|it| it.get(REBALANCE)).is_some_and(|it| it == "true");
-        let has_pending_move =
-            |it: &Arc<Service>| it.slot_commands.iter().any(|order| order.to.is_some());
-        if !is_wanted
-            || !view.format().has(Format::PLACES)
-            || view.services.values().any(has_pending_move)
-        {
-            continue;
-        }
-        let is_steady = |shift: &TaskMove| {
-            view.node(shift.to.0)
-                .is_some_and(|it| now.since(it.status.since) >= NODE_STABILIZATION_DELAY)
-        };
-        let moves: Vec<TaskMove> = view.rebalancing_moves().into_iter().filter(is_steady).collect();
-        if moves.is_empty() {
-            continue;
-        }
-        tracing::info!(tasks = moves.len(), "rebalancing: moving tasks to less loaded nodes");
-        let ordered = app.change(&Requester::daemon(), |read| Ok(move_changes(read, &moves))).await;
-        if let Err(error) = ordered {
-            tracing::warn!(%error, "failed to rebalance tasks");
-        }
+    app.repeat_while_leading(POLL_INTERVAL, |store| rebalance_if_enabled(&app, store)).await;
+}
+
+async fn rebalance_if_enabled(app: &App, store: Store) {
+    let (view, now) = (store.view(), app.env.clock.now());
+    let labels = view.cluster.as_ref().map(|it| &it.spec.labels);
+    let is_wanted = labels.and_then(|it| it.get(REBALANCE)).is_some_and(|it| it == "true");
+    let has_pending_move =
+        |it: &Arc<Service>| it.slot_commands.iter().any(|order| order.to.is_some());
+    if !is_wanted
+        || !view.format().has(Format::PLACES)
+        || view.services.values().any(has_pending_move)
+    {
+        return;
+    }
+    let is_steady = |shift: &TaskMove| {
+        view.node(shift.to.0)
+            .is_some_and(|it| now.since(it.status.since) >= NODE_STABILIZATION_DELAY)
+    };
+    let moves: Vec<TaskMove> = view.rebalancing_moves().into_iter().filter(is_steady).collect();
+    if moves.is_empty() {
+        return;
+    }
+    tracing::info!(tasks = moves.len(), "rebalancing: moving tasks to less loaded nodes");
+    let ordered = app.change(&Requester::daemon(), |read| Ok(move_changes(read, &moves))).await;
+    if let Err(error) = ordered {
+        tracing::warn!(%error, "failed to rebalance tasks");
     }
 }

@@ -22,6 +22,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use crate::api;
+use crate::duties;
 use crate::env::{Env, Failpoints, Faults, Scope, SystemDevice, files};
 use crate::node::{self, ShutdownKind, alarm_reports, logs, remote_api, swarm_api};
 use settings::Settings;
@@ -116,6 +117,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
         metrics: settings.metrics_addr,
     };
     let server = api::serve(listen, deps, &scope).await?;
+    duties::start_use_cases(server.use_cases());
     let sockets = swarm_api::ContainerSockets {
         node: node.clone(),
         api: server.remote(),

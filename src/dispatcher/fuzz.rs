@@ -13,7 +13,7 @@ use crate::domain::node::Role;
 use crate::domain::{Cluster, ClusterId, Format, NodeId, SessionId};
 use crate::env::{Env, Scope};
 use crate::identity::{NodeIdentity, authority};
-use crate::leader::{DialManager, GrpcLeaseTransport, LeaseSender, LeaseTable, LoadTable};
+use crate::leader::{DialManager, GrpcLeaseTransport, LeaseSender, LeaseTable};
 use crate::raft::Store;
 use crate::state::{Change, Object, Precondition, View};
 use crate::wire::node::agent_message::Kind;
@@ -98,13 +98,7 @@ pub(super) fn leaderless_after(
     let dial: DialManager = Arc::new(move |_| nowhere.clone());
     let link = Arc::new(GrpcLeaseTransport::new(Arc::clone(&dial), Arc::clone(&env.clock)));
     let leases = LeaseSender::new(env.clone(), store.clone(), LeaseTable::new(timing.lease), link);
-    let settings = Settings {
-        node: NodeId::from_bytes([99; 16]),
-        timing,
-        dial,
-        loads: LoadTable::default(),
-        audit: None,
-    };
+    let settings = Settings { node: NodeId::from_bytes([99; 16]), timing, dial, audit: None };
     start(settings, env, store, leases, scope)
 }
 

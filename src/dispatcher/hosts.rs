@@ -7,15 +7,18 @@ use super::UsageBroker;
 use crate::domain::node::usage::{UsageKind, UsageQuery};
 use crate::env::Env;
 use crate::leader::LoadTable;
-use crate::raft::Store;
+use crate::raft::{Store, while_leading};
 
 /// Interval between two measurements. The planner estimates the usage of tasks that were scheduled since.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Runs until the store is gone.
-pub(super) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
-    let mut leadership = store.leadership();
-    while leadership.wait_for(|now| now.is_self).await.is_ok() {
+pub(crate) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
+    while_leading(&store, |_| sample_hosts(&env, &usage, &loads)).await;
+}
+
+async fn sample_hosts(env: &Env, usage: &UsageBroker, loads: &LoadTable) {
+    loop {
         // A new leader has more urgent work, and most of its agents have not connected yet.
         env.clock.sleep(SAMPLE_INTERVAL).await;
         let query = UsageQuery { about: UsageKind::Nodes, ..UsageQuery::default() };

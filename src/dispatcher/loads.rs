@@ -12,29 +12,33 @@ use crate::domain::service::autoscale::ServiceUsage;
 use crate::domain::{ServiceId, Task, TaskState, Timestamp};
 use crate::env::Env;
 use crate::leader::{LoadTable, autoscaled_services};
-use crate::raft::Store;
+use crate::raft::{Store, while_leading};
 use crate::state::State;
 
 /// Interval between two measurements.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the store is gone.
-pub(super) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
-    let mut leadership = store.leadership();
+pub(crate) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
+    while_leading(&store, |_| sample_services(&env, &store, &usage, &loads)).await;
+}
+
+/// Discards the measured loads when the leadership ends, so that a later term does not scale by them.
+struct ClearOnDrop<'a>(&'a LoadTable);
+
+impl Drop for ClearOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.clear();
+    }
+}
+
+async fn sample_services(env: &Env, store: &Store, usage: &UsageBroker, loads: &LoadTable) {
+    let _clear = ClearOnDrop(loads);
     let mut views = store.watch();
     loop {
-        if !leadership.borrow_and_update().is_self {
-            loads.clear();
-            if leadership.wait_for(|now| now.is_self).await.is_err() {
-                return;
-            }
-        }
         // Without a service with autoscaling, this async task only waits for changes of the state.
         if views.wait_for(|view| autoscaled_services(view).next().is_some()).await.is_err() {
             return;
-        }
-        if !leadership.borrow().is_self {
-            continue;
         }
         let view = store.view();
         let tasks = autoscaled_services(&view).flat_map(|(service, _)| view.tasks_of(service));

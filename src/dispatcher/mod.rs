@@ -15,9 +15,9 @@ mod confirmations;
 mod feed;
 #[cfg(test)]
 pub(crate) mod fuzz;
-mod hosts;
+pub(crate) mod hosts;
 mod lease_reporter;
-mod loads;
+pub(crate) mod loads;
 mod logs;
 mod node_report;
 mod session;
@@ -54,7 +54,7 @@ use crate::domain::NodeId;
 use crate::domain::cluster::timing::Timing;
 use crate::env::{Env, Scope};
 use crate::identity::NodeIdentity;
-use crate::leader::{DialManager, LeaseSender, LoadTable};
+use crate::leader::{DialManager, LeaseSender};
 use crate::raft::Store;
 use crate::transport::{ConnectionSlots, MAX_MESSAGE, PeerIdentity, peer};
 use crate::wire::manager::audit_server::AuditServer;
@@ -113,8 +113,6 @@ pub struct Settings {
     pub timing: Timing,
     /// Opens connections to other managers, for the logs and usage of their agents' tasks.
     pub dial: DialManager,
-    /// Measured loads of services, for the planner on the leader.
-    pub loads: LoadTable,
     /// Where the audit log is stored; with `None`, only the newest records are available.
     pub audit: Option<AuditStorage>,
 }
@@ -134,13 +132,10 @@ pub fn start(
     leases: LeaseSender,
     scope: &Scope,
 ) -> Dispatcher {
-    let Settings { node, timing, dial, loads, audit } = settings;
+    let Settings { node, timing, dial, audit } = settings;
     let scope = scope.child("dispatcher");
     let tunnels = NodeTunnels::new(node, env.clone(), store.clone(), Arc::clone(&dial), &scope);
     let usage = UsageBroker::new(env.clone(), store.clone(), Arc::clone(&dial), tunnels.clone());
-    let hosts = hosts::run(env.clone(), store.clone(), usage.clone(), loads.clone());
-    scope.spawn("hosts", hosts);
-    scope.spawn("loads", loads::run(env.clone(), store.clone(), usage.clone(), loads));
     let audit = AuditLog::start(audit, (env, store, &scope), Arc::clone(&dial), tunnels.clone());
     let shared = SessionContext {
         env: env.clone(),

@@ -18,7 +18,7 @@ use crate::domain::service::instance::{
     CheckResult, ExternalInstance, InstanceCheck, InstanceCheckReport,
 };
 use crate::env::{Env, Instant, Scope};
-use crate::raft::Store;
+use crate::raft::{Store, while_leading};
 use crate::state::State;
 
 /// How often the leader polls for checks that are due.
@@ -60,21 +60,25 @@ struct Inner {
 
 /// Runs checks while this manager leads, until the store shuts down.
 pub(super) async fn run(env: Env, store: Store, checks: HealthChecks, scope: Scope) {
-    let mut leadership = store.leadership();
+    while_leading(&store, |_| start_due_checks(&env, &store, &checks, &scope)).await;
+}
+
+/// Discards the results when the leadership ends, so that a later term does not act on them.
+struct ClearOnDrop<'a>(&'a HealthChecks);
+
+impl Drop for ClearOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.clear();
+    }
+}
+
+async fn start_due_checks(env: &Env, store: &Store, checks: &HealthChecks, scope: &Scope) {
+    let _clear = ClearOnDrop(checks);
     let mut views = store.watch();
     loop {
-        if !leadership.borrow_and_update().is_self {
-            checks.clear();
-            if leadership.wait_for(|now| now.is_self).await.is_err() {
-                return;
-            }
-        }
         // While no instance has a check, the loop only waits for changes of the state.
         if views.wait_for(|view| checked(view).next().is_some()).await.is_err() {
             return;
-        }
-        if !leadership.borrow().is_self {
-            continue;
         }
         for (key, check) in checks.begin(&store.view(), env.clock.instant()) {
             let (env, checks) = (env.clone(), checks.clone());

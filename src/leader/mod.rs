@@ -85,31 +85,6 @@ pub struct AgentReports {
     pub loads: LoadTable,
 }
 
-/// Starts the async task that waits for leadership and then runs the leader's control loop.
-pub fn start(env: Env, timing: Timing, raft: raft::Handle, reports: AgentReports, scope: &Scope) {
-    let store = raft.store();
-    let AgentReports { leases, loads } = reports;
-    let checks = HealthChecks::default();
-    let checking = health_checks::run(env.clone(), store.clone(), checks.clone(), scope.clone());
-    scope.spawn("checks", checking);
-    scope.spawn("doubts", track_quorum(store.clone(), leases.clone()));
-    let leader =
-        LeaderLoop { env, timing, raft, store, leases, loads, checks, scope: scope.clone() };
-    scope.spawn("leader", leader.run());
-}
-
-/// Notifies the lease table as soon as this manager loses its quorum. The control loop may end only seconds later, as it
-/// waits for its last proposal.
-async fn track_quorum(store: Store, leases: LeaseTable) {
-    let mut leadership = store.leadership();
-    loop {
-        leases.update_leadership(&leadership.borrow_and_update());
-        if leadership.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
 /// Why a leadership term ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TermEndReason {
@@ -120,7 +95,38 @@ enum TermEndReason {
 }
 
 impl LeaderLoop {
-    async fn run(self) {
+    /// Creates the control loop of a manager; `duties` starts its async tasks.
+    pub(crate) fn new(
+        env: Env,
+        timing: Timing,
+        raft: raft::Handle,
+        reports: AgentReports,
+        scope: Scope,
+    ) -> Self {
+        let (store, checks) = (raft.store(), HealthChecks::default());
+        let AgentReports { leases, loads } = reports;
+        Self { env, timing, raft, store, leases, loads, checks, scope }
+    }
+
+    /// Checks the health of external service instances while this manager leads.
+    pub(crate) async fn run_health_checks(self) {
+        health_checks::run(self.env, self.store, self.checks, self.scope).await;
+    }
+
+    /// Notifies the lease table as soon as this manager loses its quorum. The control loop may end only seconds later, as it
+    /// waits for its last proposal.
+    pub(crate) async fn track_quorum(self) {
+        let mut leadership = self.store.leadership();
+        loop {
+            self.leases.update_leadership(&leadership.borrow_and_update());
+            if leadership.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Runs the control loop in each term in which this manager leads.
+    pub(crate) async fn run(self) {
         let mut leadership = self.store.leadership();
         loop {
             let Ok(elected) = leadership.wait_for(|now| now.is_self).await.map(|now| *now) else {

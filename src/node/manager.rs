@@ -14,13 +14,12 @@ use super::keyring::Keyring;
 use super::manager_services::{self, ManagerServices};
 use super::record::MembershipRecord;
 use super::settings::BackupSchedule;
-use crate::acme;
-use crate::alerts;
 use crate::api::LocalState;
 use crate::ca;
 use crate::dispatcher::Dispatcher;
 use crate::domain::cluster::timing::Timing;
 use crate::domain::{Autolock, RaftId};
+use crate::duties;
 use crate::env::{Env, Scope, files};
 use crate::identity::SharedIdentity;
 use crate::leader::{DialManager, GrpcLeaseTransport, LeaseRpc, LeaseTable};
@@ -179,8 +178,14 @@ impl RunningManager {
             manager_services::ManagerLinks { timing, leases, dial: dial(TrafficClass::Bulk) };
         let ManagerServices { dispatcher, leases } =
             manager_services::start(&env, record.node, &raft, links, scope);
-        alerts::start(&env, &store, &dispatcher, scope);
-        acme::start(&env, &store, leases.clone(), scope);
+        let manager = duties::Manager {
+            env: &env,
+            store: &store,
+            dispatcher: &dispatcher,
+            leases: &leases,
+            scope,
+        };
+        duties::start_alerts_and_certificates(&manager);
         if let Some(schedule) = parts.backup.clone() {
             let (env, store, scope) = (env.clone(), store.clone(), scope.clone());
             let local = parts.local.clone();

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use crate::dispatcher::{self, Dispatcher};
 use crate::domain::NodeId;
 use crate::domain::cluster::timing::Timing;
+use crate::duties;
 use crate::env::{Env, Scope};
-use crate::leader::{
-    self, AgentReports, DialManager, LeaseSender, LeaseTable, LeaseTransport, LoadTable,
-};
+use crate::leader::{DialManager, LeaseSender, LeaseTable, LeaseTransport};
 use crate::raft;
 
 /// A manager's connections to the other managers, except Raft's own.
@@ -51,13 +50,13 @@ pub fn start(
     let (timing, store) = (links.timing, raft.store());
     let table = LeaseTable::new(timing.lease);
     let leases = LeaseSender::new(env.clone(), store.clone(), table.clone(), links.leases);
-    let loads = LoadTable::default();
     let (dir, key) = raft.audit_log_location();
     let audit = Some(dispatcher::AuditStorage { dir, key });
     let dial = links.dial;
-    let settings = dispatcher::Settings { node, timing, dial, loads: loads.clone(), audit };
+    let settings = dispatcher::Settings { node, timing, dial, audit };
     let dispatcher = dispatcher::start(settings, env, &store, leases, scope);
-    let agent_reports = AgentReports { leases: table.clone(), loads };
-    leader::start(env.clone(), timing, raft.clone(), agent_reports, scope);
+    let manager =
+        duties::Manager { env, store: &store, dispatcher: &dispatcher, leases: &table, scope };
+    duties::start_planning(&manager, raft, timing);
     ManagerServices { dispatcher, leases: table }
 }

@@ -524,6 +524,7 @@ impl TestApi {
         let settings =
             Settings { socket: folder.path().join("api.sock"), group: None, metrics: None };
         let handle = serve(settings, deps, &scope).await.unwrap();
+        crate::duties::start_use_cases(handle.use_cases());
         Self { scope, folder, control, logs, handle: Some(handle) }
     }
 

@@ -181,7 +181,7 @@ fn is_responsible_for(state: &State, by: NodeId, (own, leads): (NodeId, bool)) -
 }
 
 /// Finishes abandoned operations, and has nodes mark their superseded copies.
-pub(super) async fn run(app: App) {
+pub(crate) async fn run(app: App) {
     loop {
         app.env.clock.sleep(POLL_INTERVAL).await;
         let (Some(store), Some(own)) = (app.store.borrow().clone(), app.control.state().node)

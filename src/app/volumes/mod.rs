@@ -13,7 +13,7 @@ mod moves;
 mod relocation;
 mod replacement;
 pub(crate) mod space;
-mod standby;
+pub(crate) mod standby;
 pub(crate) mod steps;
 pub(crate) mod stored_backups;
 pub(crate) mod transfers;
@@ -21,15 +21,8 @@ mod users;
 
 use std::sync::Arc;
 
-use super::App;
 use crate::domain::VolumeClaim;
 use crate::state::{Change, Object, Precondition, State};
-
-/// Starts the background async tasks that update standby copies and finish the operations of lost managers.
-pub(crate) fn spawn_background_tasks(app: &App) {
-    app.scope.spawn("standby-copies", standby::run(app.clone()));
-    app.scope.spawn("volume-maintenance", maintenance::run(app.clone()));
-}
 
 /// The changes that store claims, on the condition that the claims have not changed since they were read.
 fn put_claims(state: &State, claims: impl IntoIterator<Item = VolumeClaim>) -> Vec<Change> {

@@ -65,7 +65,8 @@ fn standby_changes(
 }
 
 /// Makes copies when they are due, while this manager leads.
-pub(super) async fn run(app: App) {
+/// A copy that has begun is not cancelled when the leadership ends, so that its outcome is recorded.
+pub(crate) async fn run(app: App) {
     let clock = &app.env.clock;
     let mut failed: BTreeMap<(String, NodeId), Timestamp> = BTreeMap::new();
     loop {

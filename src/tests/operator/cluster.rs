@@ -11,10 +11,11 @@ use super::commands::Random;
 use super::hosts::{HOSTS, World, host_id};
 use super::transfers::VolumeAgent;
 use crate::api::tests::app_without_engine;
-use crate::app::{App, volumes};
+use crate::app::App;
 use crate::dispatcher::{Dispatcher, SimulatedSession};
 use crate::domain::node::Role;
 use crate::domain::{Cluster, Format, Timestamp, VolumeClaim};
+use crate::duties;
 use crate::env::{Clock, Entropy, Env, Instant, Scope};
 use crate::planner::{DirtyObjects, Lease, ObservedState, Planner};
 use crate::raft::Store;
@@ -156,7 +157,7 @@ impl TestCluster {
         let scope = Scope::root("manager");
         let dispatcher = Dispatcher::simulated(&self.env, &self.store, &scope);
         let app = app_without_engine(&self.env, (&self.store, dispatcher), host_id(host), &scope);
-        volumes::spawn_background_tasks(&app);
+        duties::start_volumes(&app);
         let control_loop = ControlLoop {
             env: self.env.clone(),
             store: self.store.clone(),

@@ -199,7 +199,9 @@ pub(crate) fn api(env: &Env, store: Store, me: (NodeId, SocketAddr), scope: &Sco
         engine: "/nonexistent".into(),
         guarded: swarm::domain::network::rule::ProtectedDestinations::default(),
     };
-    LocalApi::new(deps, scope)
+    let api = LocalApi::new(deps, scope);
+    swarm::duties::start_use_cases(api.use_cases());
+    api
 }
 
 /// A user who sends requests to one manager.

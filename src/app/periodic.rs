@@ -1,0 +1,61 @@
+//! Runs the periodic work of use cases on the leader.
+
+use std::time::Duration;
+
+use super::App;
+use crate::raft::{Store, while_leading};
+
+impl App {
+    /// Runs `round` after each `interval` while this node is a manager and leads. A round is cancelled when the leadership
+    /// ends. The intervals count from this call, not from the election, so frequent elections do not postpone the work.
+    pub(super) async fn repeat_while_leading<F: Future<Output = ()>>(
+        &self,
+        interval: Duration,
+        round: impl Fn(Store) -> F,
+    ) {
+        let (clock, round) = (&self.env.clock, &round);
+        let started = clock.instant();
+        let repeat = |store: Store| async move {
+            clock.sleep(time_to_next_round(clock.instant().since(started), interval)).await;
+            loop {
+                round(store.clone()).await;
+                clock.sleep(interval).await;
+            }
+        };
+        let mut stores = self.store.clone();
+        loop {
+            let store = stores.borrow_and_update().clone();
+            let as_manager = async {
+                if let Some(store) = &store {
+                    while_leading(store, |_| repeat(store.clone())).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                Ok(()) = stores.changed() => continue,
+                () = as_manager => {}
+            }
+            if stores.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the time from `elapsed` to the next multiple of `interval`.
+fn time_to_next_round(elapsed: Duration, interval: Duration) -> Duration {
+    let passed = elapsed.as_nanos().checked_rem(interval.as_nanos()).unwrap_or_default();
+    interval.saturating_sub(Duration::from_nanos(u64::try_from(passed).unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_does_not_postpone_the_next_round() {
+        let wait =
+            |elapsed| time_to_next_round(Duration::from_secs(elapsed), Duration::from_secs(30));
+        assert_eq!([0, 1, 29, 30, 70].map(|elapsed| wait(elapsed).as_secs()), [30, 29, 1, 30, 20]);
+    }
+}

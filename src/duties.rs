@@ -1,0 +1,61 @@
+//! The list of the leader's background tasks, and the only place that starts them.
+//!
+//! Most run in [`raft::while_leading`], which cancels them when the leadership ends. These do not:
+//! - The control loop first learns the outcome of its last proposal.
+//! - A webhook request and a standby copy run to their end, so that their outcome is recorded.
+//! - Quorum tracking and volume maintenance have work on every manager.
+
+use crate::app::volumes::{maintenance, standby};
+use crate::app::{App, UseCases, full_disks, rebalance};
+use crate::dispatcher::{Dispatcher, hosts, loads};
+use crate::domain::cluster::timing::Timing;
+use crate::env::{Env, Scope};
+use crate::leader::{AgentReports, LeaderLoop, LeaseTable, LoadTable};
+use crate::raft::{self, Store};
+use crate::{acme, alerts};
+
+/// The components of a manager that its duties use.
+#[derive(Debug)]
+pub(crate) struct Manager<'a> {
+    pub(crate) env: &'a Env,
+    pub(crate) store: &'a Store,
+    pub(crate) dispatcher: &'a Dispatcher,
+    pub(crate) leases: &'a LeaseTable,
+    /// The manager's scope, with which the duties end.
+    pub(crate) scope: &'a Scope,
+}
+
+/// Starts the control loop, and the measurements that it plans with.
+pub(crate) fn start_planning(manager: &Manager<'_>, raft: &raft::Handle, timing: Timing) {
+    let Manager { env, store, dispatcher, leases, scope } = *manager;
+    let table = LoadTable::default();
+    scope.spawn("hosts", hosts::run(env.clone(), store.clone(), dispatcher.usage(), table.clone()));
+    scope.spawn("loads", loads::run(env.clone(), store.clone(), dispatcher.usage(), table.clone()));
+    let reports = AgentReports { leases: leases.clone(), loads: table };
+    let leader = LeaderLoop::new(env.clone(), timing, raft.clone(), reports, scope.clone());
+    scope.spawn("checks", leader.clone().run_health_checks());
+    scope.spawn("quorum", leader.clone().track_quorum());
+    scope.spawn("leader", leader.run());
+}
+
+/// Starts the duties that call servers outside of the cluster. The simulation runs without them.
+pub(crate) fn start_alerts_and_certificates(manager: &Manager<'_>) {
+    let Manager { env, store, dispatcher, leases, scope } = *manager;
+    scope.spawn("alerts", alerts::evaluate_alerts(env.clone(), store.clone(), dispatcher.clone()));
+    scope.spawn("webhooks", alerts::send_notifications(env.clone(), store.clone()));
+    scope.spawn("certificates", acme::run(env.clone(), store.clone(), leases.clone()));
+}
+
+/// Starts the duties of the use cases. They last as long as the API, and are idle while the node is not a manager.
+pub fn start_use_cases(use_cases: UseCases) {
+    let UseCases { app, usage } = use_cases;
+    start_volumes(&app);
+    app.scope.spawn("rebalance", rebalance::run(app.clone()));
+    app.scope.spawn("full-disks", full_disks::collect_garbage(app.clone(), usage));
+}
+
+/// Starts the duties that update standby copies and finish the volume operations of lost managers.
+pub(crate) fn start_volumes(app: &App) {
+    app.scope.spawn("standby-copies", standby::run(app.clone()));
+    app.scope.spawn("volume-maintenance", maintenance::run(app.clone()));
+}

@@ -1,0 +1,98 @@
+//! Runs work only while this manager is the leader.
+
+use tokio::sync::watch;
+
+use super::{Leadership, Store};
+
+/// Runs `duty` once in each term in which this manager leads, and passes it the term. Returns when the store has shut down.
+///
+/// The duty's future is dropped as soon as the leadership ends, so it must be cancel-safe. A duty that returns earlier is not
+/// started again before the next time that this manager becomes the leader.
+pub async fn while_leading<F: Future<Output = ()>>(store: &Store, duty: impl FnMut(u64) -> F) {
+    run_in_each_term(store.leadership(), duty).await;
+}
+
+async fn run_in_each_term<F: Future<Output = ()>>(
+    mut leadership: watch::Receiver<Leadership>,
+    mut duty: impl FnMut(u64) -> F,
+) {
+    loop {
+        let Ok(term) = leadership.wait_for(|now| now.is_self).await.map(|now| now.term) else {
+            return;
+        };
+        let has_ended = |now: &Leadership| !now.is_self || now.term != term;
+        let work = async {
+            duty(term).await;
+            std::future::pending().await
+        };
+        let is_store_open = tokio::select! {
+            biased;
+            is_open = async { leadership.wait_for(has_ended).await.is_ok() } => is_open,
+            never = work => never,
+        };
+        if !is_store_open {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Mutex;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    fn leadership(term: u64, is_self: bool) -> Leadership {
+        Leadership { term, leader: None, is_self }
+    }
+
+    /// Records the cancellation of a duty.
+    struct Running<'a>(u64, &'a Mutex<Vec<String>>);
+
+    impl Drop for Running<'_> {
+        fn drop(&mut self) {
+            self.1.lock().unwrap().push(format!("cancel {}", self.0));
+        }
+    }
+
+    #[test]
+    fn a_duty_starts_with_each_term_as_leader_and_is_cancelled_at_its_end() {
+        let (sender, receiver) = watch::channel(leadership(1, false));
+        let events = &Mutex::new(Vec::new());
+        let mut runner = pin!(run_in_each_term(receiver, |term| async move {
+            events.lock().unwrap().push(format!("start {term}"));
+            let _running = Running(term, events);
+            std::future::pending::<()>().await;
+        }));
+        let mut events_after = |term, is_self| {
+            sender.send_replace(leadership(term, is_self));
+            assert_eq!(runner.as_mut().now_or_never(), None);
+            std::mem::take(&mut *events.lock().unwrap()).join(", ")
+        };
+        assert_eq!(events_after(1, false), "");
+        assert_eq!(events_after(2, true), "start 2");
+        assert_eq!(events_after(2, true), "");
+        assert_eq!(events_after(2, false), "cancel 2");
+        assert_eq!(events_after(2, true), "start 2", "the quorum has returned in the same term");
+        assert_eq!(events_after(4, true), "cancel 2, start 4");
+        drop(sender);
+        assert_eq!(runner.now_or_never(), Some(()));
+        assert_eq!(*events.lock().unwrap(), ["cancel 4"]);
+    }
+
+    #[test]
+    fn a_duty_that_returns_waits_for_the_next_term() {
+        let (sender, receiver) = watch::channel(leadership(1, true));
+        let terms = &Mutex::new(Vec::new());
+        let record = |term| async move { terms.lock().unwrap().push(term) };
+        let mut runner = pin!(run_in_each_term(receiver, record));
+        for term in [1, 1, 3] {
+            sender.send_replace(leadership(term, true));
+            assert_eq!(runner.as_mut().now_or_never(), None);
+        }
+        assert_eq!(*terms.lock().unwrap(), [1, 3]);
+    }
+}
