@@ -78,6 +78,7 @@ mod version;
 mod view_history;
 mod volumes;
 
+pub use crate::app::UseCases;
 pub use crate::app::usage::UsageSource;
 use crate::app::{lookup, node_control};
 pub use log_source::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
