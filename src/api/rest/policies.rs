@@ -21,7 +21,9 @@ pub(in crate::api) async fn list(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    Ok(read.json(&read.view.user_services().filter_map(|service| policy_json(service)).collect::<Vec<_>>()))
+    Ok(read.json(
+        &read.view.user_services().filter_map(|service| policy_json(service)).collect::<Vec<_>>(),
+    ))
 }
 
 /// `GET /api/scaling/policies/{id}`.

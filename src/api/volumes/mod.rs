@@ -71,7 +71,9 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
         true => Some(disk_usage(&ctx.app, &read.view, &nodes, "").await),
         false => None,
     };
-    Ok(read.json(&rows.iter().map(|row| volume_json(&read.view, row, spaces.as_ref())).collect::<Vec<_>>()))
+    Ok(read.json(
+        &rows.iter().map(|row| volume_json(&read.view, row, spaces.as_ref())).collect::<Vec<_>>(),
+    ))
 }
 
 fn volume_json(view: &View, row: &VolumeRow, spaces: Option<&VolumeUsageByNode>) -> Value {
@@ -153,7 +155,9 @@ pub(super) async fn unused(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Re
             "Size": it.bytes,
         })
     };
-    Ok(read.json(&found.into_iter().filter(|it| all || it.is_anonymous).map(shown).collect::<Vec<_>>()))
+    Ok(read.json(
+        &found.into_iter().filter(|it| all || it.is_anonymous).map(shown).collect::<Vec<_>>(),
+    ))
 }
 
 /// `POST /x/v1/volumes/remove`.
