@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::error::Error;
 use super::{App, Read, Requester, admit};
-use crate::domain::service::placement::labels::REBALANCE;
 use crate::domain::{Format, Service, ServiceId};
 use crate::raft::Store;
 use crate::state::rebalance::TaskMove;
@@ -51,8 +50,7 @@ pub(crate) async fn run(app: App) {
 
 async fn rebalance_if_enabled(app: &App, store: Store) {
     let (view, now) = (store.view(), app.env.clock.now());
-    let labels = view.cluster.as_ref().map(|it| &it.spec.labels);
-    let is_wanted = labels.and_then(|it| it.get(REBALANCE)).is_some_and(|it| it == "true");
+    let is_wanted = view.cluster.as_ref().is_some_and(|it| it.spec.rebalances());
     let has_pending_move =
         |it: &Arc<Service>| it.slot_commands.iter().any(|order| order.to.is_some());
     if !is_wanted
