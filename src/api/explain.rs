@@ -3,12 +3,12 @@
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use serde_json::{Value, json};
 
 use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::lookup;
+use crate::api_types::services::{ExplainResponse, NodePlacement, PendingTaskRow};
 use crate::state::explain::PlacementExplanation;
 
 /// Explains the placement of a service's tasks, node by node.
@@ -21,20 +21,18 @@ pub(super) async fn of_service(
     let service = lookup::service(&read.view, &text)?;
     let PlacementExplanation { waiting, nodes, remedies } =
         PlacementExplanation::of(&read.view, service);
-    let waiting = waiting.iter().map(|(task, why)| json!({ "Task": task, "Reason": why }));
-    let nodes = nodes.iter().map(|it| {
-        json!({
-            "Node": it.node,
-            "Tasks": it.tasks,
-            "Room": it.more,
-            "Reasons": it.reasons,
-            "Data": it.data,
-        })
+    let waiting = waiting.into_iter().map(|(task, reason)| PendingTaskRow { task, reason });
+    let nodes = nodes.into_iter().map(|it| NodePlacement {
+        node: it.node,
+        tasks: it.tasks,
+        room: it.more,
+        reasons: it.reasons,
+        data: it.data,
     });
-    Ok(read.json(&json!({
-        "Service": service.name,
-        "Waiting": waiting.collect::<Vec<Value>>(),
-        "Nodes": nodes.collect::<Vec<Value>>(),
-        "Ways": remedies,
-    })))
+    Ok(read.json(&ExplainResponse {
+        service: service.name.clone(),
+        waiting: waiting.collect(),
+        nodes: nodes.collect(),
+        ways: remedies,
+    }))
 }

@@ -4,24 +4,16 @@ use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::context::{Ctx, json as answer};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::schemas;
+use crate::api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
 use crate::app::images::{self, ImageListing, NodeImage};
 use crate::domain::NodeId;
 use crate::health::name_of;
-
-/// A request to remove an image from a node.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct RemoveImageRequest {
-    node: String,
-    image: String,
-}
 
 /// `GET /x/v1/images`: lists the images of all nodes, or of the one in `node`. Nodes that do not respond are listed
 /// separately.
@@ -31,22 +23,23 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     let node = req.params.non_empty("node");
     let ImageListing { rows, failed } = images::list(&ctx.app, &req.by.caller, view, node).await?;
     let host = |id: NodeId| view.node(id).map(|node| name_of(node)).unwrap_or_default();
-    let why = |(id, error)| json!({ "Hostname": host(id), "Error": Error::from(error).message });
+    let why =
+        |(id, error)| UnreachableNode { hostname: host(id), error: Error::from(error).message };
     let failed: Vec<_> = failed.into_iter().map(why).collect();
-    let mut rows: Vec<_> = rows.iter().map(|row| image_json(row, &host(row.node))).collect();
-    rows.sort_by_key(|row| [row["Hostname"].to_string(), row["Names"].to_string()]);
-    Ok(read.json(&json!({ "Images": rows, "Silent": failed })))
+    let mut rows: Vec<_> = rows.iter().map(|row| listed_image(row, host(row.node))).collect();
+    rows.sort_by_key(|row| [json!(row.hostname).to_string(), json!(row.names).to_string()]);
+    Ok(read.json(&ImageList { images: rows, silent: failed }))
 }
 
-fn image_json(row: &NodeImage, host: &str) -> Value {
-    json!({
-        "Node": row.node.to_string(),
-        "Hostname": host,
-        "Id": row.image.id,
-        "Names": row.image.tags(),
-        "Size": row.image.size,
-        "Need": row.need,
-    })
+fn listed_image(row: &NodeImage, hostname: String) -> ListedImage {
+    ListedImage {
+        node: row.node.to_string(),
+        hostname,
+        id: row.image.id.clone(),
+        names: row.image.tags().into_iter().map(str::to_owned).collect(),
+        size: row.image.size,
+        need: row.need.map(|reason| reason.as_str().to_owned()),
+    }
 }
 
 /// `POST /x/v1/images/remove`.

@@ -13,7 +13,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
 use http::header;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use tokio::sync::watch;
 
 use super::context::Ctx;
@@ -21,6 +21,9 @@ use super::error::Error;
 use super::extract::ApiRequest;
 use super::instances;
 use super::view_history::ViewHistory;
+use crate::api_types::map::{
+    MapAlert, MapInstance, MapNode, MapRows, MapService, MapTask, MapUpdate,
+};
 use crate::app::Caller;
 use crate::domain::access::{Account, Permission};
 use crate::domain::node::Role;
@@ -84,91 +87,87 @@ impl ClusterMapStream {
         }
         self.history.remember(&view);
         (self.seen, self.has_begun) = (Some(view), true);
-        Some((format!("{line}\n").into(), self))
+        Some((format!("{}\n", json!(line)).into(), self))
     }
 }
 
 /// Removes the rows of services that an account may not see.
-fn keep_visible(line: &mut Value, account: &Account, view: &View) {
+fn keep_visible(line: &mut MapUpdate, account: &Account, view: &View) {
     if account.may(Permission::See, None, None).is_ok() {
         return;
     }
-    let sees = |service: Option<&str>| {
-        let service: Option<ServiceId> = service.and_then(|id| id.parse().ok());
+    let sees = |service: &str| {
+        let service: Option<ServiceId> = service.parse().ok();
         service.is_some_and(|id| {
             account.may(Permission::See, Some(view.labels_of_service(id)), None).is_ok()
         })
     };
-    if let Some(rows) = line.get_mut("Services").and_then(Value::as_object_mut) {
-        rows.retain(|id, row| row.is_null() || sees(Some(id)));
+    if let Some(rows) = &mut line.services {
+        rows.retain(|id, row| row.is_none() || sees(id));
     }
-    if let Some(rows) = line.get_mut("Tasks").and_then(Value::as_object_mut) {
-        rows.retain(|_, row| row.is_null() || sees(row["Service"].as_str()));
+    if let Some(rows) = &mut line.tasks {
+        rows.retain(|_, row| row.as_ref().is_none_or(|task| sees(&task.service)));
     }
-    if let Some(members) = line.as_object_mut() {
-        members.remove("Alerts");
-    }
+    line.alerts = None;
 }
 
 /// Returns a full snapshot of the state as one line.
-pub(super) fn snapshot(view: &View) -> Value {
-    let mut line = changes(view, &View::default());
-    line["Whole"] = true.into();
-    line
+pub(super) fn snapshot(view: &View) -> MapUpdate {
+    MapUpdate { whole: true, ..changes(view, &View::default()) }
 }
 
 /// The difference between two states: rows by id, `null` for removed objects.
-fn changes(view: &View, before: &View) -> Value {
-    let mut nodes = Map::new();
+fn changes(view: &View, before: &View) -> MapUpdate {
+    let mut nodes = MapRows::new();
     for id in view.nodes.differences(&before.nodes) {
-        nodes.insert(id.to_string(), view.node(*id).map_or(Value::Null, |it| node(it)));
+        nodes.insert(id.to_string(), view.node(*id).map(|it| node(it)));
     }
-    let mut tasks = Map::new();
+    let mut tasks = MapRows::new();
     let mut touched: BTreeSet<ServiceId> =
         view.services.differences(&before.services).into_iter().copied().collect();
     for id in view.tasks.differences(&before.tasks) {
         let (now, earlier) = (view.task(*id), before.task(*id));
         touched.extend(now.or(earlier).map(|task| task.service));
-        tasks.insert(id.to_string(), now.map_or(Value::Null, |it| task(it)));
+        tasks.insert(id.to_string(), now.map(|it| task(it)));
     }
     let users = |id: &ServiceId| {
         let service = view.service(*id).filter(|service| !service.removing)?;
         let is_attachment = view.current_spec(service).is_none_or(|spec| spec.is_attachment());
         (!is_attachment).then_some(service)
     };
-    let services = touched
-        .iter()
-        .map(|id| (id.to_string(), users(id).map_or(Value::Null, |it| self::service(view, it))));
-    let services: Map<String, Value> = services.collect();
-    let mut line = json!({ "Revision": view.position.index });
-    for (name, rows) in [("Nodes", nodes), ("Services", services), ("Tasks", tasks)] {
-        if !rows.is_empty() {
-            line[name] = Value::Object(rows);
-        }
-    }
+    let services =
+        touched.iter().map(|id| (id.to_string(), users(id).and_then(|it| self::service(view, it))));
     let alerts = alerts(view);
-    if alerts != self::alerts(before) {
-        line["Alerts"] = alerts.into();
+    MapUpdate {
+        revision: Some(view.position.index),
+        nodes: non_empty(nodes),
+        services: non_empty(services.collect()),
+        tasks: non_empty(tasks),
+        alerts: (alerts != self::alerts(before)).then_some(alerts),
+        whole: false,
     }
-    line
 }
 
-fn node(node: &Node) -> Value {
+fn non_empty<T>(rows: MapRows<T>) -> Option<MapRows<T>> {
+    (!rows.is_empty()).then_some(rows)
+}
+
+fn node(node: &Node) -> MapNode {
     let has = node.description.as_ref().map(|it| it.resources.clone()).unwrap_or_default();
-    json!({
-        "Name": name_of(node),
-        "State": node.status.reachability.as_str(),
-        "Availability": node.spec.availability.as_str(),
-        "Manager": node.spec.role == Role::Manager,
-        "Addr": node.status.addr.map(|addr| addr.to_string()),
-        "NanoCPUs": has.nano_cpus,
-        "MemoryBytes": has.memory_bytes,
-        "Labels": node.spec.labels,
-    })
+    MapNode {
+        name: name_of(node),
+        state: node.status.reachability.as_str().to_owned(),
+        availability: node.spec.availability.as_str().to_owned(),
+        manager: node.spec.role == Role::Manager,
+        addr: node.status.addr.map(|addr| addr.to_string()),
+        nano_cpus: has.nano_cpus,
+        memory_bytes: has.memory_bytes,
+        labels: node.spec.labels.clone(),
+    }
 }
 
-fn service(state: &Replicated, service: &Service) -> Value {
-    let Some(spec) = state.current_spec(service) else { return Value::Null };
+fn service(state: &Replicated, service: &Service) -> Option<MapService> {
+    let spec = state.current_spec(service)?;
     let health = service_health(state, service);
     let progress = &health.progress;
     let outside = service.is_external().then(|| instances::addresses(service));
@@ -179,58 +178,62 @@ fn service(state: &Replicated, service: &Service) -> Value {
     let needs = spec.labels.get(DEPENDS_ON).into_iter().flat_map(|names| names.split_whitespace());
     let networks = state.networks_of(spec);
     let networks = networks.iter().filter_map(|id| Some(state.networks.get(id)?.name.clone()));
-    json!({
-        "Name": service.name,
-        "Mode": outside.as_ref().map_or_else(|| spec.mode.as_str(), |_| "external"),
-        "Replicas": service.replicas(spec).filter(|_| outside.is_none()),
-        "Image": outside.as_deref().unwrap_or(&spec.task_template.container_spec.image),
-        "Running": progress.running,
-        "Wanted": progress.wanted,
-        "Completed": progress.is_job.then_some([progress.completed, progress.total]),
-        "Progress": progress.to_string(),
-        "Reason": health.reason,
-        "Failing": health.is_failing,
-        "Update": service.update.as_ref().map(|it| it.state.as_str()),
-        "Message": service.update.as_ref().map(|it| it.message.as_str()),
-        "Ports": ports.collect::<Vec<_>>(),
-        "Networks": networks.collect::<Vec<_>>(),
-        "Stack": spec.labels.get("com.docker.stack.namespace"),
-        "DependsOn": needs.collect::<Vec<_>>(),
-        "Instances": service.instances.iter().map(instance).collect::<Vec<_>>(),
+    Some(MapService {
+        name: service.name.clone(),
+        mode: outside.as_ref().map_or_else(|| spec.mode.as_str(), |_| "external").to_owned(),
+        replicas: service.replicas(spec).filter(|_| outside.is_none()),
+        image: outside.unwrap_or_else(|| spec.task_template.container_spec.image.clone()),
+        running: progress.running,
+        wanted: progress.wanted,
+        completed: progress.is_job.then_some([progress.completed, progress.total]),
+        progress: progress.to_string(),
+        reason: health.reason,
+        failing: health.is_failing,
+        update: service.update.as_ref().map(|it| it.state.as_str().to_owned()),
+        message: service.update.as_ref().map(|it| it.message.clone()),
+        ports: ports.collect(),
+        networks: networks.collect(),
+        stack: spec.labels.get("com.docker.stack.namespace").cloned(),
+        depends_on: needs.map(str::to_owned).collect(),
+        instances: service.instances.iter().map(instance).collect(),
     })
 }
 
-fn instance(instance: &ExternalInstance) -> Value {
-    json!({
-        "Address": instance.at.to_string(),
-        "Health": instance.health.as_str(),
-        "Message": instance.message,
-    })
+fn instance(instance: &ExternalInstance) -> MapInstance {
+    MapInstance {
+        address: instance.at.to_string(),
+        health: instance.health.as_str().to_owned(),
+        message: instance.message.clone(),
+    }
 }
 
 /// The alerts that fire.
-fn alerts(view: &View) -> Vec<Value> {
+fn alerts(view: &View) -> Vec<MapAlert> {
     let firing = view.cluster.iter().flat_map(|cluster| &cluster.firing);
     let firing = firing.filter(|it| it.ended.is_none()).map(|it| {
         let (name, kind) = (&it.cause.alert, it.cause.kind.as_str());
-        json!({ "Name": name, "Subject": format!("{kind} {}", it.name), "Text": it.text })
+        MapAlert {
+            name: name.clone(),
+            subject: format!("{kind} {}", it.name),
+            text: it.text.clone(),
+        }
     });
     firing.collect()
 }
 
-fn task(task: &Task) -> Value {
+fn task(task: &Task) -> MapTask {
     let slot = match task.slot {
         Slot::Number(number) => Some(number),
         Slot::Node(_) => None,
     };
-    json!({
-        "Service": task.service.to_string(),
-        "Node": task.target_node().map(|node| node.to_string()),
-        "Slot": slot,
-        "State": task.status.state.as_str(),
-        "Live": task.is_live(),
-        "Paused": task.paused,
-        "Error": task.status.error,
-        "At": task.status.at.0 / 1_000_000,
-    })
+    MapTask {
+        service: task.service.to_string(),
+        node: task.target_node().map(|node| node.to_string()),
+        slot,
+        state: task.status.state.as_str().to_owned(),
+        live: task.is_live(),
+        paused: task.paused,
+        error: task.status.error.clone(),
+        at: task.status.at.0 / 1_000_000,
+    }
 }

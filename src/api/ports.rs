@@ -9,13 +9,13 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::service_logs::frame;
+use crate::api_types::services::ForwardTarget;
 use crate::app::remote_access;
 use crate::domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 
@@ -27,11 +27,11 @@ pub(super) async fn find(
     State(ctx): State<Ctx>,
     Path((text, _)): Path<(String, u16)>,
     req: ApiRequest,
-) -> Result<Json<Value>, Error> {
+) -> Result<Json<ForwardTarget>, Error> {
     let read = ctx.read(&req).await?;
     let task = remote_access::authorize_port_forward(&read.view, &req.by.caller, &text)?;
     let service = read.view.service(task.service).map(|it| it.name.as_str()).unwrap_or_default();
-    Ok(Json(json!({ "Name": format!("{service}.{}", task.slot) })))
+    Ok(Json(ForwardTarget { name: format!("{service}.{}", task.slot) }))
 }
 
 /// Upgrades the client's connection and connects it to the task's port.

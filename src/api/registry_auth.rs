@@ -3,11 +3,11 @@
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
-use serde_json::json;
 
 use super::context::{Ctx, json};
 use super::error::Error;
 use super::extract::ApiRequest;
+use crate::api_types::services::RegistryAuthResponse;
 use crate::app::credentials;
 
 /// `POST /x/v1/registry-auth`, with the credentials in the header `X-Registry-Auth`.
@@ -16,5 +16,5 @@ pub(super) async fn renew(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
     let auth = req.registry_auth.ok_or_else(|| Error::bad_request(missing))?;
     let registry = auth.registry().ok_or_else(|| Error::bad_request(missing))?;
     let services = credentials::renew(&ctx.app, &req.by.caller, &registry, &auth).await?;
-    Ok(json(StatusCode::OK, &json!({ "Services": services })))
+    Ok(json(StatusCode::OK, &RegistryAuthResponse { services }))
 }

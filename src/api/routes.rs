@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::response::Response;
-use serde_json::{Value, json};
 
 use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
+use crate::api_types::routes::{
+    ListedRoute, RequestMetrics, RouteCertificate, RouteLabelNote, RouteMember, RoutesResponse,
+};
 use crate::domain::certificate::{CertificateProgress, CertificateState};
 use crate::domain::node::usage::{RouteTraffic, UsageKind, UsageQuery};
 use crate::health::routes::{RouteStatus, routes};
@@ -24,73 +26,70 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
         }
     }
     let (rows, notes) = routes(&read.view, ctx.deps.env.clock.now());
-    let rows: Vec<Value> = rows.iter().map(|row| route_json(row, &traffic)).collect();
-    let notes = notes.iter().map(|note| {
-        json!({
-            "Service": note.service,
-            "Label": note.label,
-            "Text": note.text,
-            "DropsRoute": note.drops_route,
-        })
+    let routes = rows.iter().map(|row| listed_route(row, &traffic)).collect();
+    let notes = notes.iter().map(|note| RouteLabelNote {
+        service: note.service.clone(),
+        label: note.label.clone(),
+        text: note.text.clone(),
+        drops_route: note.drops_route,
     });
-    let notes: Vec<Value> = notes.collect();
-    Ok(read.json(&json!({ "Routes": rows, "Notes": notes })))
+    Ok(read.json(&RoutesResponse { routes, notes: notes.collect() }))
 }
 
 /// The requests of the last minute by route and service.
 type TrafficByRoute = BTreeMap<(String, String), RouteTraffic>;
 
-fn route_json(row: &RouteStatus, traffic: &TrafficByRoute) -> Value {
+fn listed_route(row: &RouteStatus, traffic: &TrafficByRoute) -> ListedRoute {
     let route = &row.route;
     let members = row.members.iter().map(|member| {
         let key = (route.name.clone(), member.service.clone());
         let traffic = traffic.get(&key).copied().unwrap_or_default();
-        json!({
-            "Name": member.service,
-            "Tasks": member.tasks,
-            "Share": member.share,
-            "LastMinute": last_minute(&traffic),
-        })
+        RouteMember {
+            name: member.service.clone(),
+            tasks: member.tasks,
+            share: member.share,
+            last_minute: last_minute(&traffic),
+        }
     });
     // Requests to which no task has responded.
     let unanswered = traffic.get(&(route.name.clone(), String::new())).copied();
-    json!({
-        "Name": route.name,
-        "Service": route.service,
-        "Addresses": route.display_addresses(),
-        "HTTP": route.http,
-        "HTTPS": route.https,
-        "Services": members.collect::<Vec<_>>(),
-        "Certificate": row.certificate.as_ref().map(certificate),
-        "Unanswered": last_minute(&unanswered.unwrap_or_default()),
-    })
+    ListedRoute {
+        name: route.name.clone(),
+        service: route.service.clone(),
+        addresses: route.display_addresses(),
+        http: route.http,
+        https: route.https,
+        services: members.collect(),
+        certificate: row.certificate.as_ref().map(certificate),
+        unanswered: last_minute(&unanswered.unwrap_or_default()),
+    }
 }
 
-fn last_minute(traffic: &RouteTraffic) -> Value {
+fn last_minute(traffic: &RouteTraffic) -> RequestMetrics {
     let requests = traffic.requests();
     let mean = traffic.total_us.checked_div(requests).unwrap_or_default();
-    json!({
-        "Requests": requests,
-        "Statuses": traffic.statuses,
-        "Times": traffic.times,
-        "MeanMicroseconds": mean,
-        "ReceivedBytes": traffic.received,
-        "SentBytes": traffic.sent,
-    })
+    RequestMetrics {
+        requests,
+        statuses: traffic.statuses,
+        times: traffic.times,
+        mean_microseconds: mean,
+        received_bytes: traffic.received,
+        sent_bytes: traffic.sent,
+    }
 }
 
-fn certificate(it: &CertificateState) -> Value {
+fn certificate(it: &CertificateState) -> RouteCertificate {
     let (state, error, again) = match &it.progress {
         CertificateProgress::Done => ("valid", "", None),
         CertificateProgress::Ordering => ("ordering", "", None),
         CertificateProgress::Declined(reason) => ("not ordered", reason.as_str(), None),
         CertificateProgress::Failed { error, again } => ("failed", error.as_str(), Some(*again)),
     };
-    json!({
-        "Names": it.names,
-        "Until": it.until.map(|at| at.to_string()),
-        "State": state,
-        "Error": error,
-        "NextTry": again.map(|at| at.to_string()),
-    })
+    RouteCertificate {
+        names: it.names.clone(),
+        until: it.until.map(|at| at.to_string()),
+        state: state.to_owned(),
+        error: error.to_owned(),
+        next_try: again.map(|at| at.to_string()),
+    }
 }

@@ -4,10 +4,14 @@
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
-use serde_json::{Value, json};
 
 use super::alarms::{self, AlarmCheck};
 use super::context::{Ctx, json};
+use crate::api_types::status::{
+    AppliedPosition, BlockingManager, ClusterStatus, FormatUpgradeStatus, ManagerCounts,
+    NodeCounts, RaftStatus, ServiceCounts, StatusAlarm, StatusHint, StatusResponse, TaskCounts,
+    UnconvergedService,
+};
 use crate::health::report::{FormatUpgrade, FormatUpgradeBlocker, member_name};
 use crate::health::{ClusterSummary, NodePhase, REMOVED, RaisedAlarm};
 use crate::raft::Store;
@@ -74,96 +78,102 @@ pub(super) async fn status(State(ctx): State<Ctx>) -> Response {
     let engine = ctx.engine.is_available().await;
     let ready = readiness(&check);
     let managers: Vec<String> = state.managers.iter().map(|(_, addr)| addr.to_string()).collect();
-    let shown = json!({
-        "Version": super::system::RELEASE,
-        "NodeID": state.node.map(|node| node.to_string()),
-        "Name": check.diagnostics.local.name,
-        "State": state.participation.as_str(),
-        "Role": if state.is_manager { "manager" } else { "worker" },
-        "Error": state.problem(),
-        "Engine": engine,
-        "Ready": ready.is_ok(),
-        "NotReady": ready.err(),
-        "Connected": check.diagnostics.local.is_connected,
-        "KnownManagers": managers,
-        "Well": report.is_healthy,
-        "Verdict": report.verdict,
-        "Raft": store.as_ref().map(raft),
-        "Backups": state.backups.as_ref().map(super::backups::schedule),
-        "Cluster": report.cluster.as_ref().map(|summary| cluster(&check, summary, store.as_ref())),
-        "Upgrade": report.upgrade.as_ref().map(upgrade),
-        "Alarms": check.raised.iter().map(alarm).collect::<Vec<_>>(),
-    });
+    let shown = StatusResponse {
+        version: super::system::RELEASE.to_owned(),
+        node_id: state.node.map(|node| node.to_string()),
+        name: check.diagnostics.local.name.clone(),
+        state: state.participation.as_str().to_owned(),
+        role: if state.is_manager { "manager" } else { "worker" }.to_owned(),
+        error: state.problem().to_owned(),
+        engine,
+        ready: ready.is_ok(),
+        not_ready: ready.err(),
+        connected: check.diagnostics.local.is_connected,
+        known_managers: managers,
+        well: report.is_healthy,
+        verdict: report.verdict,
+        raft: store.as_ref().map(raft),
+        backups: state.backups.as_ref().map(super::backups::schedule),
+        cluster: report.cluster.as_ref().map(|summary| cluster(&check, summary, store.as_ref())),
+        upgrade: report.upgrade.as_ref().map(upgrade),
+        alarms: check.raised.iter().map(alarm).collect(),
+    };
     json(StatusCode::OK, &shown)
 }
 
-fn raft(store: &Store) -> Value {
+fn raft(store: &Store) -> RaftStatus {
     let (view, leadership) = (store.view(), *store.leadership().borrow());
-    json!({
-        "Term": leadership.term,
-        "Leader": leadership.leader.map(|(_, addr)| addr.to_string()),
-        "IsLeader": leadership.is_self,
-        "Format": view.format().0,
-        "Applied": {"Term": view.position.term, "Index": view.position.index},
-    })
+    RaftStatus {
+        term: leadership.term,
+        leader: leadership.leader.map(|(_, addr)| addr.to_string()),
+        is_leader: leadership.is_self,
+        format: view.format().0,
+        applied: AppliedPosition { term: view.position.term, index: view.position.index },
+    }
 }
 
 /// Encodes a pending format upgrade, with the managers that block it.
-fn upgrade(upgrade: &FormatUpgrade) -> Value {
+fn upgrade(upgrade: &FormatUpgrade) -> FormatUpgradeStatus {
     let FormatUpgrade { used, known, blockers } = upgrade;
     let blocker = |it: &FormatUpgradeBlocker| {
         let supported = it.supported.map(|format| format.0);
-        json!({"Node": it.node, "ID": it.id.to_string(), "Knows": supported})
+        BlockingManager { node: it.node.clone(), id: it.id.to_string(), knows: supported }
     };
     let waits = blockers.as_ref().map(|blockers| blockers.iter().map(blocker).collect::<Vec<_>>());
-    json!({"Used": used.0, "Known": known.0, "WaitsFor": waits})
+    FormatUpgradeStatus { used: used.0, known: known.0, waits_for: waits }
 }
 
-fn cluster(check: &AlarmCheck, summary: &ClusterSummary, store: Option<&Store>) -> Value {
+fn cluster(check: &AlarmCheck, summary: &ClusterSummary, store: Option<&Store>) -> ClusterStatus {
     let leader = store.and_then(|store| store.leadership().borrow().leader);
     let name = leader.zip(check.view.as_ref()).and_then(|((id, _), view)| member_name(view, id));
-    let behind = summary.behind.iter().map(|it| {
-        json!({
-            "Service": it.service,
-            "Wanted": it.progress.wanted,
-            "Running": it.progress.running,
-            "Progress": it.progress.to_string(),
-            "Reason": it.reason,
-        })
+    let behind = summary.behind.iter().map(|it| UnconvergedService {
+        service: it.service.clone(),
+        wanted: it.progress.wanted,
+        running: it.progress.running,
+        progress: Some(it.progress.to_string()),
+        reason: it.reason.clone(),
     });
-    let hints = summary.hints.iter().map(|it| json!({"Service": it.service, "Text": it.text}));
-    json!({
-        "Leader": name,
-        "Managers": {
-            "Total": summary.managers,
-            "Reachable": summary.managers_reachable,
-            "Quorum": summary.quorum,
+    let hints = summary
+        .hints
+        .iter()
+        .map(|it| StatusHint { service: it.service.clone(), text: it.text.clone() });
+    ClusterStatus {
+        leader: name,
+        managers: ManagerCounts {
+            total: summary.managers,
+            reachable: summary.managers_reachable,
+            quorum: summary.quorum,
         },
-        "Nodes": {
-            "Total": summary.nodes, "Ready": summary.ready, "Down": summary.down,
-            "Degraded": summary.degraded, "Drained": summary.drained,
+        nodes: NodeCounts {
+            total: summary.nodes,
+            ready: summary.ready,
+            down: summary.down,
+            degraded: summary.degraded,
+            drained: summary.drained,
         },
-        "Services": {"Total": summary.services, "Behind": summary.behind_count},
-        "Tasks": {"Wanted": summary.wanted, "Running": summary.running},
-        "Encryption": summary.encryption,
-        "Behind": behind.collect::<Vec<_>>(),
-        "Hints": hints.collect::<Vec<_>>(),
-    })
+        services: ServiceCounts { total: summary.services, behind: summary.behind_count },
+        tasks: TaskCounts { wanted: summary.wanted, running: summary.running },
+        encryption: summary.encryption.clone(),
+        behind: behind.collect(),
+        hints: hints.collect(),
+    }
 }
 
-fn alarm(raised: &RaisedAlarm) -> Value {
+fn alarm(raised: &RaisedAlarm) -> StatusAlarm {
     let RaisedAlarm { alarm, since } = raised;
-    json!({
-        "Name": alarm.name.as_str(),
-        "Subject": alarm.subject,
-        "Severity": alarm.name.severity().as_str(),
-        "Since": since.to_string(),
-        "Text": alarm.text,
-    })
+    StatusAlarm {
+        name: alarm.name.as_str().to_owned(),
+        subject: alarm.subject.clone(),
+        severity: alarm.name.severity().as_str().to_owned(),
+        since: since.to_string(),
+        text: alarm.text.clone(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::domain::{Format, NodeId};
 
@@ -178,8 +188,8 @@ mod tests {
             {"Node": "n1", "ID": id, "Knows": null},
             {"Node": "n1", "ID": id, "Knows": 1},
         ]);
-        assert_eq!(upgrade(&known), json!({"Used": 1, "Known": 2, "WaitsFor": waits}));
-        let unknown = upgrade(&FormatUpgrade { blockers: None, ..known });
+        assert_eq!(json!(upgrade(&known)), json!({"Used": 1, "Known": 2, "WaitsFor": waits}));
+        let unknown = json!(upgrade(&FormatUpgrade { blockers: None, ..known }));
         assert_eq!(unknown["WaitsFor"], Value::Null);
     }
 }

@@ -5,13 +5,16 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
-use serde_json::{Value, json};
 
 use super::context::Ctx;
 use super::error::Error;
 use super::events::timestamp;
 use super::extract::{ApiRequest, QueryParams};
 use super::lookup;
+use crate::api_types::usage::{
+    BillRow, BillsResponse, LinksResponse, NodeReadings, ServiceLink, ServiceRequestRate,
+    TaskReadings, UsageReading, UsageResponse, UsageValues,
+};
 use crate::domain::container::resources::Limits;
 use crate::domain::node::usage::{NodeUsage, Usage, UsageKind, UsageQuery, UsageTotals};
 use crate::domain::{Node, NodeId, ServiceId, Task, TaskId, Timestamp};
@@ -35,13 +38,17 @@ pub(super) async fn usage(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
             Some(ctx.deps.usage.usage(&all).await)
         }
     };
-    let mut response = usage_json(&read.view, &query, &readings);
-    response["Services"] = requests(&read.view, &query, nodes.as_ref().unwrap_or(&readings));
+    let mut response = usage_response(&read.view, &query, &readings);
+    response.services = Some(requests(&read.view, &query, nodes.as_ref().unwrap_or(&readings)));
     Ok(read.json(&response))
 }
 
 /// The new connections per second to each service.
-fn requests(state: &Replicated, query: &UsageQuery, readings: &[NodeUsage]) -> Value {
+fn requests(
+    state: &Replicated,
+    query: &UsageQuery,
+    readings: &[NodeUsage],
+) -> Vec<ServiceRequestRate> {
     let selected: BTreeSet<ServiceId> =
         query.tasks.iter().filter_map(|id| Some(state.task(*id)?.service)).collect();
     let mut newest: BTreeMap<NodeId, &NodeUsage> = BTreeMap::new();
@@ -55,7 +62,10 @@ fn requests(state: &Replicated, query: &UsageQuery, readings: &[NodeUsage]) -> V
     let shown = rates.into_iter().filter_map(|(id, rate)| {
         #[expect(clippy::cast_precision_loss, reason = "people read it")]
         let rate = rate as f64 / 1_000.0;
-        Some(json!({ "Name": state.service(id)?.name, "RequestsPerSecond": rate }))
+        Some(ServiceRequestRate {
+            name: state.service(id)?.name.clone(),
+            requests_per_second: rate,
+        })
     });
     shown.collect()
 }
@@ -72,23 +82,23 @@ pub(super) async fn bills(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
         let node = read.view.node(reading.node).map(|node| name_of(node)).unwrap_or_default();
         reading.service_totals.iter().map(|it| bill(&node, it)).collect::<Vec<_>>()
     };
-    let bills: Vec<Value> = readings.iter().flat_map(of_node).collect();
+    let bills = readings.iter().flat_map(of_node).collect();
     let responded: BTreeSet<NodeId> = readings.iter().map(|reading| reading.node).collect();
     let silent = read.view.nodes.values().filter(|node| !responded.contains(&node.id));
     let silent: Vec<String> = silent.map(|node| name_of(node)).collect();
-    Ok(read.json(&json!({ "Bills": bills, "Silent": silent })))
+    Ok(read.json(&BillsResponse { bills, silent }))
 }
 
-fn bill(node: &str, bill: &UsageTotals) -> Value {
-    json!({
-        "Service": bill.service,
-        "Node": node,
-        "Labels": bill.labels,
-        "CPUNanoseconds": bill.cpu,
-        "MemoryKiBSeconds": bill.memory,
-        "ReceivedBytes": bill.received,
-        "SentBytes": bill.sent,
-    })
+fn bill(node: &str, bill: &UsageTotals) -> BillRow {
+    BillRow {
+        service: bill.service.clone(),
+        node: node.to_owned(),
+        labels: bill.labels.clone(),
+        cpu_nanoseconds: bill.cpu,
+        memory_kib_seconds: bill.memory,
+        received_bytes: bill.received,
+        sent_bytes: bill.sent,
+    }
 }
 
 /// `GET /x/v1/usage/links`: the number of connections from each service to each other.
@@ -102,10 +112,12 @@ pub(super) async fn links(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
         }
     }
     let links = sums.into_iter().filter(|((_, to), _)| read.view.service(*to).is_some());
-    let links = links.map(|((from, to), count)| {
-        json!({ "From": from.map(|from| from.to_string()), "To": to.to_string(), "Count": count })
+    let links = links.map(|((from, to), count)| ServiceLink {
+        from: from.map(|from| from.to_string()),
+        to: to.to_string(),
+        count,
     });
-    Ok(read.json(&json!({ "Links": links.collect::<Vec<_>>() })))
+    Ok(read.json(&LinksResponse { links: links.collect() }))
 }
 
 pub(super) fn query(
@@ -133,13 +145,17 @@ pub(super) fn query(
     Ok(query)
 }
 
-pub(super) fn usage_json(state: &Replicated, query: &UsageQuery, readings: &[NodeUsage]) -> Value {
-    let mut nodes: BTreeMap<NodeId, Vec<Value>> = BTreeMap::new();
-    let mut tasks: BTreeMap<TaskId, Vec<Value>> = BTreeMap::new();
+pub(super) fn usage_response(
+    state: &Replicated,
+    query: &UsageQuery,
+    readings: &[NodeUsage],
+) -> UsageResponse {
+    let mut nodes: BTreeMap<NodeId, Vec<UsageReading>> = BTreeMap::new();
+    let mut tasks: BTreeMap<TaskId, Vec<UsageReading>> = BTreeMap::new();
     for reading in readings {
-        nodes.entry(reading.node).or_default().push(reading_json(reading.at, &reading.host));
+        nodes.entry(reading.node).or_default().push(usage_reading(reading.at, &reading.host));
         for (task, usage) in &reading.tasks {
-            tasks.entry(*task).or_default().push(reading_json(reading.at, usage));
+            tasks.entry(*task).or_default().push(usage_reading(reading.at, usage));
         }
     }
     let is_selected = |node: &Node| {
@@ -148,54 +164,52 @@ pub(super) fn usage_json(state: &Replicated, query: &UsageQuery, readings: &[Nod
     };
     let silent =
         state.nodes.values().filter(|node| is_selected(node) && !nodes.contains_key(&node.id));
-    let silent: Vec<Value> = silent.map(|node| name_of(node).into()).collect();
+    let silent = silent.map(|node| name_of(node)).collect();
     let nodes = nodes.into_iter().filter_map(|(id, usage)| {
         let node = state.node(id)?;
         let has = node.description.as_ref().map(|it| it.resources.clone()).unwrap_or_default();
-        Some(json!({
-            "ID": id.to_string(),
-            "Hostname": name_of(node),
-            "NanoCPUs": has.nano_cpus,
-            "MemoryBytes": has.memory_bytes,
-            "Usage": usage,
-        }))
+        Some(NodeReadings {
+            id: id.to_string(),
+            hostname: name_of(node),
+            nano_cpus: has.nano_cpus,
+            memory_bytes: has.memory_bytes,
+            usage,
+        })
     });
-    let nodes: Vec<Value> = nodes.collect();
-    let tasks = tasks.into_iter().filter_map(|(id, usage)| task(state, state.task(id)?, &usage));
-    json!({ "Nodes": nodes, "Tasks": tasks.collect::<Vec<_>>(), "Silent": silent })
+    let nodes = nodes.collect();
+    let tasks = tasks.into_iter().filter_map(|(id, usage)| task(state, state.task(id)?, usage));
+    UsageResponse { nodes, tasks: tasks.collect(), silent, services: None }
 }
 
-fn task(state: &Replicated, task: &Task, usage: &[Value]) -> Option<Value> {
+fn task(state: &Replicated, task: &Task, usage: Vec<UsageReading>) -> Option<TaskReadings> {
     let service = state.service(task.service)?;
     let spec = &state.spec(task.service, task.spec)?.spec;
     let limit =
         |of: fn(&Limits) -> i64| spec.task_template.together(|it| it.limits.as_ref().map_or(0, of));
-    let container = task.status.container.as_ref().map(|it| it.id.as_str());
+    let container = task.status.container.as_ref().map(|it| it.id.clone());
     let node = task.node.and_then(|id| state.node(id)).map(|node| name_of(node));
-    Some(json!({
-        "ID": task.id.to_string(),
-        "Name": format!("{}.{}", service.name, task.slot),
-        "Service": service.name,
-        "Node": node,
-        "ContainerID": container,
-        "LimitNanoCPUs": limit(|it| it.nano_cpus),
-        "LimitMemoryBytes": limit(|it| it.memory_bytes),
-        "Usage": usage,
-    }))
+    Some(TaskReadings {
+        id: task.id.to_string(),
+        name: format!("{}.{}", service.name, task.slot),
+        service: service.name.clone(),
+        node,
+        container_id: container,
+        limit_nano_cpus: limit(|it| it.nano_cpus),
+        limit_memory_bytes: limit(|it| it.memory_bytes),
+        usage,
+    })
 }
 
-/// One reading. `NanoCPUs` is the average since the previous reading; memory and pids are current
-/// values, the rest are sums.
-fn reading_json(at: Timestamp, usage: &Usage) -> Value {
-    json!({
-        "At": at.to_string(),
-        "NanoCPUs": usage.nano_cpus,
-        "CPUNanoseconds": usage.cpu,
-        "MemoryBytes": usage.memory,
-        "ReceivedBytes": usage.received,
-        "SentBytes": usage.sent,
-        "ReadBytes": usage.read,
-        "WrittenBytes": usage.written,
-        "PIDs": usage.pids,
-    })
+fn usage_reading(at: Timestamp, usage: &Usage) -> UsageReading {
+    let values = UsageValues {
+        nano_cpus: usage.nano_cpus,
+        cpu_nanoseconds: usage.cpu,
+        memory_bytes: usage.memory,
+        received_bytes: usage.received,
+        sent_bytes: usage.sent,
+        read_bytes: usage.read,
+        written_bytes: usage.written,
+        pids: usage.pids,
+    };
+    UsageReading { at: at.to_string(), values }
 }

@@ -1,1 +1,109 @@
-//! TODO
+//! The messages of the stream `GET /x/v1/map`, and the response of `GET /api/services/map`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::Labels;
+
+/// Objects by ID. A removed object is `None`.
+pub(crate) type MapRows<T> = BTreeMap<String, Option<T>>;
+
+/// A message with either all objects or only the changed ones. A keepalive message has no fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MapUpdate {
+    /// The revision of the cluster state, from which a client can resume the stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) revision: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) nodes: Option<MapRows<MapNode>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) services: Option<MapRows<MapService>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tasks: Option<MapRows<MapTask>>,
+    /// All firing alerts, if they have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) alerts: Option<Vec<MapAlert>>,
+    /// Whether the message is a full snapshot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) whole: bool,
+}
+
+/// A node in the cluster map.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MapNode {
+    pub(crate) name: String,
+    pub(crate) state: String,
+    pub(crate) availability: String,
+    pub(crate) manager: bool,
+    pub(crate) addr: Option<String>,
+    #[serde(rename = "NanoCPUs")]
+    pub(crate) nano_cpus: i64,
+    pub(crate) memory_bytes: i64,
+    pub(crate) labels: Labels,
+}
+
+/// A service in the cluster map.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MapService {
+    pub(crate) name: String,
+    pub(crate) mode: String,
+    pub(crate) replicas: Option<u64>,
+    /// The image, or the addresses of an external service.
+    pub(crate) image: String,
+    pub(crate) running: u64,
+    pub(crate) wanted: u64,
+    /// The completed and the total number of a job's tasks.
+    pub(crate) completed: Option<[u64; 2]>,
+    pub(crate) progress: String,
+    /// The reason why the service has not converged.
+    pub(crate) reason: String,
+    pub(crate) failing: bool,
+    /// The state of the last update.
+    pub(crate) update: Option<String>,
+    /// The message of the last update.
+    pub(crate) message: Option<String>,
+    pub(crate) ports: Vec<String>,
+    pub(crate) networks: Vec<String>,
+    pub(crate) stack: Option<String>,
+    pub(crate) depends_on: Vec<String>,
+    pub(crate) instances: Vec<MapInstance>,
+}
+
+/// An instance of an external service in the cluster map.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MapInstance {
+    pub(crate) address: String,
+    pub(crate) health: String,
+    pub(crate) message: String,
+}
+
+/// A firing alert in the cluster map.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MapAlert {
+    pub(crate) name: String,
+    pub(crate) subject: String,
+    pub(crate) text: String,
+}
+
+/// A task in the cluster map.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MapTask {
+    /// The ID of the task's service.
+    pub(crate) service: String,
+    /// The ID of the task's node.
+    pub(crate) node: Option<String>,
+    pub(crate) slot: Option<u32>,
+    pub(crate) state: String,
+    pub(crate) live: bool,
+    pub(crate) paused: bool,
+    pub(crate) error: String,
+    /// The time of the last status change, in milliseconds since the Unix epoch.
+    pub(crate) at: u64,
+}

@@ -1,1 +1,77 @@
-//! TODO
+//! The response of `GET /x/v1/routes`.
+
+use serde::{Deserialize, Serialize};
+
+/// The routes of the reverse proxy, and the problems with their labels.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RoutesResponse {
+    pub(crate) routes: Vec<ListedRoute>,
+    pub(crate) notes: Vec<RouteLabelNote>,
+}
+
+/// A route with its backends, certificate and traffic.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ListedRoute {
+    pub(crate) name: String,
+    /// The service that defines the route.
+    pub(crate) service: String,
+    pub(crate) addresses: Vec<String>,
+    #[serde(rename = "HTTP")]
+    pub(crate) http: bool,
+    #[serde(rename = "HTTPS")]
+    pub(crate) https: bool,
+    pub(crate) services: Vec<RouteMember>,
+    pub(crate) certificate: Option<RouteCertificate>,
+    /// The requests to which no task has responded.
+    pub(crate) unanswered: RequestMetrics,
+}
+
+/// A backend service of a route.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RouteMember {
+    pub(crate) name: String,
+    pub(crate) tasks: usize,
+    /// The percentage of the route's requests that the service receives.
+    pub(crate) share: Option<u32>,
+    pub(crate) last_minute: RequestMetrics,
+}
+
+/// The state of a route's TLS certificate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RouteCertificate {
+    pub(crate) names: Vec<String>,
+    /// The expiry time.
+    pub(crate) until: Option<String>,
+    pub(crate) state: String,
+    pub(crate) error: String,
+    pub(crate) next_try: Option<String>,
+}
+
+/// The requests of the last minute.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RequestMetrics {
+    pub(crate) requests: u64,
+    /// The number of responses in each status class, from 1xx to 5xx.
+    pub(crate) statuses: [u64; 5],
+    /// A histogram of the response times.
+    pub(crate) times: [u64; 8],
+    pub(crate) mean_microseconds: u64,
+    pub(crate) received_bytes: u64,
+    pub(crate) sent_bytes: u64,
+}
+
+/// A problem with a routing label of a service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RouteLabelNote {
+    pub(crate) service: String,
+    pub(crate) label: String,
+    pub(crate) text: String,
+    /// Whether the route is not served because of the problem.
+    pub(crate) drops_route: bool,
+}

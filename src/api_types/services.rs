@@ -1,1 +1,78 @@
-//! TODO
+//! The responses of the routes that place, reach and update services: capacity, placement, rebalancing, port forwarding
+//! and registry credentials. The body of the autoscaling route is the policy of `domain`.
+
+use serde::{Deserialize, Serialize};
+
+/// The response to `GET /x/v1/services/{id}/room`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CapacityResponse {
+    pub(crate) running: u64,
+    /// The total number of the service's tasks that the cluster has capacity for.
+    pub(crate) room: u64,
+}
+
+/// The response to `GET /x/v1/services/{id}/explain`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ExplainResponse {
+    pub(crate) service: String,
+    pub(crate) waiting: Vec<PendingTaskRow>,
+    pub(crate) nodes: Vec<NodePlacement>,
+    /// Suggestions for making room for more tasks.
+    pub(crate) ways: Vec<String>,
+}
+
+/// A pending task and the reason why it has no node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct PendingTaskRow {
+    pub(crate) task: String,
+    pub(crate) reason: String,
+}
+
+/// The tasks of a service on one node, and whether the node can take more.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodePlacement {
+    pub(crate) node: String,
+    pub(crate) tasks: Vec<String>,
+    /// The number of additional tasks that fit on the node.
+    pub(crate) room: u64,
+    /// The reasons why the node is unsuitable.
+    pub(crate) reasons: Vec<String>,
+    /// The tasks whose data is on the node.
+    pub(crate) data: Vec<String>,
+}
+
+/// The response of `/x/v1/rebalance`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RebalanceResponse {
+    pub(crate) moves: Vec<MoveRow>,
+}
+
+/// A move of a task from one node to another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct MoveRow {
+    pub(crate) task: String,
+    pub(crate) from: String,
+    pub(crate) to: String,
+}
+
+/// The response to `GET /x/v1/ports/{id}/{port}`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ForwardTarget {
+    /// The name of the task that connections are forwarded to.
+    pub(crate) name: String,
+}
+
+/// The response to `POST /x/v1/registry-auth`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RegistryAuthResponse {
+    /// The names of the services whose registry credentials were updated.
+    pub(crate) services: Vec<String>,
+}

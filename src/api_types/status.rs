@@ -1,1 +1,166 @@
-//! TODO
+//! The response of `GET /x/v1/status` and `GET /api/health`.
+
+use serde::{Deserialize, Serialize};
+
+/// The condition of a node and, on a manager, of its cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct StatusResponse {
+    /// The release of the daemon.
+    pub(crate) version: String,
+    #[serde(rename = "NodeID")]
+    pub(crate) node_id: Option<String>,
+    pub(crate) name: String,
+    /// The node's membership state, such as `active` or `locked`.
+    pub(crate) state: String,
+    pub(crate) role: String,
+    pub(crate) error: String,
+    /// Whether the container engine is reachable.
+    pub(crate) engine: bool,
+    pub(crate) ready: bool,
+    /// The reason why the node is not ready.
+    pub(crate) not_ready: Option<String>,
+    /// Whether the node has a session with a manager.
+    pub(crate) connected: Option<bool>,
+    pub(crate) known_managers: Vec<String>,
+    /// Whether the cluster is healthy.
+    pub(crate) well: bool,
+    /// A one-line summary of the cluster's health.
+    pub(crate) verdict: String,
+    pub(crate) raft: Option<RaftStatus>,
+    pub(crate) backups: Option<serde_json::Value>,
+    pub(crate) cluster: Option<ClusterStatus>,
+    /// Daemons that predate state format 2 omit this field.
+    pub(crate) upgrade: Option<FormatUpgradeStatus>,
+    pub(crate) alarms: Vec<StatusAlarm>,
+}
+
+/// A manager's view of the Raft group.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RaftStatus {
+    pub(crate) term: u64,
+    /// The address of the leader.
+    pub(crate) leader: Option<String>,
+    pub(crate) is_leader: bool,
+    /// The state format in use.
+    pub(crate) format: u32,
+    pub(crate) applied: AppliedPosition,
+}
+
+/// The position of the last Raft log entry that a manager has applied.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct AppliedPosition {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+}
+
+/// A pending upgrade of the state format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct FormatUpgradeStatus {
+    /// The format in use.
+    pub(crate) used: u32,
+    /// The newest format that this daemon supports.
+    pub(crate) known: u32,
+    /// The managers that block the upgrade. Only the leader knows them.
+    pub(crate) waits_for: Option<Vec<BlockingManager>>,
+}
+
+/// A manager that blocks an upgrade of the state format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct BlockingManager {
+    pub(crate) node: String,
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    /// The newest format that the manager supports; `None` if it is unreachable.
+    pub(crate) knows: Option<u32>,
+}
+
+/// A summary of the cluster's managers, nodes, services and tasks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ClusterStatus {
+    /// The name of the leader.
+    pub(crate) leader: Option<String>,
+    pub(crate) managers: ManagerCounts,
+    pub(crate) nodes: NodeCounts,
+    pub(crate) services: ServiceCounts,
+    pub(crate) tasks: TaskCounts,
+    /// Daemons that predate state format 4 omit this field.
+    pub(crate) encryption: Option<String>,
+    /// The first few services that have not converged.
+    pub(crate) behind: Vec<UnconvergedService>,
+    /// Daemons that predate state format 3 omit this field.
+    #[serde(default)]
+    pub(crate) hints: Vec<StatusHint>,
+}
+
+/// The number of managers, and how many a quorum needs.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ManagerCounts {
+    pub(crate) total: usize,
+    pub(crate) reachable: usize,
+    pub(crate) quorum: usize,
+}
+
+/// The number of nodes in each state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeCounts {
+    pub(crate) total: usize,
+    pub(crate) ready: usize,
+    pub(crate) down: usize,
+    pub(crate) degraded: usize,
+    pub(crate) drained: usize,
+}
+
+/// The number of services, and of those that have not converged.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceCounts {
+    pub(crate) total: usize,
+    pub(crate) behind: usize,
+}
+
+/// The desired and the running number of tasks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskCounts {
+    pub(crate) wanted: u64,
+    pub(crate) running: u64,
+}
+
+/// A service that does not run the desired tasks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct UnconvergedService {
+    pub(crate) service: String,
+    pub(crate) wanted: u64,
+    pub(crate) running: u64,
+    /// The task counts as text, with a job's completions. Daemons that predate state format 4 omit this field.
+    pub(crate) progress: Option<String>,
+    pub(crate) reason: String,
+}
+
+/// Advice about a service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct StatusHint {
+    pub(crate) service: String,
+    pub(crate) text: String,
+}
+
+/// An active alarm.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct StatusAlarm {
+    pub(crate) name: String,
+    pub(crate) subject: String,
+    pub(crate) severity: String,
+    pub(crate) since: String,
+    pub(crate) text: String,
+}

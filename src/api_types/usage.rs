@@ -1,1 +1,125 @@
-//! TODO
+//! The responses of the routes below `/x/v1/usage` and `/api/metrics`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::Labels;
+
+/// The resource usage of nodes and tasks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct UsageResponse {
+    pub(crate) nodes: Vec<NodeReadings>,
+    pub(crate) tasks: Vec<TaskReadings>,
+    /// The names of the nodes that did not respond.
+    pub(crate) silent: Vec<String>,
+    /// `GET /api/metrics/{id}` omits this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) services: Option<Vec<ServiceRequestRate>>,
+}
+
+/// The capacity of a node and its usage readings, oldest first.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeReadings {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) hostname: String,
+    #[serde(rename = "NanoCPUs")]
+    pub(crate) nano_cpus: i64,
+    pub(crate) memory_bytes: i64,
+    pub(crate) usage: Vec<UsageReading>,
+}
+
+/// The limits of a task and its usage readings, oldest first. A limit of 0 means unlimited.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskReadings {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) service: String,
+    pub(crate) node: Option<String>,
+    #[serde(rename = "ContainerID")]
+    pub(crate) container_id: Option<String>,
+    #[serde(rename = "LimitNanoCPUs")]
+    pub(crate) limit_nano_cpus: i64,
+    pub(crate) limit_memory_bytes: i64,
+    pub(crate) usage: Vec<UsageReading>,
+}
+
+/// The resource usage at one point in time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct UsageReading {
+    pub(crate) at: String,
+    #[serde(flatten)]
+    pub(crate) values: UsageValues,
+}
+
+/// The values of a reading. Memory and PIDs are current values; times and I/O are cumulative.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct UsageValues {
+    /// The average CPU usage since the previous reading.
+    #[serde(rename = "NanoCPUs")]
+    pub(crate) nano_cpus: u64,
+    #[serde(rename = "CPUNanoseconds")]
+    pub(crate) cpu_nanoseconds: u64,
+    pub(crate) memory_bytes: u64,
+    pub(crate) received_bytes: u64,
+    pub(crate) sent_bytes: u64,
+    pub(crate) read_bytes: u64,
+    pub(crate) written_bytes: u64,
+    #[serde(rename = "PIDs")]
+    pub(crate) pids: u64,
+}
+
+/// The rate of new connections to a service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceRequestRate {
+    pub(crate) name: String,
+    pub(crate) requests_per_second: f64,
+}
+
+/// The response to `GET /x/v1/usage/bills`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct BillsResponse {
+    pub(crate) bills: Vec<BillRow>,
+    /// The names of the nodes that did not respond.
+    pub(crate) silent: Vec<String>,
+}
+
+/// The resources that a service used on one node while it had the given labels.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct BillRow {
+    pub(crate) service: String,
+    pub(crate) node: String,
+    pub(crate) labels: Labels,
+    #[serde(rename = "CPUNanoseconds")]
+    pub(crate) cpu_nanoseconds: u64,
+    #[serde(rename = "MemoryKiBSeconds")]
+    pub(crate) memory_kib_seconds: u64,
+    pub(crate) received_bytes: u64,
+    pub(crate) sent_bytes: u64,
+}
+
+/// The response to `GET /x/v1/usage/links`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LinksResponse {
+    pub(crate) links: Vec<ServiceLink>,
+}
+
+/// The number of connections from one service to another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceLink {
+    /// The ID of the client's service; `None` if the client is not a service.
+    pub(crate) from: Option<String>,
+    /// The ID of the service that accepted the connections.
+    pub(crate) to: String,
+    pub(crate) count: u64,
+}

@@ -2,42 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
-
 use super::convert::short_name;
 use super::types::containerv_event::{self, *};
-
-/// A message of the map stream, with either all rows or only the changed ones. A removed object is `None`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct MapUpdate {
-    whole: bool,
-    services: BTreeMap<String, Option<MapService>>,
-    tasks: BTreeMap<String, Option<MapTask>>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct MapService {
-    name: String,
-    stack: Option<String>,
-    image: String,
-    replicas: Option<u64>,
-    running: u64,
-    wanted: u64,
-    reason: Option<String>,
-    update: Option<String>,
-    message: Option<String>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct MapTask {
-    service: String,
-    slot: Option<u64>,
-    state: String,
-    error: String,
-}
+use crate::api_types::map::{MapService, MapTask, MapUpdate};
 
 /// An event with its service's name and a message.
 pub(super) type EventRecord = (containerv_event, String, String);
@@ -59,19 +26,21 @@ impl WatchedApplication {
 
     /// Applies a message and returns its events. The first message reports each service's health; later ones report
     /// changes.
-    pub(super) fn next(&mut self, mut line: MapUpdate) -> Vec<EventRecord> {
+    pub(super) fn next(&mut self, line: MapUpdate) -> Vec<EventRecord> {
+        let mut services = line.services.unwrap_or_default();
+        let mut tasks = line.tasks.unwrap_or_default();
         if line.whole {
             // Objects that were removed while the stream was disconnected appear in no row.
             for id in self.services.keys() {
-                line.services.entry(id.clone()).or_default();
+                services.entry(id.clone()).or_default();
             }
             for id in self.tasks.keys() {
-                line.tasks.entry(id.clone()).or_default();
+                tasks.entry(id.clone()).or_default();
             }
         }
         let mut records = Vec::new();
         let is_ours = |row: &MapService| row.stack.as_deref() == Some(&*self.application);
-        for (id, row) in line.services {
+        for (id, row) in services {
             let before = self.services.get(&id);
             let now = row.filter(|row| is_ours(row));
             let name = now.as_ref().or(before).map(|row| short_name(&self.application, &row.name));
@@ -87,7 +56,7 @@ impl WatchedApplication {
                 None => drop(self.services.remove(&id)),
             }
         }
-        for (id, row) in line.tasks {
+        for (id, row) in tasks {
             let Some(row) = row.filter(|row| self.services.contains_key(&row.service)) else {
                 self.tasks.remove(&id);
                 continue;
@@ -161,7 +130,7 @@ fn service_events(
     if before.is_none_or(|before| is_well(before) != is_well(now)) {
         let event =
             if is_well(now) { CONTAINERV_SERVICE_HEALTHY } else { CONTAINERV_SERVICE_UNHEALTHY };
-        let reason = now.reason.as_deref().filter(|reason| !reason.is_empty());
+        let reason = Some(now.reason.as_str()).filter(|reason| !reason.is_empty());
         let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         events.push((event, format!("{} of {} tasks run{reason}", now.running, now.wanted)));
     }
@@ -182,19 +151,38 @@ mod tests {
     }
 
     fn web(replicas: u64, running: u64, update: &str) -> Value {
-        json!({"Name": "shop_web", "Stack": "shop", "Image": "web:1", "Replicas": replicas,
-               "Running": running, "Wanted": replicas, "Update": update, "Message": "so"})
+        let service = MapService {
+            name: "shop_web".into(),
+            stack: Some("shop".into()),
+            image: "web:1".into(),
+            replicas: Some(replicas),
+            running,
+            wanted: replicas,
+            update: Some(update.into()),
+            message: Some("so".into()),
+            ..MapService::default()
+        };
+        json!(service)
     }
 
     #[test]
     fn updates_become_events_only_for_the_monitored_application() {
         let mut watched = WatchedApplication::new("shop".to_owned());
-        let other = json!({"Name": "blog_web", "Stack": "blog"});
+        let other = MapService {
+            name: "blog_web".into(),
+            stack: Some("blog".into()),
+            ..MapService::default()
+        };
         let first = json!({"Whole": true, "Services": {"s": web(2, 1, ""), "o": other}});
         assert_eq!(events_for(&mut watched, first), "SERVICE_UNHEALTHY web 1 of 2 tasks run");
         assert_eq!(events_for(&mut watched, json!({})), "");
-        let task =
-            |state: &str| json!({"Service": "s", "Slot": 2, "State": state, "Error": "exit 1"});
+        let task = |state: &str| MapTask {
+            service: "s".into(),
+            slot: Some(2),
+            state: state.into(),
+            error: "exit 1".into(),
+            ..MapTask::default()
+        };
         let failed = json!({"Services": {"s": web(2, 2, "")}, "Tasks": {"t": task("failed")}});
         let words = "SERVICE_HEALTHY web 2 of 2 tasks run\nTASK_FAILED web web.2 failed: exit 1";
         assert_eq!(events_for(&mut watched, failed), words);

@@ -11,10 +11,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use super::changes::{EventRecord, MapUpdate, WatchedApplication};
+use super::changes::{EventRecord, WatchedApplication};
 use super::runtime::{client, handle};
 use super::types::containerv_callback;
-use crate::client::{ApiPath, Client, Error, os};
+use crate::api_types::map::MapUpdate;
+use crate::client::extensions::map::MapOptions;
+use crate::client::{Client, Error, os};
 
 /// The capacity of the event queue. When it is full, reading the stream pauses.
 const EVENT_QUEUE_CAPACITY: usize = 1_024;
@@ -115,9 +117,8 @@ async fn follow(
     mut watched: WatchedApplication,
     sender: mpsc::Sender<EventRecord>,
 ) {
-    let route = ApiPath::new(["x", "v1", "map"]);
     loop {
-        if let Ok(mut stream) = client.stream(&route).await {
+        if let Ok(mut stream) = client.stream_map(MapOptions::default()).await {
             while let Ok(Some(line)) = stream.next_object::<MapUpdate>().await {
                 for event in watched.next(line) {
                     if sender.send(event).await.is_err() {

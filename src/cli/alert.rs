@@ -7,7 +7,6 @@ use super::shell::Shell;
 use super::swarm::admin;
 use super::text::rows::{Row, TableLayout};
 use super::text::units;
-use crate::client::ApiPath;
 use crate::client::reply;
 use crate::domain::Nanos;
 use crate::domain::cluster::alert::{Alert, FiringAlert};
@@ -104,7 +103,7 @@ const LISTING: TableLayout = TableLayout {
 impl AlertCommand {
     /// Sets, lists or removes alerts.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let cluster: reply::ApiCluster = shell.client.get(&ApiPath::new(["swarm"])).await?;
+        let cluster = shell.client.inspect_swarm().await?;
         let mut spec = cluster.spec.clone();
         let alerts = spec.alerts.get_or_insert_default();
         match self {
@@ -163,12 +162,10 @@ impl SetAlertArgs {
         checked.map_err(UsageError)?;
         // The alert refers to a node or service by name, so that a replacement of the same name is watched as well.
         if !alert.node.is_empty() {
-            let _known: reply::ApiNode =
-                shell.client.get(&ApiPath::new(["nodes", &alert.node])).await?;
+            let _known = shell.client.inspect_node(&alert.node).await?;
         }
         if !alert.service.is_empty() {
-            let service: reply::ApiService =
-                shell.client.get(&ApiPath::new(["services", &alert.service])).await?;
+            let service = shell.client.inspect_service(&alert.service).await?;
             let checked = alert.check_service(&service.spec);
             checked.map_err(UsageError)?;
             return Ok(Alert { service: service.spec.name, ..alert });

@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use serde::Deserialize;
 
 use super::events::unix_time;
 use super::os;
 use super::shell::Shell;
 use super::text::rows::{Row, TableLayout, explicit_format};
 use super::text::units;
-use crate::client::ApiPath;
-use crate::domain::Labels;
+use crate::api_types::usage::BillRow;
 
 /// `swarm usage`.
 #[derive(Args, Clone, Debug)]
@@ -66,28 +64,6 @@ impl GroupBy {
             Self::Label(key) => key,
         }
     }
-}
-
-/// The response to `GET /x/v1/usage/bills`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct BillsResponse {
-    bills: Vec<BillRow>,
-    silent: Vec<String>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct BillRow {
-    service: String,
-    node: String,
-    labels: Labels,
-    #[serde(rename = "CPUNanoseconds")]
-    cpu_nanoseconds: u64,
-    #[serde(rename = "MemoryKiBSeconds")]
-    memory_kib_seconds: u64,
-    received_bytes: u64,
-    sent_bytes: u64,
 }
 
 const LISTING: TableLayout = TableLayout {
@@ -176,8 +152,7 @@ impl UsageArgs {
     /// Prints the usage report.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let since = unix_time(&self.since, os::now())?;
-        let route = ApiPath::new(["x", "v1", "usage", "bills"]).query("since", &since);
-        let reply: BillsResponse = shell.client.get(&route).await?;
+        let reply = shell.client.usage_bills(&since).await?;
         let sums = sums(&reply.bills, &self.by);
         if explicit_format(self.format.as_deref()) == Some("csv") {
             shell.out.text(csv(&sums, &self.by))?;

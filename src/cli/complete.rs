@@ -7,13 +7,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Arg, Args, Command, CommandFactory as _};
-use serde_json::Value;
 
 use super::Cli;
 use super::os;
 use super::shell::Shell;
+use crate::client::Client;
 use crate::client::address::Address;
-use crate::client::{ApiPath, Client};
+use crate::client::engine_api::payloads::SecretOrConfigKind;
+use crate::client::filters::FilterArgs;
+use crate::manifest::NAMESPACE;
 
 /// The timeout of the request to the daemon, short enough that users hardly notice it.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
@@ -112,22 +114,36 @@ fn kind_of(arg: &Arg) -> Option<ObjectKind> {
 }
 
 async fn names(client: &Client, kind: ObjectKind) -> anyhow::Result<BTreeSet<String>> {
-    let (path, member) = match kind {
-        ObjectKind::Service => ("services", "/Spec/Name"),
-        ObjectKind::Stack => ("services", "/Spec/Labels/com.docker.stack.namespace"),
-        ObjectKind::Node => ("nodes", "/Description/Hostname"),
-        ObjectKind::Network => ("networks", "/Name"),
-        ObjectKind::Secret => ("secrets", "/Spec/Name"),
-        ObjectKind::Config => ("configs", "/Spec/Name"),
+    let all = FilterArgs::default();
+    let names: Vec<String> = match kind {
+        ObjectKind::Service => {
+            client.list_services(&all).await?.into_iter().map(|it| it.spec.name).collect()
+        }
+        ObjectKind::Stack => {
+            let services = client.list_services(&all).await?;
+            services.into_iter().filter_map(|mut it| it.spec.labels.remove(NAMESPACE)).collect()
+        }
+        ObjectKind::Node => {
+            let nodes = client.list_nodes(&all).await?;
+            nodes.into_iter().map(|it| it.description.machine.hostname).collect()
+        }
+        ObjectKind::Network => {
+            client.list_networks(&all).await?.into_iter().map(|it| it.name).collect()
+        }
+        ObjectKind::Secret => payload_names(client, SecretOrConfigKind::Secret).await?,
+        ObjectKind::Config => payload_names(client, SecretOrConfigKind::Config).await?,
     };
-    let objects: Vec<Value> = client.get(&ApiPath::new([path])).await?;
-    let name = |object: &Value| Some(object.pointer(member)?.as_str()?.to_owned());
     // Names come from the daemon, and must not expand to several shell words or to an option.
     let is_word = |name: &String| {
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
         name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name.chars().all(is_plain)
     };
-    Ok(objects.iter().filter_map(name).filter(is_word).collect())
+    Ok(names.into_iter().filter(is_word).collect())
+}
+
+async fn payload_names(client: &Client, kind: SecretOrConfigKind) -> anyhow::Result<Vec<String>> {
+    let payloads = client.list_payloads(kind, &FilterArgs::default()).await?;
+    Ok(payloads.into_iter().map(|it| it.spec.name).collect())
 }
 
 #[cfg(test)]

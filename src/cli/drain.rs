@@ -11,7 +11,6 @@ use super::os::{self, Moment};
 use super::shell::Shell;
 use super::tasks::NameCache;
 use super::volume;
-use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::text::duration;
@@ -83,7 +82,7 @@ impl DrainFlags {
         let mut interrupted = std::pin::pin!(os::interrupted());
         let (begin, mut stuck_since, mut said) = (Moment::now(), None, String::new());
         loop {
-            let found: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", &id])).await?;
+            let found = shell.client.inspect_node(&id).await?;
             let name = &found.description.machine.hostname;
             if found.status.state == "down" {
                 let text = format!("{name} is down: its tasks are rescheduled on other nodes");
@@ -91,7 +90,7 @@ impl DrainFlags {
             }
             let left = remaining_tasks(shell, &mut names, &found.id).await?;
             if left.tasks.is_empty() {
-                let nodes: Vec<reply::ApiNode> = shell.client.get(&ApiPath::new(["nodes"])).await?;
+                let nodes = shell.client.list_nodes(&FilterArgs::default()).await?;
                 return Ok(shell.out.note(drained_message(&found, &nodes))?);
             }
             let line =
@@ -138,8 +137,7 @@ async fn remaining_tasks(
     node: &str,
 ) -> anyhow::Result<RemainingTasks> {
     let filters = FilterArgs::default().with("node", node);
-    let tasks: Vec<reply::ApiTask> =
-        shell.client.get(&ApiPath::new(["tasks"]).filters(&filters)).await?;
+    let tasks = shell.client.list_tasks(&filters).await?;
     let mut left = RemainingTasks::default();
     for task in tasks.iter().filter(|task| may_have_container(task)) {
         let service = names.service(&task.service_id).await?;
@@ -149,8 +147,7 @@ async fn remaining_tasks(
         };
         if is_desired_running(task) {
             let filters = FilterArgs::default().with("service", &task.service_id);
-            let all: Vec<reply::ApiTask> =
-                shell.client.get(&ApiPath::new(["tasks"]).filters(&filters)).await?;
+            let all = shell.client.list_tasks(&filters).await?;
             left.stuck.extend(stuck_reason(task, &all).map(|reason| format!("{name}: {reason}")));
         }
         left.tasks.push(name);

@@ -8,7 +8,6 @@ use super::os;
 use super::shell::Shell;
 use super::text::rows;
 use super::text::units;
-use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::Timestamp;
@@ -68,19 +67,16 @@ impl EventsArgs {
     /// Prints events until the stream ends.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let now = os::now();
-        let mut route = ApiPath::new(["events"]).filters(&FilterArgs::parse(&self.filters)?);
-        if let Some(since) = &self.since {
-            route = route.query("since", &unix_time(since, now)?);
-        }
-        if let Some(until) = &self.until {
-            route = route.query("until", &unix_time(until, now)?);
-        }
+        let filters = FilterArgs::parse(&self.filters)?;
+        let since = self.since.as_deref().map(|since| unix_time(since, now)).transpose()?;
+        let until = self.until.as_deref().map(|until| unix_time(until, now)).transpose()?;
         let template = match rows::explicit_format(self.format.as_deref()) {
             None => None,
             Some("json") => Some(Template::parse("{{json .}}")?),
             Some(format) => Some(Template::parse(format)?),
         };
-        let mut stream = shell.client.stream(&route).await?;
+        let mut stream =
+            shell.client.stream_events(&filters, since.as_deref(), until.as_deref()).await?;
         let mut pending = Vec::new();
         // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
         let mut interrupted = std::pin::pin!(os::interrupted());

@@ -2,14 +2,12 @@
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
-use serde_json::json;
 
 use super::os;
 use super::shell::Shell;
 use super::text::table::align;
 use super::text::units::human_size;
-use crate::client::ApiPath;
+use crate::api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
 
 /// `swarm image`.
 #[derive(Clone, Debug, Subcommand)]
@@ -51,37 +49,10 @@ pub(crate) struct PruneImagesArgs {
     force: bool,
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ImageList {
-    images: Vec<ListedImage>,
-    silent: Vec<UnreachableNode>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ListedImage {
-    node: String,
-    hostname: String,
-    id: String,
-    names: Vec<String>,
-    size: u64,
-    need: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct UnreachableNode {
-    hostname: String,
-    error: String,
-}
-
-impl ListedImage {
-    fn name(&self) -> String {
-        match self.names.first() {
-            Some(name) => name.clone(),
-            None => self.id.trim_start_matches("sha256:").chars().take(12).collect(),
-        }
+fn display_name(image: &ListedImage) -> String {
+    match image.names.first() {
+        Some(name) => name.clone(),
+        None => image.id.trim_start_matches("sha256:").chars().take(12).collect(),
     }
 }
 
@@ -102,7 +73,7 @@ impl ImageCommand {
                     text.push_str(&format!(
                         "{}\t{}\t{size}\t{need}\n",
                         image.hostname,
-                        image.name()
+                        display_name(image)
                     ));
                 }
                 Ok(shell.out.text(align(&text))?)
@@ -113,8 +84,7 @@ impl ImageCommand {
 }
 
 async fn list_images(shell: &mut Shell, node: Option<&str>) -> anyhow::Result<Vec<ListedImage>> {
-    let route = ApiPath::new(["x", "v1", "images"]).query("node", node.unwrap_or_default());
-    let ImageList { images, silent } = shell.client.get(&route).await?;
+    let ImageList { images, silent } = shell.client.list_images(node).await?;
     for UnreachableNode { hostname, error } in silent {
         shell.out.note(format_args!("skipped node {hostname}: {error}"))?;
     }
@@ -130,7 +100,7 @@ async fn prune(shell: &mut Shell, args: &PruneImagesArgs) -> anyhow::Result<()> 
     if !args.force {
         for image in &images {
             let size = human_size(image.size);
-            shell.out.line(format_args!("{}: {} ({size})", image.hostname, image.name()))?;
+            shell.out.line(format_args!("{}: {} ({size})", image.hostname, display_name(image)))?;
         }
         let many = if images.len() == 1 { "" } else { "s" };
         shell.out.text(format_args!("Remove {} image{many}? [y/N] ", images.len()))?;
@@ -140,10 +110,12 @@ async fn prune(shell: &mut Shell, args: &PruneImagesArgs) -> anyhow::Result<()> 
     }
     let (mut removed, mut failed) = (0, Vec::new());
     for image in &images {
-        let body = json!({ "Node": image.node, "Image": image.id });
-        match shell.client.post(&ApiPath::new(["x", "v1", "images", "remove"]), &body).await {
+        let request = RemoveImageRequest { node: image.node.clone(), image: image.id.clone() };
+        match shell.client.remove_image(&request).await {
             Ok(()) => removed += 1,
-            Err(error) => failed.push(format!("{}: {}: {error}", image.hostname, image.name())),
+            Err(error) => {
+                failed.push(format!("{}: {}: {error}", image.hostname, display_name(image)))
+            }
         }
     }
     shell.out.line(format_args!("{removed} of {} removed", images.len()))?;

@@ -7,7 +7,6 @@ use super::inspect;
 use super::shell::Shell;
 use super::text::rows;
 use super::text::units;
-use crate::client::ApiPath;
 use crate::client::reply;
 use crate::domain::Nanos;
 
@@ -36,7 +35,7 @@ pub(crate) struct VersionArgs {
 impl InfoArgs {
     /// Prints information about this node and its cluster.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let raw = shell.client.get_raw(&ApiPath::new(["info"])).await?;
+        let raw = shell.client.system_info_raw().await?;
         let text = String::from_utf8_lossy(&raw).trim().to_owned();
         if let Some(format) = rows::explicit_format(self.format.as_deref()) {
             return inspect::print_one(&mut shell.out, format, &text);
@@ -108,7 +107,7 @@ impl VersionArgs {
             "Os": std::env::consts::OS,
             "Arch": go_architecture(),
         });
-        let server = shell.client.get::<Value>(&ApiPath::new(["version"])).await;
+        let server = shell.client.server_version().await;
         if let Some(format) = rows::explicit_format(self.format.as_deref()) {
             let server = server.as_ref().ok().cloned().unwrap_or_default();
             let both = json!({ "Client": client, "Server": server }).to_string();

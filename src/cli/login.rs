@@ -4,12 +4,11 @@ use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::os;
 use super::shell::Shell;
-use crate::client::{ApiError, ApiPath, auth};
+use crate::client::{ApiError, auth};
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::registry::{display_name, registry_named};
 use crate::values::UsageError;
@@ -38,13 +37,6 @@ pub(crate) struct LoginArgs {
     password_stdin: bool,
 }
 
-/// The daemon's response, which lists the services whose registry credentials were updated.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct RegistryAuthResponse {
-    services: Vec<String>,
-}
-
 impl LoginArgs {
     /// Validates the credentials with the registry, and stores them for the services that use it.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
@@ -63,17 +55,12 @@ impl LoginArgs {
             })?,
         };
         // The engine validates the credentials with the registry, as it does for `docker login`.
-        let checked: anyhow::Result<Value> =
-            shell.client.post_for(&ApiPath::new(["auth"]), &credentials, None).await;
-        if let Err(error) = checked {
+        if let Err(error) = shell.client.check_registry_credentials(&credentials).await {
             let said = error.downcast_ref::<ApiError>().map(|refusal| refusal.message.clone());
             let said = said.unwrap_or_else(|| format!("{error:#}"));
             bail!("{name} rejected the credentials: {}; nothing was changed", said.trim());
         }
-        let header = RegistryAuth::of(&credentials);
-        let route = ApiPath::new(["x", "v1", "registry-auth"]);
-        let renewed: RegistryAuthResponse =
-            shell.client.post_for(&route, &json!({}), Some(header.expose())).await?;
+        let renewed = shell.client.renew_registry_auth(&RegistryAuth::of(&credentials)).await?;
         if renewed.services.is_empty() {
             let text = "no service uses an image from this registry; to send the credentials with a \
                  new service, use `swarm service create --with-registry-auth`";

@@ -63,7 +63,7 @@ use describe::DescribeCommand;
 use image::ImageCommand;
 use network::NetworkCommand;
 use node::NodeCommand;
-use payload::{SecretOrConfigCommand, SecretOrConfigKind};
+use payload::SecretOrConfigCommand;
 use port_forward::PortForwardArgs;
 use route::RouteCommand;
 use service::ServiceCommand;
@@ -76,6 +76,7 @@ use volume::VolumeCommand;
 
 use crate::client::address::Address;
 use crate::client::context::{ContextStore, EndpointChoice};
+use crate::client::engine_api::payloads::SecretOrConfigKind;
 use crate::client::{Client, combine_failures};
 use crate::values::UsageError;
 

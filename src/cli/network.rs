@@ -9,9 +9,7 @@ use super::inspect::InspectResults;
 use super::shell::Shell;
 use super::text::rows::{ListArgs, Row, TableLayout};
 use super::text::units;
-use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
-use crate::client::reply;
 use crate::domain::network::ENCRYPTED;
 use crate::domain::network::rule::RuleVerdict;
 use crate::values::env::pairs;
@@ -143,17 +141,13 @@ impl NetworkCommand {
             Self::Rules(args) => args.run(shell).await,
             Self::Test(args) => args.run(shell).await,
             Self::Create(args) => {
-                let route = ApiPath::new(["networks", "create"]);
-                let made: reply::ApiNetwork =
-                    shell.client.post_for(&route, &args.body(), None).await?;
-                Ok(shell.out.line(made.id)?)
+                let id = shell.client.create_network(&args.body()).await?;
+                Ok(shell.out.line(id)?)
             }
             Self::Inspect { networks, format, verbose } => {
                 let mut found = InspectResults::default();
                 for name in &networks {
-                    let route = ApiPath::new(["networks", name]);
-                    let route = if verbose { route.query("verbose", "true") } else { route };
-                    found.add(shell.client.get_raw(&route).await)?;
+                    found.add(shell.client.inspect_network_raw(name, verbose).await)?;
                 }
                 found.print(&mut shell.out, format.as_deref())?;
                 found.end()
@@ -162,7 +156,7 @@ impl NetworkCommand {
             Self::Rm { networks } => {
                 let mut failures = Vec::new();
                 for name in &networks {
-                    match shell.client.delete(&ApiPath::new(["networks", name])).await {
+                    match shell.client.remove_network(name).await {
                         Ok(()) => shell.out.line(name)?,
                         Err(error) => failures.push(format!("{error:#}")),
                     }
@@ -170,9 +164,7 @@ impl NetworkCommand {
                 super::combine_failures(&failures)
             }
             Self::Prune { filters, force: _ } => {
-                let route =
-                    ApiPath::new(["networks", "prune"]).filters(&FilterArgs::parse(&filters)?);
-                let pruned: reply::PruneResponse = shell.client.post_empty_for(&route).await?;
+                let pruned = shell.client.prune_networks(&FilterArgs::parse(&filters)?).await?;
                 let names = pruned.networks_deleted.unwrap_or_default();
                 names.iter().try_for_each(|name| Ok(shell.out.line(name)?))
             }
@@ -226,8 +218,7 @@ impl NetworkCreateArgs {
 }
 
 async fn list(shell: &mut Shell, args: &ListArgs) -> anyhow::Result<()> {
-    let route = ApiPath::new(["networks"]).filters(&FilterArgs::parse(&args.filters)?);
-    let mut found: Vec<reply::ApiNetwork> = shell.client.get(&route).await?;
+    let mut found = shell.client.list_networks(&FilterArgs::parse(&args.filters)?).await?;
     found.sort_by(|a, b| a.name.cmp(&b.name));
     if args.quiet {
         return found.iter().try_for_each(|it| Ok(shell.out.line(units::short_id(&it.id))?));

@@ -13,9 +13,9 @@ use super::swarm::membership::availability;
 use super::tasks::{self, PsArgs};
 use super::text::rows::{ListArgs, Row, TableLayout};
 use super::text::units;
+use crate::client::Client;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
-use crate::client::{ApiPath, Client};
 use crate::domain::node::{Availability, NodeSpec, Role};
 use crate::template::capital;
 use crate::values::env::pairs;
@@ -205,7 +205,7 @@ impl NodeCommand {
             Self::Promote(args) => role::promote(shell, &args.nodes).await,
             Self::Demote(args) => role::demote(shell, &args.nodes).await,
             Self::Replace { node } => role::replace(shell, &node).await,
-            Self::Rm { nodes, force } => remove(shell, &nodes.nodes, force.then_some("1")).await,
+            Self::Rm { nodes, force } => remove(shell, &nodes.nodes, force).await,
         }
     }
 }
@@ -215,7 +215,7 @@ pub(crate) async fn resolve(client: &Client, name: &str) -> anyhow::Result<Strin
     if name != "self" {
         return Ok(name.to_owned());
     }
-    let info: reply::SystemInfo = client.get(&ApiPath::new(["info"])).await?;
+    let info = client.system_info().await?;
     if info.swarm.node_id.is_empty() {
         bail!(
             "node ID not found in /info: this node is not part of a swarm; use `swarm init` or \
@@ -227,8 +227,7 @@ pub(crate) async fn resolve(client: &Client, name: &str) -> anyhow::Result<Strin
 
 async fn list(shell: &mut Shell, args: &ListArgs) -> anyhow::Result<()> {
     let filters = FilterArgs::parse(&args.filters)?;
-    let mut nodes: Vec<reply::ApiNode> =
-        shell.client.get(&ApiPath::new(["nodes"]).filters(&filters)).await?;
+    let mut nodes = shell.client.list_nodes(&filters).await?;
     nodes.sort_by(|a, b| {
         (&a.description.machine.hostname, &a.id).cmp(&(&b.description.machine.hostname, &b.id))
     });
@@ -238,7 +237,7 @@ async fn list(shell: &mut Shell, args: &ListArgs) -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    let info: reply::SystemInfo = shell.client.get(&ApiPath::new(["info"])).await?;
+    let info = shell.client.system_info().await?;
     let reached = |node: &reply::ApiNode| reachability::reached(node, &nodes);
     let rows = nodes.iter().map(|it| row(it, &info.swarm).with("Reached", reached(it))).collect();
     let is_special = nodes.iter().any(|node| node.description.machine.nat_addr.is_some());
@@ -284,7 +283,7 @@ async fn inspect(shell: &mut Shell, args: &NodeInspectArgs) -> anyhow::Result<()
     let mut found = InspectResults::default();
     for name in &args.nodes {
         let id = resolve(&shell.client, name).await?;
-        found.add(shell.client.get_raw(&ApiPath::new(["nodes", &id])).await)?;
+        found.add(shell.client.inspect_node_raw(&id).await)?;
     }
     if !args.pretty {
         found.print(&mut shell.out, args.format.as_deref())?;
@@ -292,7 +291,7 @@ async fn inspect(shell: &mut Shell, args: &NodeInspectArgs) -> anyhow::Result<()
     }
     for object in &found.objects {
         let node: reply::ApiNode = serde_json::from_str(object)?;
-        let nodes: Vec<reply::ApiNode> = shell.client.get(&ApiPath::new(["nodes"])).await?;
+        let nodes = shell.client.list_nodes(&FilterArgs::default()).await?;
         shell.out.text(pretty(&node, &nodes))?;
     }
     found.end()
@@ -369,10 +368,9 @@ async fn ps(shell: &mut Shell, names: &[String], args: &PsArgs) -> anyhow::Resul
     let mut found = Vec::new();
     for name in names {
         let id = resolve(&shell.client, name).await?;
-        let node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", &id])).await?;
+        let node = shell.client.inspect_node(&id).await?;
         let filters = args.filters(&shell.client).await?.with("node", &node.id);
-        let tasks: Vec<reply::ApiTask> =
-            shell.client.get(&ApiPath::new(["tasks"]).filters(&filters)).await?;
+        let tasks = shell.client.list_tasks(&filters).await?;
         found.extend(tasks);
     }
     tasks::print(shell, found, args).await
@@ -384,13 +382,11 @@ async fn change(
     edit: impl FnOnce(&mut NodeSpec) -> bool,
 ) -> anyhow::Result<bool> {
     let id = resolve(&shell.client, name).await?;
-    let mut node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", &id])).await?;
+    let mut node = shell.client.inspect_node(&id).await?;
     if !edit(&mut node.spec) {
         return Ok(false);
     }
-    let route = ApiPath::new(["nodes", &node.id, "update"])
-        .query("version", &node.version.index.to_string());
-    shell.client.post(&route, &node.spec).await?;
+    shell.client.update_node(&node).await?;
     Ok(true)
 }
 
@@ -429,7 +425,7 @@ async fn missing_label(shell: &Shell, args: &UpdateArgs) -> anyhow::Result<Optio
         return Ok(None);
     }
     let id = resolve(&shell.client, &args.node).await?;
-    let node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", &id])).await?;
+    let node = shell.client.inspect_node(&id).await?;
     Ok(args.label_rm.iter().find(|key| !node.spec.labels.contains_key(*key)).cloned())
 }
 
@@ -438,20 +434,16 @@ async fn missing_taint(shell: &Shell, args: &UpdateArgs) -> anyhow::Result<Optio
         return Ok(None);
     }
     let id = resolve(&shell.client, &args.node).await?;
-    let node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", &id])).await?;
+    let node = shell.client.inspect_node(&id).await?;
     let has = |taint: &String| node.spec.taints().any(|known| known == taint);
     Ok(args.taint_rm.iter().find(|taint| !has(taint)).cloned())
 }
 
-async fn remove(shell: &mut Shell, names: &[String], force: Option<&str>) -> anyhow::Result<()> {
+async fn remove(shell: &mut Shell, names: &[String], force: bool) -> anyhow::Result<()> {
     let mut failures = Vec::new();
     for name in names {
         let id = resolve(&shell.client, name).await?;
-        let mut route = ApiPath::new(["nodes", &id]);
-        if let Some(force) = force {
-            route = route.query("force", force);
-        }
-        match shell.client.delete(&route).await {
+        match shell.client.remove_node(&id, force).await {
             Ok(()) => shell.out.line(name)?,
             Err(error) => failures.push(format!("{error:#}")),
         }

@@ -9,37 +9,14 @@ use super::os;
 use super::shell::Shell;
 use super::text::rows::{ListArgs, Row, TableLayout};
 use super::text::units;
-use crate::client::ApiPath;
+use crate::client::engine_api::payloads::SecretOrConfigKind;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 use crate::domain::text::base64;
 use crate::values::env::pairs;
 
-/// Whether a payload is a secret or a config.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SecretOrConfigKind {
-    /// A secret, whose data cannot be read back after creation.
-    Secret,
-    /// A config, whose data can be read back.
-    Config,
-}
-
 impl SecretOrConfigKind {
-    const fn plural(self) -> &'static str {
-        match self {
-            Self::Secret => "secrets",
-            Self::Config => "configs",
-        }
-    }
-
-    const fn singular(self) -> &'static str {
-        match self {
-            Self::Secret => "secret",
-            Self::Config => "config",
-        }
-    }
-
     const fn max_bytes(self) -> usize {
         match self {
             Self::Secret => SECRET_BYTES_MAX,
@@ -183,15 +160,13 @@ async fn create(
         "Labels": pairs(&args.labels),
         "Data": base64::encode(&bytes),
     });
-    let route = ApiPath::new([kind.plural(), "create"]);
-    let created: reply::CreateResponse = shell.client.post_for(&route, &body, None).await?;
+    let created = shell.client.create_payload(kind, &body).await?;
     Ok(shell.out.line(created.id)?)
 }
 
 async fn list(kind: SecretOrConfigKind, shell: &mut Shell, args: &ListArgs) -> anyhow::Result<()> {
     let filters = FilterArgs::parse(&args.filters)?;
-    let mut found: Vec<reply::ApiPayload> =
-        shell.client.get(&ApiPath::new([kind.plural()]).filters(&filters)).await?;
+    let mut found = shell.client.list_payloads(kind, &filters).await?;
     found.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     if args.quiet {
         for payload in found {
@@ -222,7 +197,7 @@ async fn inspect(
 ) -> anyhow::Result<()> {
     let mut found = InspectResults::default();
     for name in &args.names {
-        found.add(shell.client.get_raw(&ApiPath::new([kind.plural(), name])).await)?;
+        found.add(shell.client.inspect_payload_raw(kind, name).await)?;
     }
     if !args.pretty {
         found.print(&mut shell.out, args.format.as_deref())?;
@@ -261,8 +236,7 @@ async fn remove(
 ) -> anyhow::Result<()> {
     let mut failures = Vec::new();
     for name in &args.names {
-        let route = ApiPath::new([kind.plural(), name]).query("force", &args.force.to_string());
-        match shell.client.delete(&route).await {
+        match shell.client.remove_payload(kind, name, args.force).await {
             Ok(()) => shell.out.line(name)?,
             Err(error) => failures.push(format!("{error:#}")),
         }

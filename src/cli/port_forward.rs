@@ -8,14 +8,14 @@ use clap::Args;
 use futures::future::select_all;
 use nix::libc::linger;
 use nix::sys::socket::{setsockopt, sockopt};
-use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::os;
 use super::shell::Shell;
+use crate::api_types::services::ForwardTarget;
+use crate::client::Client;
 use crate::client::log_frames::FrameDecoder;
-use crate::client::{ApiPath, Client};
 use crate::domain::text::media_type::MULTIPLEXED_STREAM;
 
 /// The size of the read buffer, in bytes.
@@ -71,20 +71,13 @@ impl FromStr for PortMapping {
     }
 }
 
-/// The daemon's response, which names the task that connections are forwarded to.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ForwardTarget {
-    name: String,
-}
-
 impl PortForwardArgs {
     /// Forwards connections until the user presses Ctrl-C.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let mut listeners = Vec::new();
         for PortMapping { local, target } in &self.ports {
-            let route = route(&self.name, *target);
-            let ForwardTarget { name } = shell.client.get(&route).await?;
+            let ForwardTarget { name } =
+                shell.client.find_forward_target(&self.name, *target).await?;
             let addr = SocketAddr::new(self.address, *local);
             let listener = match TcpListener::bind(addr).await {
                 Ok(listener) => listener,
@@ -97,10 +90,10 @@ impl PortForwardArgs {
             };
             let addr = listener.local_addr().context("cannot get the listener's address")?;
             shell.out.line(format_args!("{addr} leads to port {target} of {name}"))?;
-            listeners.push((listener, route));
+            listeners.push((listener, *target));
         }
-        let served = listeners.iter().map(|(listener, route)| {
-            Box::pin(serve(listener, route.clone(), shell.client.clone()))
+        let served = listeners.iter().map(|(listener, port)| {
+            Box::pin(serve(listener, &self.name, *port, shell.client.clone()))
         });
         tokio::select! {
             biased;
@@ -110,20 +103,16 @@ impl PortForwardArgs {
     }
 }
 
-fn route(name: &str, port: u16) -> ApiPath {
-    ApiPath::new(["x", "v1", "ports", name, &port.to_string()])
-}
-
 /// Accepts connections until `accept` fails, and returns the error.
-async fn serve(listener: &TcpListener, route: ApiPath, client: Client) -> std::io::Error {
+async fn serve(listener: &TcpListener, name: &str, port: u16, client: Client) -> std::io::Error {
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => return error,
         };
-        let (client, route) = (client.clone(), route.clone());
+        let (client, name) = (client.clone(), name.to_owned());
         os::spawn(async move {
-            if let Err(error) = forward_connection(stream, &client, &route).await {
+            if let Err(error) = forward_connection(stream, &client, &name, port).await {
                 // The error is not fatal, since other connections may still work.
                 os::print_error(&format!("{error:#}"));
             }
@@ -134,12 +123,12 @@ async fn serve(listener: &TcpListener, route: ApiPath, client: Client) -> std::i
 async fn forward_connection(
     mut stream: TcpStream,
     client: &Client,
-    route: &ApiPath,
+    name: &str,
+    port: u16,
 ) -> anyhow::Result<()> {
     // Unless the task closes the connection gracefully, the local client gets a TCP reset instead of a FIN.
     stream.set_zero_linger()?;
-    let (mut remote, headers) =
-        client.upgrade(&route.clone().query("framed", "true"), None).await?;
+    let (mut remote, headers) = client.connect_to_port(name, port).await?;
     if headers.get(http::header::CONTENT_TYPE).is_some_and(|it| it == MULTIPLEXED_STREAM) {
         relay_framed(&mut stream, remote).await?;
     } else {

@@ -4,12 +4,11 @@ use std::io::IsTerminal;
 
 use anyhow::bail;
 use clap::Args;
-use serde::Deserialize;
 
 use super::os;
 use super::shell::Shell;
 use super::text::table::align;
-use crate::client::ApiPath;
+use crate::api_types::services::RebalanceResponse;
 
 /// `swarm rebalance`.
 #[derive(Args, Clone, Debug)]
@@ -29,25 +28,9 @@ pub(crate) struct RebalanceArgs {
     yes: bool,
 }
 
-/// The response of `/x/v1/rebalance`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct RebalanceResponse {
-    moves: Vec<MoveRow>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct MoveRow {
-    task: String,
-    from: String,
-    to: String,
-}
-
 impl RebalanceArgs {
     pub(super) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let route = ApiPath::new(["x", "v1", "rebalance"]);
-        let RebalanceResponse { moves } = shell.client.get(&route).await?;
+        let RebalanceResponse { moves } = shell.client.plan_rebalance().await?;
         if moves.is_empty() {
             shell.out.line(
                 "nothing to move: tasks are spread evenly, or are pinned to the nodes that hold \
@@ -74,7 +57,7 @@ impl RebalanceArgs {
                 bail!("canceled: no tasks were moved");
             }
         }
-        let begun: RebalanceResponse = shell.client.post_empty_for(&route).await?;
+        let begun = shell.client.start_rebalance().await?;
         let count = begun.moves.len();
         shell
             .out

@@ -1,13 +1,15 @@
 //! `swarm status`: a summary of the cluster's health and its problems, in a few lines.
 
 use clap::Args;
-use serde::Deserialize;
 
 use super::inspect;
 use super::os;
 use super::shell::Shell;
 use super::text::{rows, units};
-use crate::client::ApiPath;
+use crate::api_types::status::{
+    BlockingManager, ClusterStatus, FormatUpgradeStatus, ManagerCounts, StatusAlarm,
+    StatusResponse, UnconvergedService,
+};
 use crate::domain::Timestamp;
 
 /// `swarm status`.
@@ -30,131 +32,10 @@ pub(crate) struct StatusArgs {
 #[error("the swarm is unhealthy")]
 pub(crate) struct Unhealthy;
 
-/// The response to `GET /x/v1/status`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct StatusResponse {
-    name: String,
-    state: String,
-    role: String,
-    error: String,
-    engine: bool,
-    not_ready: Option<String>,
-    connected: Option<bool>,
-    known_managers: Vec<String>,
-    well: bool,
-    verdict: String,
-    raft: Option<RaftStatus>,
-    cluster: Option<ClusterStatus>,
-    /// Daemons that predate state format 2 omit this field.
-    upgrade: Option<FormatUpgradeStatus>,
-    alarms: Vec<StatusAlarm>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct FormatUpgradeStatus {
-    used: u32,
-    known: u32,
-    waits_for: Option<Vec<BlockingManager>>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct BlockingManager {
-    node: String,
-    #[serde(rename = "ID")]
-    id: String,
-    knows: Option<u32>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct RaftStatus {
-    leader: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ClusterStatus {
-    leader: Option<String>,
-    managers: ManagerCounts,
-    nodes: NodeCounts,
-    services: ServiceCounts,
-    tasks: TaskCounts,
-    behind: Vec<UnconvergedService>,
-    /// Daemons that predate state format 4 omit this field.
-    encryption: Option<String>,
-    /// Daemons that predate state format 3 omit this field.
-    #[serde(default)]
-    hints: Vec<StatusHint>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ManagerCounts {
-    total: u64,
-    reachable: u64,
-    quorum: u64,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct NodeCounts {
-    total: u64,
-    ready: u64,
-    down: u64,
-    degraded: u64,
-    drained: u64,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ServiceCounts {
-    total: u64,
-    behind: u64,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct TaskCounts {
-    wanted: u64,
-    running: u64,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct UnconvergedService {
-    service: String,
-    wanted: u64,
-    running: u64,
-    /// The running and desired task counts as text, with a job's completions. Daemons that predate state format 4 omit
-    /// this field.
-    progress: Option<String>,
-    reason: String,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct StatusHint {
-    service: String,
-    text: String,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct StatusAlarm {
-    name: String,
-    subject: String,
-    severity: String,
-    since: String,
-    text: String,
-}
-
 impl StatusArgs {
     /// Prints the health of the cluster.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let raw = shell.client.get_raw(&ApiPath::new(["x", "v1", "status"])).await?;
+        let raw = shell.client.status_raw().await?;
         let text = String::from_utf8_lossy(&raw).trim().to_owned();
         let reply: StatusResponse = serde_json::from_str(&text)?;
         if let Some(format) = rows::explicit_format(self.format.as_deref()) {
@@ -219,7 +100,7 @@ fn push_cluster_lines(reply: &StatusResponse, cluster: &ClusterStatus, lines: &m
         let progress = progress.clone().unwrap_or_else(|| format!("{running}/{wanted}"));
         lines.push(format!("  {service} {progress}{reason}"));
     }
-    let named = u64::try_from(cluster.behind.len()).unwrap_or(u64::MAX);
+    let named = cluster.behind.len();
     if services.behind > named {
         lines.push(format!("  and {} more: `swarm service ls`", services.behind - named));
     }
@@ -294,6 +175,7 @@ mod tests {
 
     fn node() -> serde_json::Value {
         json!({
+            "Version": "1.0.0", "Ready": true,
             "Name": "host-4", "State": "active", "Role": "worker", "Error": "", "Engine": true,
             "NotReady": null, "Connected": true, "KnownManagers": ["10.0.0.1:2377"],
             "Well": true, "Verdict": "all is well", "Raft": null, "Cluster": null, "Alarms": [],
@@ -302,7 +184,10 @@ mod tests {
 
     fn manager() -> serde_json::Value {
         let mut reply = node();
-        reply["Raft"] = json!({"Leader": "10.0.0.1:2377"});
+        reply["Raft"] = json!({
+            "Term": 2, "Leader": "10.0.0.1:2377", "IsLeader": true, "Format": 4,
+            "Applied": {"Term": 2, "Index": 12},
+        });
         reply["Cluster"] = json!({
             "Leader": "host-1",
             "Managers": {"Total": 3, "Reachable": 3, "Quorum": 2},

@@ -10,7 +10,7 @@ use super::text::rows::{self, Row, TableLayout};
 use super::text::units;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
-use crate::client::{ApiPath, Client, is_not_found};
+use crate::client::{Client, is_not_found};
 use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
 use crate::domain::service::PortConfig;
 use crate::domain::{TaskStatus, Timestamp};
@@ -93,8 +93,7 @@ impl NameCache {
         if let Some(name) = self.services.get(id) {
             return Ok(name.clone());
         }
-        let name = match self.client.get::<reply::ApiService>(&ApiPath::new(["services", id])).await
-        {
+        let name = match self.client.inspect_service(id).await {
             Ok(service) => service.spec.name,
             Err(error) if is_not_found(&error) => id.to_owned(),
             Err(error) => return Err(error),
@@ -111,7 +110,7 @@ impl NameCache {
         if let Some(name) = self.nodes.get(id) {
             return Ok(name.clone());
         }
-        let name = match self.client.get::<reply::ApiNode>(&ApiPath::new(["nodes", id])).await {
+        let name = match self.client.inspect_node(id).await {
             Ok(node) if !node.spec.name.is_empty() => node.spec.name,
             Ok(node) if !node.description.machine.hostname.is_empty() => {
                 node.description.machine.hostname

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use serde::Deserialize;
 
 use super::os;
 use super::route;
 use super::shell::{Shell, StdoutKind};
 use super::text::rows::{Row, TableLayout};
 use super::text::units;
-use crate::client::ApiPath;
+use crate::api_types::usage::{
+    NodeReadings, TaskReadings, UsageReading, UsageResponse, UsageValues,
+};
 use crate::domain::service::autoscale::ServiceUsage;
 
 /// The interval between two updates of the display.
@@ -53,61 +54,6 @@ pub(crate) struct StatsArgs {
     /// Do not truncate output
     #[arg(long)]
     no_trunc: bool,
-}
-
-/// The response to `GET /x/v1/usage`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct UsageResponse {
-    nodes: Vec<NodeRow>,
-    pub(crate) tasks: Vec<TaskRow>,
-    services: Vec<ServiceRow>,
-    silent: Vec<String>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ServiceRow {
-    name: String,
-    requests_per_second: f64,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct NodeRow {
-    hostname: String,
-    #[serde(rename = "NanoCPUs")]
-    nano_cpus: u64,
-    memory_bytes: u64,
-    usage: Vec<UsageRow>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(crate) struct TaskRow {
-    #[serde(rename = "ID")]
-    id: String,
-    name: String,
-    service: String,
-    node: String,
-    #[serde(rename = "ContainerID")]
-    container_id: String,
-    limit_memory_bytes: u64,
-    usage: Vec<UsageRow>,
-}
-
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct UsageRow {
-    #[serde(rename = "NanoCPUs")]
-    nano_cpus: u64,
-    memory_bytes: u64,
-    received_bytes: u64,
-    sent_bytes: u64,
-    read_bytes: u64,
-    written_bytes: u64,
-    #[serde(rename = "PIDs")]
-    pids: u64,
 }
 
 const TASKS: TableLayout = TableLayout {
@@ -156,25 +102,23 @@ const SERVICES: TableLayout = TableLayout {
     ],
 };
 
-impl UsageRow {
-    /// Adds the network and block I/O columns to a row.
-    fn with_io_columns(&self, row: Row) -> Row {
-        let pair =
-            |one, other| format!("{} / {}", units::human_size(one), units::human_size(other));
-        row.with("NetIO", pair(self.received_bytes, self.sent_bytes))
-            .with("BlockIO", pair(self.read_bytes, self.written_bytes))
-    }
+/// Adds the network and block I/O columns to a row.
+fn with_io_columns(usage: &UsageValues, row: Row) -> Row {
+    let pair = |one, other| format!("{} / {}", units::human_size(one), units::human_size(other));
+    row.with("NetIO", pair(usage.received_bytes, usage.sent_bytes))
+        .with("BlockIO", pair(usage.read_bytes, usage.written_bytes))
+}
 
-    const fn saturating_add(self, other: &Self) -> Self {
-        Self {
-            nano_cpus: self.nano_cpus.saturating_add(other.nano_cpus),
-            memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
-            received_bytes: self.received_bytes.saturating_add(other.received_bytes),
-            sent_bytes: self.sent_bytes.saturating_add(other.sent_bytes),
-            read_bytes: self.read_bytes.saturating_add(other.read_bytes),
-            written_bytes: self.written_bytes.saturating_add(other.written_bytes),
-            pids: self.pids.saturating_add(other.pids),
-        }
+const fn saturating_add(usage: UsageValues, other: &UsageValues) -> UsageValues {
+    UsageValues {
+        nano_cpus: usage.nano_cpus.saturating_add(other.nano_cpus),
+        cpu_nanoseconds: usage.cpu_nanoseconds.saturating_add(other.cpu_nanoseconds),
+        memory_bytes: usage.memory_bytes.saturating_add(other.memory_bytes),
+        received_bytes: usage.received_bytes.saturating_add(other.received_bytes),
+        sent_bytes: usage.sent_bytes.saturating_add(other.sent_bytes),
+        read_bytes: usage.read_bytes.saturating_add(other.read_bytes),
+        written_bytes: usage.written_bytes.saturating_add(other.written_bytes),
+        pids: usage.pids.saturating_add(other.pids),
     }
 }
 
@@ -185,127 +129,128 @@ fn percent(part: u64, whole: u64) -> String {
     if whole == 0 { "--".to_owned() } else { format!("{share:.2}%") }
 }
 
+/// Returns the values of the latest reading, or zeros if there is none.
+fn latest(readings: &[UsageReading]) -> UsageValues {
+    readings.last().map(|reading| reading.values).unwrap_or_default()
+}
+
+fn non_negative(amount: i64) -> u64 {
+    u64::try_from(amount).unwrap_or_default()
+}
+
 fn bytes(count: u64) -> String {
     units::bytes_size(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-impl UsageResponse {
-    /// Fetches the usage of all services, or of a single one.
-    pub(crate) async fn fetch(shell: &Shell, service: Option<&str>) -> anyhow::Result<Self> {
-        let route = ApiPath::new(["x", "v1", "usage"]);
-        let route = match service {
-            Some(service) => route.query("service", service),
-            None => route,
-        };
-        shell.client.get(&route).await
-    }
+/// Returns the total usage of all tasks.
+pub(crate) fn total_usage(response: &UsageResponse) -> ServiceUsage {
+    let used = response.tasks.iter().filter_map(|task| task.usage.last()).map(|it| it.values);
+    let requests =
+        response.services.iter().flatten().map(|service| service.requests_per_second).sum::<f64>();
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "no rate is below zero"
+    )]
+    let none = ServiceUsage { requests: Some(requests as u64), ..ServiceUsage::default() };
+    used.fold(none, |sum, usage| ServiceUsage {
+        tasks: sum.tasks + 1,
+        nano_cpus: sum.nano_cpus.saturating_add(usage.nano_cpus),
+        memory: sum.memory.saturating_add(usage.memory_bytes),
+        ..sum
+    })
+}
 
-    /// Returns the total usage of all tasks.
-    pub(crate) fn load(&self) -> ServiceUsage {
-        let used = self.tasks.iter().filter_map(|task| task.usage.last());
-        let requests = self.services.iter().map(|service| service.requests_per_second).sum::<f64>();
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "no rate is below zero"
-        )]
-        let none = ServiceUsage { requests: Some(requests as u64), ..ServiceUsage::default() };
-        used.fold(none, |sum, usage| ServiceUsage {
-            tasks: sum.tasks + 1,
-            nano_cpus: sum.nano_cpus.saturating_add(usage.nano_cpus),
-            memory: sum.memory.saturating_add(usage.memory_bytes),
-            ..sum
-        })
+/// Returns the task's memory limit, or its node's memory if it has no limit.
+fn limit_of(response: &UsageResponse, task: &TaskReadings) -> u64 {
+    if task.limit_memory_bytes > 0 {
+        return non_negative(task.limit_memory_bytes);
     }
+    let node = response.nodes.iter().find(|node| task.node.as_ref() == Some(&node.hostname));
+    node.map_or(0, |node| non_negative(node.memory_bytes))
+}
 
-    /// Returns the task's memory limit, or its node's memory if it has no limit.
-    fn limit_of(&self, task: &TaskRow) -> u64 {
-        if task.limit_memory_bytes > 0 {
-            return task.limit_memory_bytes;
-        }
-        let node = self.nodes.iter().find(|node| node.hostname == task.node);
-        node.map_or(0, |node| node.memory_bytes)
-    }
+fn task_row(response: &UsageResponse, task: &TaskReadings, ids: IdWidth) -> Row {
+    let usage = latest(&task.usage);
+    let limit = limit_of(response, task);
+    let id = |id: &str| match ids {
+        IdWidth::Full => id.to_owned(),
+        IdWidth::Short => units::short_id(id).to_owned(),
+    };
+    let row = Row::default()
+        .with("ID", id(&task.id))
+        .with("Name", task.name.as_str())
+        .with("Service", task.service.as_str())
+        .with("Node", task.node.as_deref().unwrap_or_default())
+        .with("Container", id(task.container_id.as_deref().unwrap_or_default()))
+        .with("CPUPerc", percent(usage.nano_cpus, 1_000_000_000))
+        .with("MemUsage", format!("{} / {}", bytes(usage.memory_bytes), bytes(limit)))
+        .with("MemPerc", percent(usage.memory_bytes, limit))
+        .with("PIDs", usage.pids);
+    with_io_columns(&usage, row)
+}
 
-    fn task_row(&self, task: &TaskRow, ids: IdWidth) -> Row {
-        let usage = task.usage.last().copied().unwrap_or_default();
-        let limit = self.limit_of(task);
-        let id = |id: &str| match ids {
-            IdWidth::Full => id.to_owned(),
-            IdWidth::Short => units::short_id(id).to_owned(),
-        };
+fn node_rows(response: &UsageResponse) -> Vec<Row> {
+    let row = |node: &NodeReadings| {
+        let usage = latest(&node.usage);
+        let (nano_cpus, memory_bytes) =
+            (non_negative(node.nano_cpus), non_negative(node.memory_bytes));
+        let tasks =
+            response.tasks.iter().filter(|task| task.node.as_ref() == Some(&node.hostname)).count();
+        let memory = format!("{} / {}", bytes(usage.memory_bytes), bytes(memory_bytes));
         let row = Row::default()
-            .with("ID", id(&task.id))
-            .with("Name", task.name.as_str())
-            .with("Service", task.service.as_str())
-            .with("Node", task.node.as_str())
-            .with("Container", id(&task.container_id))
+            .with("Name", node.hostname.as_str())
+            .with("CPUs", nano_cpus / 1_000_000_000)
+            .with("CPUPerc", percent(usage.nano_cpus.min(nano_cpus), nano_cpus))
+            .with("MemUsage", memory)
+            .with("MemPerc", percent(usage.memory_bytes, memory_bytes))
+            .with("Tasks", tasks);
+        with_io_columns(&usage, row)
+    };
+    let mut nodes: Vec<_> = response.nodes.iter().collect();
+    nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+    nodes.into_iter().map(row).collect()
+}
+
+fn service_rows(response: &UsageResponse) -> Vec<Row> {
+    let mut services: BTreeMap<&str, (usize, UsageValues)> = BTreeMap::new();
+    for task in &response.tasks {
+        let (count, sum) = services.entry(&task.service).or_default();
+        *count += 1;
+        *sum = saturating_add(*sum, &latest(&task.usage));
+    }
+    let mut services: Vec<_> = services.into_iter().collect();
+    services.sort_by_key(|(_, (_, usage))| std::cmp::Reverse(usage.nano_cpus));
+    let row = |(name, (count, usage)): (&str, (usize, UsageValues))| {
+        let known = response.services.iter().flatten().find(|it| it.name == name);
+        let rate = known.map_or(0.0, |it| it.requests_per_second);
+        let row = Row::default()
+            .with("Name", name)
+            .with("Tasks", count)
+            .with("Requests", format!("{rate:.1}"))
             .with("CPUPerc", percent(usage.nano_cpus, 1_000_000_000))
-            .with("MemUsage", format!("{} / {}", bytes(usage.memory_bytes), bytes(limit)))
-            .with("MemPerc", percent(usage.memory_bytes, limit))
-            .with("PIDs", usage.pids);
-        usage.with_io_columns(row)
-    }
+            .with("MemUsage", bytes(usage.memory_bytes));
+        with_io_columns(&usage, row)
+    };
+    services.into_iter().map(row).collect()
+}
 
-    fn node_rows(&self) -> Vec<Row> {
-        let row = |node: &NodeRow| {
-            let usage = node.usage.last().copied().unwrap_or_default();
-            let tasks = self.tasks.iter().filter(|task| task.node == node.hostname).count();
-            let memory = format!("{} / {}", bytes(usage.memory_bytes), bytes(node.memory_bytes));
-            let row = Row::default()
-                .with("Name", node.hostname.as_str())
-                .with("CPUs", node.nano_cpus / 1_000_000_000)
-                .with("CPUPerc", percent(usage.nano_cpus.min(node.nano_cpus), node.nano_cpus))
-                .with("MemUsage", memory)
-                .with("MemPerc", percent(usage.memory_bytes, node.memory_bytes))
-                .with("Tasks", tasks);
-            usage.with_io_columns(row)
-        };
-        let mut nodes: Vec<_> = self.nodes.iter().collect();
-        nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
-        nodes.into_iter().map(row).collect()
+/// Renders the display of `top`: nodes, services, and the busiest tasks.
+fn render(response: &UsageResponse) -> anyhow::Result<String> {
+    let mut text = NODES.text(None, node_rows(response))?;
+    if !response.tasks.is_empty() {
+        let mut tasks: Vec<_> = response.tasks.iter().collect();
+        let cpu = |task: &TaskReadings| task.usage.last().map(|it| it.values.nano_cpus);
+        tasks.sort_by_key(|task| std::cmp::Reverse(cpu(task)));
+        tasks.truncate(TOP_TASK_COUNT);
+        let rows = tasks.into_iter().map(|task| task_row(response, task, IdWidth::Short)).collect();
+        text = [text, SERVICES.text(None, service_rows(response))?, TASKS.text(None, rows)?]
+            .join("\n");
     }
-
-    fn service_rows(&self) -> Vec<Row> {
-        let mut services: BTreeMap<&str, (usize, UsageRow)> = BTreeMap::new();
-        for task in &self.tasks {
-            let (count, sum) = services.entry(&task.service).or_default();
-            *count += 1;
-            *sum = sum.saturating_add(&task.usage.last().copied().unwrap_or_default());
-        }
-        let mut services: Vec<_> = services.into_iter().collect();
-        services.sort_by_key(|(_, (_, usage))| std::cmp::Reverse(usage.nano_cpus));
-        let row = |(name, (count, usage)): (&str, (usize, UsageRow))| {
-            let known = self.services.iter().find(|it| it.name == name);
-            let rate = known.map_or(0.0, |it| it.requests_per_second);
-            let row = Row::default()
-                .with("Name", name)
-                .with("Tasks", count)
-                .with("Requests", format!("{rate:.1}"))
-                .with("CPUPerc", percent(usage.nano_cpus, 1_000_000_000))
-                .with("MemUsage", bytes(usage.memory_bytes));
-            usage.with_io_columns(row)
-        };
-        services.into_iter().map(row).collect()
+    if !response.silent.is_empty() {
+        text.push_str(&format!("\nno response from: {}\n", response.silent.join(", ")));
     }
-
-    /// Renders the display of `top`: nodes, services, and the busiest tasks.
-    fn render(&self) -> anyhow::Result<String> {
-        let mut text = NODES.text(None, self.node_rows())?;
-        if !self.tasks.is_empty() {
-            let mut tasks: Vec<_> = self.tasks.iter().collect();
-            let cpu = |task: &TaskRow| task.usage.last().map(|usage| usage.nano_cpus);
-            tasks.sort_by_key(|task| std::cmp::Reverse(cpu(task)));
-            tasks.truncate(TOP_TASK_COUNT);
-            let rows = tasks.into_iter().map(|task| self.task_row(task, IdWidth::Short)).collect();
-            text = [text, SERVICES.text(None, self.service_rows())?, TASKS.text(None, rows)?]
-                .join("\n");
-        }
-        if !self.silent.is_empty() {
-            text.push_str(&format!("\nno response from: {}\n", self.silent.join(", ")));
-        }
-        Ok(text)
-    }
+    Ok(text)
 }
 
 impl TopArgs {
@@ -313,7 +258,7 @@ impl TopArgs {
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let pace = if self.no_stream { RefreshMode::Once } else { RefreshMode::Live };
         loop {
-            let frame = UsageResponse::fetch(shell, None).await?.render()?;
+            let frame = render(&shell.client.usage(None).await?)?;
             if !show(shell, &frame, pace).await? {
                 return Ok(());
             }
@@ -333,10 +278,10 @@ impl StatsArgs {
                 some => some.iter().map(|name| Some(name.as_str())).collect(),
             };
             for name in names {
-                let mut reply = UsageResponse::fetch(shell, name).await?;
+                let mut reply = shell.client.usage(name).await?;
                 reply.tasks.sort_by(|a, b| a.name.cmp(&b.name));
                 shown.extend(reply.tasks.iter().map(|task| task.service.clone()));
-                rows.extend(reply.tasks.iter().map(|task| reply.task_row(task, ids)));
+                rows.extend(reply.tasks.iter().map(|task| task_row(&reply, task, ids)));
             }
             let mut frame = TASKS.text(self.format.as_deref(), rows)?;
             if self.format.is_none() {
@@ -381,24 +326,37 @@ mod tests {
 
     #[test]
     fn top_shows_nodes_services_and_the_busiest_tasks() {
-        let task = |name: &str, cpu: u64| {
+        let readings = |values| [UsageReading { at: "2026-01-31T12:00:00Z".to_owned(), values }];
+        let host = UsageValues {
+            nano_cpus: 1_000_000_000,
+            memory_bytes: 1 << 28,
+            ..UsageValues::default()
+        };
+        let task = |name: &str, nano_cpus: u64| {
+            let values = UsageValues {
+                nano_cpus,
+                memory_bytes: 1 << 20,
+                received_bytes: 1500,
+                pids: 2,
+                ..UsageValues::default()
+            };
             serde_json::json!({
                 "ID": "k4x0wazur26nfs8sm441cyzbz", "Name": name, "Service": "web", "Node": "host-1",
-                "ContainerID": "c0ffee", "LimitMemoryBytes": 0,
-                "Usage": [{"NanoCPUs": cpu, "MemoryBytes": 1 << 20, "ReceivedBytes": 1500, "PIDs": 2}],
+                "ContainerID": "c0ffee", "LimitNanoCPUs": 0, "LimitMemoryBytes": 0,
+                "Usage": readings(values),
             })
         };
         let reply: UsageResponse = serde_json::from_value(serde_json::json!({
             "Nodes": [{
                 "Hostname": "host-1", "NanoCPUs": 4_000_000_000_u64, "MemoryBytes": 1 << 30,
-                "Usage": [{"NanoCPUs": 1_000_000_000, "MemoryBytes": 1 << 28}],
+                "ID": "n1", "Usage": readings(host),
             }],
             "Tasks": [task("web.1", 5_000_000), task("web.2", 1_250_000_000)],
             "Services": [{"Name": "web", "RequestsPerSecond": 12.34}],
             "Silent": ["host-2"],
         }))
         .unwrap();
-        let frame = reply.render().unwrap();
+        let frame = render(&reply).unwrap();
         let lines: Vec<_> = frame
             .lines()
             .map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "))

@@ -29,6 +29,7 @@ pub(crate) mod auth;
 mod calls;
 pub(crate) mod connection;
 pub(crate) mod context;
+pub(crate) mod engine_api;
 mod error;
 pub(crate) mod extensions;
 pub(crate) mod filters;
@@ -158,6 +159,21 @@ impl ApiPath {
         self.path.push('=');
         self.path.push_str(&url::escape(value));
         self
+    }
+
+    /// Appends a query parameter, if it has a value.
+    #[must_use]
+    pub(crate) fn optional_query(self, key: &str, value: Option<&str>) -> Self {
+        match value {
+            Some(value) => self.query(key, value),
+            None => self,
+        }
+    }
+
+    /// Appends a query parameter, if `is_set` is true.
+    #[must_use]
+    pub(crate) fn flag(self, key: &str, value: &str, is_set: bool) -> Self {
+        self.optional_query(key, is_set.then_some(value))
     }
 
     /// Adds filters, if there are any.

@@ -332,6 +332,8 @@ pub(crate) struct TaskSpec {
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct TaskContainer {
     pub(crate) image: String,
+    #[serde(rename = "TTY")]
+    pub(crate) tty: bool,
 }
 
 /// The state of a task.

@@ -79,7 +79,7 @@ pub(in crate::api) fn service() -> Value {
 }
 
 pub(in crate::api) fn map() -> Value {
-    map::snapshot(&View::new(state().0))
+    json!(map::snapshot(&View::new(state().0)))
 }
 
 pub(in crate::api) fn usage() -> Value {
@@ -93,7 +93,7 @@ pub(in crate::api) fn usage() -> Value {
         tasks: [(task.id, used)].into(),
         ..NodeUsage::default()
     };
-    usages::usage_json(&state, &UsageQuery::default(), &[reading])
+    json!(usages::usage_response(&state, &UsageQuery::default(), &[reading]))
 }
 
 pub(in crate::api) fn registration() -> Value {

@@ -40,7 +40,7 @@ pub(super) async fn metrics(
     };
     let is_idle = query.tasks.is_empty();
     let readings = if is_idle { Vec::new() } else { ctx.deps.usage.usage(&query).await };
-    Ok(read.json(&usage::usage_json(&read.view, &query, &readings)))
+    Ok(read.json(&usage::usage_response(&read.view, &query, &readings)))
 }
 
 /// Returns an empty success response.

@@ -2,8 +2,7 @@
 //! more tasks than the cluster has capacity for.
 
 use crate::cli::tasks::without_digest;
-use crate::client::reply::ApiService;
-use crate::client::{ApiPath, Client};
+use crate::client::Client;
 
 /// A replica count looks like a typo if it exceeds this number and is at least `SUSPICIOUS_SCALE_FACTOR` times the
 /// current count.
@@ -19,11 +18,10 @@ pub(super) async fn on_scale(
     name: &str,
     wanted: u64,
 ) -> anyhow::Result<Option<String>> {
-    let service: ApiService = client.get(&ApiPath::new(["services", name])).await?;
+    let service = client.inspect_service(name).await?;
     let now = service.spec.mode.slots().unwrap_or(wanted);
     // Daemons that predate state format 4 do not report the available capacity.
-    let room = ApiPath::new(["x", "v1", "services", name, "room"]);
-    let room = client.get::<serde_json::Value>(&room).await.ok().and_then(|it| it["Room"].as_u64());
+    let room = client.service_capacity(name).await.ok().map(|capacity| capacity.room);
     Ok(scale_prompt(&service.spec.name, now, wanted, room))
 }
 
@@ -50,7 +48,7 @@ fn scale_prompt(name: &str, now: u64, wanted: u64, room: Option<u64>) -> Option<
 /// # Errors
 /// Fails if the service does not exist or the daemon is unreachable.
 pub(super) async fn on_rollback(client: &Client, name: &str) -> anyhow::Result<Option<String>> {
-    let service: ApiService = client.get(&ApiPath::new(["services", name])).await?;
+    let service = client.inspect_service(name).await?;
     let name = &service.spec.name;
     let image = |spec: &crate::domain::ServiceSpec| {
         without_digest(&spec.task_template.container_spec.image).to_owned()

@@ -12,8 +12,10 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
 use super::page::Body;
+use crate::api_types::map::MapUpdate;
 use crate::cli::os::{self, Moment};
-use crate::client::{ApiPath, Client, ResponseStream};
+use crate::client::extensions::map::MapOptions;
+use crate::client::{Client, ResponseStream};
 
 /// The poll interval for resource usage and for the connections between services. It equals the agents' own sampling
 /// interval.
@@ -98,8 +100,8 @@ impl EventStream {
     /// Polls the cluster status, and reopens the map stream if it has ended.
     async fn poll_status(&mut self) {
         self.last_polled[0] = Some(Moment::now());
-        let status = ApiPath::new(["x", "v1", "status"]);
-        let error = match os::timeout(REQUEST_TIMEOUT, self.client.get_raw(&status)).await {
+
+        let error = match os::timeout(REQUEST_TIMEOUT, self.client.status_raw()).await {
             Some(Ok(status)) => {
                 self.queued_events.push_back(event("status", &status));
                 return self.open().await;
@@ -116,25 +118,24 @@ impl EventStream {
             return;
         }
         // A stale read lets a manager without a quorum serve its last known state.
-        let mut route = ApiPath::new(["x", "v1", "map"]).query("stale", "true");
-        if let Some(last_revision) = &self.last_revision {
-            route = route.query("since", last_revision);
-        }
+        let options = MapOptions { allow_stale: true, since: self.last_revision.as_deref() };
         // An error is ignored here, because the status event reports its cause.
-        self.map =
-            os::timeout(REQUEST_TIMEOUT, self.client.stream(&route)).await.and_then(Result::ok);
+        self.map = os::timeout(REQUEST_TIMEOUT, self.client.stream_map(options))
+            .await
+            .and_then(Result::ok);
     }
 
     /// Polls the resource usage, links and routes. A failed request is ignored, since the next poll may succeed.
     async fn poll_usage(&mut self) {
         self.last_polled[1] = Some(Moment::now());
-        let usage = ApiPath::new(["x", "v1", "usage"]);
-        let links = usage.clone().join(["links"]);
-        let routes = ApiPath::new(["x", "v1", "routes"]);
-        for (name, route) in [("usage", usage), ("links", links), ("routes", routes)] {
-            if let Some(Ok(response)) =
-                os::timeout(REQUEST_TIMEOUT, self.client.get_raw(&route)).await
-            {
+        let client = &self.client;
+        let responses = [
+            ("usage", os::timeout(REQUEST_TIMEOUT, client.usage_raw()).await),
+            ("links", os::timeout(REQUEST_TIMEOUT, client.usage_links_raw()).await),
+            ("routes", os::timeout(REQUEST_TIMEOUT, client.list_routes_raw()).await),
+        ];
+        for (name, response) in responses {
+            if let Some(Ok(response)) = response {
                 self.queued_events.push_back(event(name, &response));
             }
         }
@@ -152,13 +153,10 @@ async fn read(map: &mut Option<ResponseStream>) -> Option<Bytes> {
 /// Returns a line's revision and the event's `id:` field, which the browser sends back when it reconnects. Both are empty
 /// if the line has no revision.
 fn revision(line: &[u8]) -> (Option<String>, Vec<u8>) {
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct RevisionField {
-        revision: u64,
-    }
-    let Ok(head) = serde_json::from_slice::<RevisionField>(line) else { return (None, Vec::new()) };
-    (Some(head.revision.to_string()), format!("id: {}\n", head.revision).into_bytes())
+    let Ok(MapUpdate { revision: Some(revision), .. }) = serde_json::from_slice(line) else {
+        return (None, Vec::new());
+    };
+    (Some(revision.to_string()), format!("id: {revision}\n").into_bytes())
 }
 
 fn event(name: &str, line: &[u8]) -> Bytes {

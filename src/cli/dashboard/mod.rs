@@ -15,9 +15,9 @@ use clap::Args;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
+use crate::api_types::status::StatusResponse;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
 use page::DashboardHandler;
 
 /// `swarm dashboard`.
@@ -36,12 +36,12 @@ pub(crate) struct DashboardArgs {
 impl DashboardArgs {
     /// Serves the page until the user stops the command.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let status: serde_json::Value =
-            shell.client.get(&ApiPath::new(["x", "v1", "status"])).await?;
-        if status["Cluster"].is_null() {
+        let status: StatusResponse = serde_json::from_slice(&shell.client.status_raw().await?)
+            .context("cannot parse the daemon's status")?;
+        if status.cluster.is_none() {
             // This request fails with the reason why there is nothing to show: the node is not a manager, or is not part
             // of a swarm.
-            let _known: serde_json::Value = shell.client.get(&ApiPath::new(["swarm"])).await?;
+            shell.client.inspect_swarm().await?;
         }
         let addr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), self.port);
         let listener = match TcpListener::bind(addr).await {

@@ -9,8 +9,9 @@ use super::{change, resolve};
 use crate::cli::os::{self, Moment};
 use crate::cli::shell::Shell;
 use crate::cli::swarm::admin::{JoinRole, print_join_command};
+use crate::client::Client;
+use crate::client::filters::FilterArgs;
 use crate::client::reply;
-use crate::client::{ApiPath, Client};
 use crate::domain::node::Role;
 
 /// Promotes nodes to managers.
@@ -29,15 +30,15 @@ pub(super) async fn demote(shell: &mut Shell, names: &[String]) -> anyhow::Resul
 /// # Errors
 /// Fails, before anything is changed, if no manager would remain.
 async fn demotion_order(client: &Client, names: &[String]) -> anyhow::Result<Vec<String>> {
-    let info: reply::SystemInfo = client.get(&ApiPath::new(["info"])).await?;
-    let nodes: Vec<reply::ApiNode> = client.get(&ApiPath::new(["nodes"])).await?;
+    let info = client.system_info().await?;
+    let nodes = client.list_nodes(&FilterArgs::default()).await?;
     let is_manager = |node: &&reply::ApiNode| node.spec.role == Role::Manager;
     let mut left: BTreeSet<String> =
         nodes.iter().filter(is_manager).map(|node| node.id.clone()).collect();
     let (mut others, mut own) = (Vec::new(), Vec::new());
     for name in names {
         let id = resolve(client, name).await?;
-        let node: reply::ApiNode = client.get(&ApiPath::new(["nodes", &id])).await?;
+        let node = client.inspect_node(&id).await?;
         left.remove(&node.id);
         let group = if node.id == info.swarm.node_id { &mut own } else { &mut others };
         group.push(name.clone());
@@ -88,7 +89,7 @@ const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(300);
 pub(super) async fn replace(shell: &mut Shell, name: &str) -> anyhow::Result<()> {
     let me = resolve(&shell.client, "self").await?;
     let id = resolve(&shell.client, name).await?;
-    let node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", &id])).await?;
+    let node = shell.client.inspect_node(&id).await?;
     let id = node.id.clone();
     if id == me {
         bail!("node {name} is the current node: run the command on another manager");
@@ -100,8 +101,7 @@ pub(super) async fn replace(shell: &mut Shell, name: &str) -> anyhow::Result<()>
     change_role(shell, std::slice::from_ref(&id), Role::Worker).await?;
     let since = Moment::now();
     loop {
-        let route = ApiPath::new(["nodes", &id]).query("force", "1");
-        match shell.client.delete(&route).await {
+        match shell.client.remove_node(&id, true).await {
             Ok(()) => break,
             // The demoted node is still a member of the managers' Raft group.
             Err(error)

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
-use crate::client::reply;
+use crate::client::engine_api::payloads::SecretOrConfigKind;
+use crate::client::filters::FilterArgs;
 use crate::domain::Timestamp;
 use crate::domain::certificate::{BY_ACME, CERTIFICATE, check_pem};
 use crate::domain::text::base64;
@@ -68,7 +68,8 @@ impl RouteImportArgs {
         let bytes =
             os::read_input(file, MAX_FILE_BYTES).with_context(|| format!("cannot read {file}"))?;
         let found = parse_acme_json(&bytes).with_context(|| format!("cannot import {file}"))?;
-        let secrets: Vec<reply::ApiPayload> = shell.client.get(&ApiPath::new(["secrets"])).await?;
+        let secrets =
+            shell.client.list_payloads(SecretOrConfigKind::Secret, &FilterArgs::default()).await?;
         let known: BTreeSet<_> = secrets.into_iter().map(|secret| secret.spec.name).collect();
         let now = os::now();
         for certificate in found {
@@ -89,9 +90,7 @@ impl RouteImportArgs {
                 "Labels": { CERTIFICATE: BY_ACME },
                 "Data": base64::encode(&pem),
             });
-            let route = ApiPath::new(["secrets", "create"]);
-            let created =
-                shell.client.post_for::<_, reply::CreateResponse>(&route, &body, None).await;
+            let created = shell.client.create_payload(SecretOrConfigKind::Secret, &body).await;
             created.with_context(|| format!("cannot store the certificate for {hosts}"))?;
             shell.out.line(format_args!("{hosts}: valid until {day}"))?;
         }

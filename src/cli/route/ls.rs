@@ -1,11 +1,10 @@
 //! `swarm route ls`: lists the reverse proxy's routes with their traffic and certificates.
 
 use clap::Args;
-use serde::Deserialize;
 
+use crate::api_types::routes::{ListedRoute, RequestMetrics, RouteCertificate, RouteMember};
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{ListArgs, Row, TableLayout};
-use crate::client::ApiPath;
 
 const ROUTES: TableLayout = TableLayout {
     template: "{{.Address}}\t{{.Service}}\t{{.Tasks}}\t{{.Requests}}\t{{.Errors}}\t{{.Latency}}\t{{.Certificate}}",
@@ -34,60 +33,9 @@ pub(crate) struct ListRoutesArgs {
     list: ListArgs,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ApiRoutes {
-    routes: Vec<ApiRoute>,
-    notes: Vec<ApiRouteNote>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ApiRoute {
-    name: String,
-    addresses: Vec<String>,
-    services: Vec<ApiRouteMember>,
-    certificate: Option<ApiRouteCertificate>,
-    unanswered: ApiRouteTraffic,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ApiRouteMember {
-    name: String,
-    tasks: u64,
-    share: Option<u32>,
-    last_minute: ApiRouteTraffic,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ApiRouteCertificate {
-    until: Option<String>,
-    state: String,
-    error: String,
-    next_try: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ApiRouteTraffic {
-    requests: u64,
-    statuses: [u64; 5],
-    mean_microseconds: u64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ApiRouteNote {
-    service: String,
-    label: String,
-    text: String,
-}
-
 impl ListRoutesArgs {
     pub(super) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let found: ApiRoutes = shell.client.get(&ApiPath::new(["x", "v1", "routes"])).await?;
+        let found = shell.client.list_routes().await?;
         if self.list.quiet {
             for route in &found.routes {
                 shell.out.line(&route.name)?;
@@ -109,18 +57,17 @@ impl ListRoutesArgs {
 }
 
 /// Returns one row for each backend service of a route.
-fn rows(route: &ApiRoute) -> impl Iterator<Item = Row> {
+fn rows(route: &ListedRoute) -> impl Iterator<Item = Row> {
     // Requests that no task responded to are attributed to the first service.
     let lost =
-        std::iter::once(route.unanswered).chain(std::iter::repeat(ApiRouteTraffic::default()));
+        std::iter::once(route.unanswered).chain(std::iter::repeat(RequestMetrics::default()));
     route.services.iter().zip(lost).map(|(member, lost)| row(route, member, lost))
 }
 
 /// Formats the last minute's traffic on the routes of the given services. The text is empty if they have no routes.
 pub(crate) async fn traffic(shell: &Shell, services: &[String]) -> anyhow::Result<String> {
     // An account that is limited to single stacks may not list routes, so an error is ignored.
-    let asked = shell.client.get(&ApiPath::new(["x", "v1", "routes"])).await;
-    let found: ApiRoutes = asked.unwrap_or_default();
+    let found = shell.client.list_routes().await.unwrap_or_default();
     let mut shown = Vec::new();
     for route in &found.routes {
         let members = rows(route).zip(&route.services);
@@ -129,7 +76,7 @@ pub(crate) async fn traffic(shell: &Shell, services: &[String]) -> anyhow::Resul
     if shown.is_empty() { Ok(String::new()) } else { TRAFFIC.text(None, shown) }
 }
 
-fn row(route: &ApiRoute, member: &ApiRouteMember, lost: ApiRouteTraffic) -> Row {
+fn row(route: &ListedRoute, member: &RouteMember, lost: RequestMetrics) -> Row {
     let traffic = &member.last_minute;
     let share = member.share.map(|share| format!(" ({share}%)")).unwrap_or_default();
     let latency = match traffic.requests {
@@ -152,7 +99,7 @@ fn row(route: &ApiRoute, member: &ApiRouteMember, lost: ApiRouteTraffic) -> Row 
 }
 
 /// Formats the state of a certificate for the table.
-fn certificate(it: &ApiRouteCertificate) -> String {
+fn certificate(it: &RouteCertificate) -> String {
     match (&it.until, it.state.as_str()) {
         (Some(until), _) => format!("until {}", until.get(..10).unwrap_or(until)),
         (None, "ordering") => "ordering".to_owned(),
@@ -161,7 +108,7 @@ fn certificate(it: &ApiRouteCertificate) -> String {
 }
 
 /// Returns the reason why a certificate could not be issued or renewed, if there is one.
-fn certificate_error(it: &ApiRouteCertificate) -> Option<String> {
+fn certificate_error(it: &RouteCertificate) -> Option<String> {
     let again = it.next_try.as_ref().and_then(|at| at.get(..16));
     let again = again.map(|at| format!("; next attempt at {at} UTC")).unwrap_or_default();
     let what = if it.until.is_some() { "certificate renewal failed" } else { "no certificate" };

@@ -6,8 +6,9 @@ use clap::Args;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::cli::text::units;
-use crate::cli::usage::UsageResponse;
-use crate::client::ApiPath;
+use crate::cli::usage::total_usage;
+use crate::client::extensions::services::ReplicasAfterAutoscaling;
+use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::Nanos;
 use crate::domain::service::autoscale::{
@@ -109,14 +110,15 @@ impl AutoscaleArgs {
             }
             return self.list(shell).await;
         };
-        let service: reply::ApiService =
-            shell.client.get(&ApiPath::new(["services", name])).await?;
-        let route = ApiPath::new(["x", "v1", "services", &service.id, "autoscale"]);
+        let service = shell.client.inspect_service(name).await?;
         if self.off {
             if service.autoscale.is_none() {
                 bail!("autoscaling is not enabled for {name}");
             }
-            shell.client.delete(&route).await?;
+            shell
+                .client
+                .disable_autoscaling(&service.id, ReplicasAfterAutoscaling::Current)
+                .await?;
             let replicas = service.spec.replicas().unwrap_or_default();
             shell.out.line(format_args!("{name} stays at {replicas} replicas"))?;
             return Ok(());
@@ -135,7 +137,7 @@ impl AutoscaleArgs {
             bail!(UsageError(wrong));
         }
         if !self.dry_run {
-            shell.client.post(&route, &policy).await?;
+            shell.client.enable_autoscaling(&service.id, &policy).await?;
         }
         let verdict = evaluate_policy(shell, &service, &policy).await?;
         shell.out.line(self.summary(&service, &policy, &verdict))?;
@@ -196,8 +198,7 @@ impl AutoscaleArgs {
     }
 
     async fn list(&self, shell: &mut Shell) -> anyhow::Result<()> {
-        let mut services: Vec<reply::ApiService> =
-            shell.client.get(&ApiPath::new(["services"])).await?;
+        let mut services = shell.client.list_services(&FilterArgs::default()).await?;
         services.retain(|service| service.autoscale.is_some());
         services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
         self.print(shell, &services).await
@@ -219,7 +220,7 @@ async fn evaluate_policy(
     service: &reply::ApiService,
     policy: &Policy,
 ) -> anyhow::Result<ScaleRecommendation> {
-    let load = UsageResponse::fetch(shell, Some(&service.id)).await?.load();
+    let load = total_usage(&shell.client.usage(Some(&service.id)).await?);
     let policy = policy.at(crate::cli::os::now());
     Ok(policy.recommend(&service.spec, service.spec.replicas().unwrap_or_default(), &load))
 }

@@ -5,10 +5,10 @@ use anyhow::bail;
 
 use super::follow::{self, FollowFlags};
 use crate::cli::shell::Shell;
+use crate::client::engine_api::services::ServiceUpdateOptions;
 use crate::client::follow::AwaitedChange;
+use crate::client::is_not_found;
 use crate::client::reply::ApiService;
-use crate::client::reply::{CreateResponse, UpdateResponse};
-use crate::client::{ApiPath, is_not_found};
 use crate::domain::ServiceSpec;
 use crate::domain::route::canary::{CANARY, Canary, percent};
 use crate::domain::route::{ROUTE, has_routing_labels};
@@ -48,8 +48,7 @@ pub(super) async fn find(
     shell: &Shell,
     service: &ServiceSpec,
 ) -> anyhow::Result<Option<ApiService>> {
-    let route = ApiPath::new(["services", &canary_name(service)]);
-    match shell.client.get::<ApiService>(&route).await {
+    match shell.client.inspect_service(&canary_name(service)).await {
         Ok(canary) if canary.spec.labels.contains_key(CANARY) => Ok(Some(canary)),
         Ok(canary) => bail!(
             "service {} already exists and is not a canary: rename it first",
@@ -116,12 +115,7 @@ pub(super) async fn run(
                     update(shell, &canary, &spec, auth.as_deref()).await?;
                     canary.id
                 }
-                None => {
-                    let route = ApiPath::new(["services", "create"]);
-                    let created: CreateResponse =
-                        shell.client.post_for(&route, &spec, auth.as_deref()).await?;
-                    created.id
-                }
+                None => shell.client.create_service(&spec, auth.as_deref()).await?.id,
             };
             shell.out.line(&spec.name)?;
             follow::wait_for_convergence(shell, &id, follow, AwaitedChange::Update).await
@@ -153,12 +147,8 @@ async fn update(
     spec: &ServiceSpec,
     auth: Option<&str>,
 ) -> anyhow::Result<()> {
-    let route = ApiPath::new(["services", &service.id, "update"]);
-    let mut route = route.query("version", &service.version.index.to_string());
-    if auth.is_none() {
-        route = route.query("registryAuthFrom", "spec");
-    }
-    let updated: UpdateResponse = shell.client.post_for(&route, spec, auth).await?;
+    let options = ServiceUpdateOptions { rollback: false, registry_auth: auth };
+    let updated = shell.client.update_service(service, spec, options).await?;
     for warning in updated.warnings.iter().flatten() {
         shell.out.warn(warning)?;
     }
@@ -167,7 +157,7 @@ async fn update(
 
 async fn remove(shell: &Shell, canary: Option<ApiService>) -> anyhow::Result<()> {
     match canary {
-        Some(canary) => shell.client.delete(&ApiPath::new(["services", &canary.id])).await,
+        Some(canary) => shell.client.remove_service(&canary.id).await,
         None => Ok(()),
     }
 }

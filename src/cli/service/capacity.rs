@@ -5,11 +5,10 @@ use std::io::IsTerminal;
 
 use anyhow::bail;
 use clap::Args;
-use serde::Deserialize;
 
+use crate::api_types::services::CapacityResponse;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
 
 /// Replica counts up to this number never need confirmation.
 const MAX_UNCONFIRMED_REPLICAS: u64 = 20;
@@ -22,22 +21,12 @@ pub(crate) struct CapacityFlags {
     yes: bool,
 }
 
-/// The response to `GET /x/v1/services/NAME/room`.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct CapacityResponse {
-    running: u64,
-    room: u64,
-}
-
-impl CapacityResponse {
-    /// Describes by how much `count` exceeds the capacity, or returns `None` if all tasks fit.
-    fn excess(self, name: &str, count: u64) -> Option<String> {
-        let Self { running, room } = self;
-        (count > room.max(running)).then(|| {
-            format!("{name}: the cluster has capacity for {room} tasks, but {count} are requested")
-        })
-    }
+/// Describes by how much `count` exceeds the capacity, or returns `None` if all tasks fit.
+fn excess(capacity: CapacityResponse, name: &str, count: u64) -> Option<String> {
+    let CapacityResponse { running, room } = capacity;
+    (count > room.max(running)).then(|| {
+        format!("{name}: the cluster has capacity for {room} tasks, but {count} are requested")
+    })
 }
 
 impl CapacityFlags {
@@ -55,10 +44,9 @@ impl CapacityFlags {
         if count <= MAX_UNCONFIRMED_REPLICAS {
             return Ok(None);
         }
-        let route = ApiPath::new(["x", "v1", "services", name, "room"]);
         // Errors are ignored: older daemons lack this route, and a missing service is reported later.
-        let Ok(room) = shell.client.get::<CapacityResponse>(&route).await else { return Ok(None) };
-        let Some(excess) = room.excess(name, count).filter(|_| !self.yes) else { return Ok(None) };
+        let Ok(room) = shell.client.service_capacity(name).await else { return Ok(None) };
+        let Some(excess) = excess(room, name, count).filter(|_| !self.yes) else { return Ok(None) };
         if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
             return Ok(Some(format!("{excess}: the remaining tasks stay pending")));
         }
@@ -77,9 +65,9 @@ mod tests {
     #[test]
     fn only_counts_beyond_capacity_need_confirmation() {
         let room = CapacityResponse { running: 3, room: 3_000 };
-        assert_eq!(room.excess("web", 3_000), None);
-        let text = room.excess("web", 99_999).unwrap();
+        assert_eq!(excess(room, "web", 3_000), None);
+        let text = excess(room, "web", 99_999).unwrap();
         assert_eq!(text, "web: the cluster has capacity for 3000 tasks, but 99999 are requested");
-        assert_eq!(CapacityResponse { running: 3, room: 2 }.excess("web", 3), None, "they run");
+        assert_eq!(excess(CapacityResponse { running: 3, room: 2 }, "web", 3), None, "they run");
     }
 }

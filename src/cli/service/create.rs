@@ -8,10 +8,10 @@ use super::follow::{self, FollowFlags};
 use super::references;
 use super::route::RouteFlags;
 use crate::cli::shell::Shell;
+use crate::client::Client;
 use crate::client::follow::AwaitedChange;
 use crate::client::image::{self, tagged};
 use crate::client::reply;
-use crate::client::{ApiPath, Client};
 use crate::domain::ServiceSpec;
 use crate::domain::container::resources::GenericResource;
 use crate::domain::container::{DnsConfig, HostDevice, Mount, Ulimit};
@@ -223,8 +223,7 @@ async fn create(
     follow: &FollowFlags,
 ) -> anyhow::Result<reply::CreateResponse> {
     let auth = follow.registry_auth(spec).await?;
-    let route = ApiPath::new(["services", "create"]);
-    client.post_for(&route, spec, auth.as_deref()).await
+    client.create_service(spec, auth.as_deref()).await
 }
 
 /// Fails if two secret or config references have the same target.

@@ -1,11 +1,10 @@
 //! `swarm service explain`: shows on which nodes a service's tasks run or could run, and why other nodes are unsuitable.
 
 use clap::Args;
-use serde::Deserialize;
 
+use crate::api_types::services::{ExplainResponse, PendingTaskRow};
 use crate::cli::shell::Shell;
 use crate::cli::text::table::align;
-use crate::client::ApiPath;
 
 /// The arguments of `swarm service explain`.
 #[derive(Args, Clone, Debug)]
@@ -14,65 +13,36 @@ pub(crate) struct ExplainArgs {
     service: String,
 }
 
-/// The response to `GET /x/v1/services/NAME/explain`.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct ExplainResponse {
-    waiting: Vec<PendingTaskRow>,
-    nodes: Vec<NodeRow>,
-    ways: Vec<String>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct PendingTaskRow {
-    task: String,
-    reason: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-struct NodeRow {
-    node: String,
-    tasks: Vec<String>,
-    room: u64,
-    reasons: Vec<String>,
-    data: Vec<String>,
-}
-
 impl ExplainArgs {
     pub(super) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let route = ApiPath::new(["x", "v1", "services", &self.service, "explain"]);
-        let response: ExplainResponse = shell.client.get(&route).await?;
-        shell.out.text(response.text())?;
+        let response = shell.client.explain_service(&self.service).await?;
+        shell.out.text(render(&response))?;
         Ok(())
     }
 }
 
-impl ExplainResponse {
-    fn text(&self) -> String {
-        let mut table = "NODE\tRUNS\tROOM FOR\tWHY\n".to_owned();
-        for row in &self.nodes {
-            let data = row.data.join(", ");
-            let data = (!data.is_empty()).then(|| format!("has the data of {data}"));
-            let why: Vec<String> = data.into_iter().chain(row.reasons.iter().cloned()).collect();
-            let (runs, why) = (row.tasks.join(", "), why.join("; "));
-            table.push_str(&format!("{}\t{runs}\t{} more\t{why}\n", row.node, row.room));
-        }
-        let mut text = align(&table);
-        if !self.waiting.is_empty() {
-            text.push('\n');
-        }
-        for PendingTaskRow { task, reason } in &self.waiting {
-            text.push_str(&format!("{task} is pending: {reason}\n"));
-        }
-        let is_full = self.nodes.iter().all(|row| row.room == 0);
-        if (is_full || !self.waiting.is_empty()) && !self.ways.is_empty() {
-            text.push_str("\nSuggestions:\n");
-            self.ways.iter().for_each(|way| text.push_str(&format!("  {way}\n")));
-        }
-        text
+fn render(response: &ExplainResponse) -> String {
+    let mut table = "NODE\tRUNS\tROOM FOR\tWHY\n".to_owned();
+    for row in &response.nodes {
+        let data = row.data.join(", ");
+        let data = (!data.is_empty()).then(|| format!("has the data of {data}"));
+        let why: Vec<String> = data.into_iter().chain(row.reasons.iter().cloned()).collect();
+        let (runs, why) = (row.tasks.join(", "), why.join("; "));
+        table.push_str(&format!("{}\t{runs}\t{} more\t{why}\n", row.node, row.room));
     }
+    let mut text = align(&table);
+    if !response.waiting.is_empty() {
+        text.push('\n');
+    }
+    for PendingTaskRow { task, reason } in &response.waiting {
+        text.push_str(&format!("{task} is pending: {reason}\n"));
+    }
+    let is_full = response.nodes.iter().all(|row| row.room == 0);
+    if (is_full || !response.waiting.is_empty()) && !response.ways.is_empty() {
+        text.push_str("\nSuggestions:\n");
+        response.ways.iter().for_each(|way| text.push_str(&format!("  {way}\n")));
+    }
+    text
 }
 
 #[cfg(test)]
@@ -82,9 +52,12 @@ mod tests {
     #[test]
     fn output_lists_reasons_per_node_and_suggestions_only_when_needed() {
         let mut response: ExplainResponse = serde_json::from_value(serde_json::json!({
+            "Service": "web",
+            "Waiting": [],
             "Nodes": [
                 {"Node": "n1", "Tasks": ["web.1"], "Room": 2, "Reasons": [], "Data": ["web.1"]},
-                {"Node": "n2", "Reasons": ["drained", "node.labels.ssd is not true"]},
+                {"Node": "n2", "Tasks": [], "Room": 0, "Data": [],
+                 "Reasons": ["drained", "node.labels.ssd is not true"]},
             ],
             "Ways": ["swarm node update --availability active n2"],
         }))
@@ -92,10 +65,10 @@ mod tests {
         let table = "NODE      RUNS      ROOM FOR   WHY\n\
                      n1        web.1     2 more     has the data of web.1\n\
                      n2                  0 more     drained; node.labels.ssd is not true\n";
-        assert_eq!(response.text(), table);
+        assert_eq!(render(&response), table);
         response.waiting = vec![PendingTaskRow { task: "web.2".into(), reason: "no room".into() }];
         let rest = "\nweb.2 is pending: no room\n\nSuggestions:\n  \
                     swarm node update --availability active n2\n";
-        assert_eq!(response.text(), format!("{table}{rest}"));
+        assert_eq!(render(&response), format!("{table}{rest}"));
     }
 }

@@ -4,7 +4,6 @@
 use clap::Args;
 
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
 
 /// The services and tasks that a command acts on.
 #[derive(Args, Clone, Debug)]
@@ -19,8 +18,7 @@ impl LifecycleArgs {
     pub(super) async fn run(self, shell: &mut Shell, action: &str) -> anyhow::Result<()> {
         let mut failures = Vec::new();
         for name in &self.names {
-            let route = ApiPath::new(["api", "containers", name, action]);
-            match shell.client.post_empty(&route).await {
+            match shell.client.apply_lifecycle_action(name, action).await {
                 Ok(()) => shell.out.line(name)?,
                 Err(error) => failures.push(format!("{name}: {error:#}")),
             }

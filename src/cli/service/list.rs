@@ -9,7 +9,6 @@ use crate::cli::shell::Shell;
 use crate::cli::tasks::{self, PsArgs, without_digest};
 use crate::cli::text::rows::{self, ListArgs, Row, TableLayout};
 use crate::cli::text::units;
-use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::Timestamp;
@@ -50,10 +49,8 @@ const LISTING: TableLayout = TableLayout {
 
 /// Lists services.
 pub(in crate::cli) async fn list(shell: &mut Shell, args: &ListArgs) -> anyhow::Result<()> {
-    let route = ApiPath::new(["services"])
-        .filters(&FilterArgs::parse(&args.filters)?)
-        .query("status", "true");
-    let mut services: Vec<reply::ApiService> = shell.client.get(&route).await?;
+    let filters = FilterArgs::parse(&args.filters)?;
+    let mut services = shell.client.list_services_with_status(&filters).await?;
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     if args.quiet && rows::explicit_format(args.format.as_deref()).is_none() {
         for service in services {
@@ -128,11 +125,10 @@ pub(super) async fn ps(shell: &mut Shell, names: &[String], args: &PsArgs) -> an
     let mut found = Vec::new();
     let mut missing = Vec::new();
     for name in names {
-        match shell.client.get::<reply::ApiService>(&ApiPath::new(["services", name])).await {
+        match shell.client.inspect_service(name).await {
             Ok(service) => {
                 let filters = args.filters(&shell.client).await?.with("service", &service.id);
-                let tasks: Vec<reply::ApiTask> =
-                    shell.client.get(&ApiPath::new(["tasks"]).filters(&filters)).await?;
+                let tasks = shell.client.list_tasks(&filters).await?;
                 found.extend(tasks);
             }
             Err(error) if crate::client::is_not_found(&error) => {
@@ -152,8 +148,7 @@ impl ServiceInspectArgs {
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let mut found = InspectResults::default();
         for name in &self.services {
-            let route = ApiPath::new(["services", name]).query("insertDefaults", "true");
-            found.add(shell.client.get_raw(&route).await)?;
+            found.add(shell.client.inspect_service_raw(name).await)?;
         }
         if !self.pretty {
             found.print(&mut shell.out, self.format.as_deref())?;
@@ -177,7 +172,7 @@ async fn resolve_network_names(
     if networks.is_empty() {
         return Ok(());
     }
-    let known: Vec<reply::ApiNetwork> = shell.client.get(&ApiPath::new(["networks"])).await?;
+    let known = shell.client.list_networks(&FilterArgs::default()).await?;
     for network in networks {
         if let Some(found) = known.iter().find(|known| known.id == network.target) {
             network.target.clone_from(&found.name);

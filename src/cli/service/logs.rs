@@ -13,9 +13,9 @@ use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::cli::tasks::NameCache;
 use crate::cli::text::units;
+use crate::client::engine_api::logs::{LogQuery, LogSourceKind};
 use crate::client::log_frames::{FrameDecoder, LogFrame, TaskLine, Timestamps};
-use crate::client::reply;
-use crate::client::{ApiPath, ResponseStream, combine_failures, is_not_found};
+use crate::client::{ResponseStream, combine_failures, is_not_found};
 use crate::domain::container::auxiliary::LABEL_CONTAINER;
 use crate::values::UsageError;
 
@@ -74,7 +74,7 @@ fn tail(text: &str) -> Result<String, &'static str> {
 
 /// The service or task whose logs are read.
 struct LogSource {
-    kind: &'static str,
+    kind: LogSourceKind,
     id: String,
     terminal: bool,
     replicas: u64,
@@ -104,7 +104,8 @@ impl LogFlags {
         let mut open = Vec::new();
         for target in targets {
             let source = source(shell, target).await?;
-            let stream = shell.client.stream(&self.route(&source)?).await?;
+            let stream =
+                shell.client.stream_logs(source.kind, &source.id, &self.query(&source)?).await?;
             open.push(OpenLogSource { source, stream, frames: FrameDecoder::default() });
         }
         let most = open.iter().map(|it| it.source.replicas).max().unwrap_or(1);
@@ -164,28 +165,18 @@ impl LogFlags {
         }
     }
 
-    fn route(&self, source: &LogSource) -> anyhow::Result<ApiPath> {
-        let mut route = ApiPath::new([source.kind, &source.id, "logs"])
-            .query("stdout", "1")
-            .query("stderr", "1")
-            .query("tail", &self.tail);
+    fn query(&self, source: &LogSource) -> anyhow::Result<LogQuery> {
         if self.raw && self.details {
             bail!(UsageError("--raw and --details cannot be used together".to_owned()));
         }
-        // TTY output is printed unchanged, since it has no separate lines to prefix.
-        if !self.raw && !source.terminal {
-            route = route.query("details", "1");
-        }
-        if self.follow {
-            route = route.query("follow", "1");
-        }
-        if self.timestamps {
-            route = route.query("timestamps", "1");
-        }
-        if let Some(since) = &self.since {
-            route = route.query("since", &unix_time(since, os::now())?);
-        }
-        Ok(route)
+        Ok(LogQuery {
+            tail: self.tail.clone(),
+            // TTY output is printed unchanged, since it has no separate lines to prefix.
+            details: !self.raw && !source.terminal,
+            follow: self.follow,
+            timestamps: self.timestamps,
+            since: self.since.as_deref().map(|since| unix_time(since, os::now())).transpose()?,
+        })
     }
 
     const fn times(&self) -> Timestamps {
@@ -227,30 +218,27 @@ impl LogFlags {
 
 /// Resolves a name or ID to a service or task.
 async fn source(shell: &Shell, target: &str) -> anyhow::Result<LogSource> {
-    match shell.client.get::<reply::ApiService>(&ApiPath::new(["services", target])).await {
+    match shell.client.inspect_service(target).await {
         Ok(service) => Ok(LogSource {
-            kind: "services",
+            kind: LogSourceKind::Service,
             terminal: service.spec.task_template.container_spec.tty,
             replicas: service.spec.mode.slots().unwrap_or(1),
             id: service.id,
         }),
         Err(error) if is_not_found(&error) => {
-            let route = ApiPath::new(["tasks", target]);
-            let task = shell.client.get::<serde_json::Value>(&route).await;
-            let task = task.map_err(|error| {
+            let task = shell.client.inspect_task(target).await.map_err(|error| {
                 if is_not_found(&error) {
                     anyhow::anyhow!("no such task or service: {target}")
                 } else {
                     error
                 }
             })?;
-            let tty = task.pointer("/Spec/ContainerSpec/TTY");
-            let id = task.get("ID").and_then(serde_json::Value::as_str);
+
             Ok(LogSource {
-                kind: "tasks",
-                id: id.unwrap_or(target).to_owned(),
-                terminal: tty.and_then(serde_json::Value::as_bool).unwrap_or_default(),
-                replicas: task.get("Slot").and_then(serde_json::Value::as_u64).unwrap_or(1),
+                kind: LogSourceKind::Task,
+                id: task.id,
+                terminal: task.spec.container_spec.tty,
+                replicas: task.slot.unwrap_or(1),
             })
         }
         Err(error) => Err(error),
@@ -299,7 +287,7 @@ impl PrefixCache {
         if let Some(prefix) = self.known.get(&key) {
             return Ok(prefix.clone());
         }
-        let found = shell.client.get::<reply::ApiTask>(&ApiPath::new(["tasks", task])).await;
+        let found = shell.client.inspect_task(task).await;
         let slot = match &found {
             Ok(found) => found.slot(),
             Err(error) if is_not_found(error) => 0,
@@ -339,9 +327,13 @@ mod tests {
         }
         let logs = <LogsCommand as clap::Parser>::parse_from(["logs", "web"]).logs;
         let asks_for_details = |terminal| {
-            let source =
-                LogSource { kind: "services", id: "web".to_owned(), terminal, replicas: 1 };
-            format!("{:?}", logs.flags.route(&source).unwrap()).contains("details=1")
+            let source = LogSource {
+                kind: LogSourceKind::Service,
+                id: "web".to_owned(),
+                terminal,
+                replicas: 1,
+            };
+            logs.flags.query(&source).unwrap().details
         };
         assert!(asks_for_details(false) && !asks_for_details(true));
     }

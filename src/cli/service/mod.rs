@@ -30,7 +30,6 @@ use super::shell::Shell;
 use super::tasks::PsArgs;
 use super::text::rows::ListArgs;
 use super::usage::StatsArgs;
-use crate::client::ApiPath;
 
 /// `swarm service`.
 #[derive(Clone, Debug, Subcommand)]
@@ -152,7 +151,7 @@ impl ServiceCommand {
 async fn remove(shell: &mut Shell, names: &[String]) -> anyhow::Result<()> {
     let mut failures = Vec::new();
     for name in names {
-        match shell.client.delete(&ApiPath::new(["services", name])).await {
+        match shell.client.remove_service(name).await {
             Ok(()) => shell.out.line(name)?,
             Err(error) => failures.push(format!("{error:#}")),
         }

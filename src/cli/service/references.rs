@@ -3,9 +3,10 @@
 use anyhow::bail;
 
 use super::create::{check_unique_targets, parse_id};
+use crate::client::Client;
+use crate::client::engine_api::payloads::SecretOrConfigKind;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
-use crate::client::{ApiPath, Client};
 use crate::domain::container::{ConfigReference, SecretReference};
 use crate::values::files::SecretOrConfigRef;
 
@@ -18,7 +19,7 @@ pub(super) async fn secrets(
     requests: &[SecretOrConfigRef],
 ) -> anyhow::Result<Vec<SecretReference>> {
     check_unique_targets(requests, "secret")?;
-    let known = list_by_name(client, "secrets", requests).await?;
+    let known = list_by_name(client, SecretOrConfigKind::Secret, requests).await?;
     requests
         .iter()
         .map(|request| {
@@ -39,7 +40,7 @@ pub(super) async fn configs(
     requests: &[SecretOrConfigRef],
 ) -> anyhow::Result<Vec<ConfigReference>> {
     check_unique_targets(requests, "config")?;
-    let known = list_by_name(client, "configs", requests).await?;
+    let known = list_by_name(client, SecretOrConfigKind::Config, requests).await?;
     requests
         .iter()
         .map(|request| {
@@ -57,7 +58,7 @@ pub(super) async fn configs(
 
 async fn list_by_name(
     client: &Client,
-    kind: &str,
+    kind: SecretOrConfigKind,
     requests: &[SecretOrConfigRef],
 ) -> anyhow::Result<Vec<reply::ApiPayload>> {
     if requests.is_empty() {
@@ -65,5 +66,5 @@ async fn list_by_name(
     }
     let filters =
         requests.iter().fold(FilterArgs::default(), |all, one| all.with("name", &one.source));
-    client.get(&ApiPath::new([kind]).filters(&filters)).await
+    client.list_payloads(kind, &filters).await
 }

@@ -4,8 +4,6 @@ use anyhow::bail;
 use clap::Args;
 
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
-use crate::client::reply;
 use crate::domain::Nanos;
 use crate::domain::container::Healthcheck;
 use crate::domain::service::instance::Registration;
@@ -67,9 +65,7 @@ impl RegisterArgs {
         if let Err(wrong) = registration.read() {
             bail!(UsageError(wrong.to_string()));
         }
-        let route = ApiPath::new(["api", "services", "register"]);
-        let made: reply::CreateResponse =
-            shell.client.post_for(&route, &registration, None).await?;
+        let made = shell.client.register_instance(&registration).await?;
         Ok(shell.out.line(made.id)?)
     }
 
@@ -115,17 +111,11 @@ impl DeregisterArgs {
     /// Removes the registration of a service, or of one of its instances.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let name = &self.service;
-        let service: reply::ApiService =
-            shell.client.get(&ApiPath::new(["services", name])).await?;
+        let service = shell.client.inspect_service(name).await?;
         if service.instances.is_empty() {
             bail!("{name} is not an external service: remove it with `swarm service rm {name}`");
         }
-        let route = ApiPath::new(["api", "services", &service.id]);
-        let route = match &self.address {
-            Some(address) => route.query("address", address),
-            None => route,
-        };
-        shell.client.delete(&route).await?;
+        shell.client.deregister_instances(&service.id, self.address.as_deref()).await?;
         Ok(shell.out.line(name)?)
     }
 }

@@ -8,7 +8,6 @@ use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::cli::text::units;
-use crate::client::ApiPath;
 use crate::client::follow::AwaitedChange;
 use crate::client::reply::{ApiRun, ApiService};
 use crate::client::service_actions;
@@ -128,8 +127,7 @@ const LISTING: TableLayout = TableLayout {
 impl RunsArgs {
     /// Lists the recent runs of a job, newest first.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let route = ApiPath::new(["services", &self.service]);
-        let service: ApiService = shell.client.get(&route).await?;
+        let service = shell.client.inspect_service(&self.service).await?;
         let Some(schedule) = &service.schedule else {
             let name = &self.service;
             bail!("{name} has no schedule: see `swarm service ps {name}`");

@@ -16,10 +16,10 @@ use super::follow::{self, FollowFlags};
 use super::references;
 use super::route::RouteEditFlags;
 use crate::cli::shell::Shell;
+use crate::client::engine_api::services::ServiceUpdateOptions;
 use crate::client::follow::AwaitedChange;
 use crate::client::image;
-use crate::client::reply;
-use crate::client::{ApiPath, is_not_found};
+use crate::client::is_not_found;
 use crate::domain::ServiceSpec;
 use crate::domain::container::resources::GenericResource;
 use crate::domain::container::{
@@ -171,10 +171,7 @@ struct ObjectEditFlags {
 impl ServiceUpdateArgs {
     /// Updates the service and waits until it converges.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let route = ApiPath::new(["services", &self.service]);
-        let service: reply::ApiService = shell.client.get(&route).await?;
-        let mut route = ApiPath::new(["services", &service.id, "update"])
-            .query("version", &service.version.index.to_string());
+        let service = shell.client.inspect_service(&self.service).await?;
         if let Some(step) = self.canary {
             // Further changes apply to the canary's version.
             let mut next = service.spec.clone();
@@ -184,19 +181,16 @@ impl ServiceUpdateArgs {
             self.change(shell, &mut next).await?;
             return canary::run(shell, &service, &next, step, &self.follow).await;
         }
-        let mut spec = service.spec;
+        let mut spec = service.spec.clone();
         if self.rollback {
             self.reject_edits_with_rollback(&spec)?;
-            route = route.query("rollback", "previous");
         } else {
             self.change(shell, &mut spec).await?;
         }
         let auth = self.follow.registry_auth(&spec).await?;
-        if auth.is_none() {
-            route = route.query("registryAuthFrom", "spec");
-        }
-        let updated = shell.client.post_for(&route, &spec, auth.as_deref()).await;
-        let updated: reply::UpdateResponse = updated?;
+        let options =
+            ServiceUpdateOptions { rollback: self.rollback, registry_auth: auth.as_deref() };
+        let updated = shell.client.update_service(&service, &spec, options).await?;
         for warning in updated.warnings.iter().flatten() {
             shell.out.warn(warning)?;
         }
@@ -270,8 +264,7 @@ impl ServiceUpdateArgs {
     /// Applies the network flags. Specs refer to networks by ID, while users give names.
     async fn edit_networks(&self, shell: &Shell, task: &mut TaskTemplate) -> anyhow::Result<()> {
         for name in &self.objects.network_rm {
-            let route = ApiPath::new(["networks", name]);
-            let id = match shell.client.get::<reply::ApiNetwork>(&route).await {
+            let id = match shell.client.inspect_network(name).await {
                 Ok(network) => network.id,
                 Err(error) if is_not_found(&error) => name.clone(),
                 Err(error) => return Err(error),

@@ -10,7 +10,6 @@ use crate::cli::service::logs::LogFlags;
 use crate::cli::shell::Shell;
 use crate::cli::tasks::{self, PsArgs};
 use crate::cli::text::rows::{ListArgs, Row, TableLayout};
-use crate::client::ApiPath;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::client::stack::stack_filter;
@@ -82,8 +81,7 @@ impl StackLogsArgs {
 /// # Errors
 /// Fails if the stack has no services.
 pub(super) async fn services(shell: &Shell, stack: &str) -> anyhow::Result<Vec<reply::ApiService>> {
-    let route = ApiPath::new(["services"]).filters(&stack_filter(stack));
-    let services: Vec<reply::ApiService> = shell.client.get(&route).await?;
+    let services = shell.client.list_services(&stack_filter(stack)).await?;
     if services.is_empty() {
         bail!("nothing found in stack: {stack}");
     }
@@ -94,8 +92,7 @@ impl StackListArgs {
     /// Lists stacks.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let filters = FilterArgs::default().with("label", NAMESPACE);
-        let route = ApiPath::new(["services"]).filters(&filters);
-        let services: Vec<reply::ApiService> = shell.client.get(&route).await?;
+        let services = shell.client.list_services(&filters).await?;
         let mut stacks: BTreeMap<&str, u64> = BTreeMap::new();
         for name in services.iter().filter_map(|service| service.spec.labels.get(NAMESPACE)) {
             *stacks.entry(name).or_default() += 1;
@@ -112,8 +109,7 @@ impl StackPsArgs {
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let mine = format!("{NAMESPACE}={}", self.stack);
         let filters = self.args.filters(&shell.client).await?.with("label", &mine);
-        let route = ApiPath::new(["tasks"]).filters(&filters);
-        let found: Vec<reply::ApiTask> = shell.client.get(&route).await?;
+        let found = shell.client.list_tasks(&filters).await?;
         if found.is_empty() {
             bail!("nothing found in stack: {}", self.stack);
         }

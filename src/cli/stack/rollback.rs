@@ -9,12 +9,13 @@ use super::list;
 use crate::cli::os;
 use crate::cli::service::follow::ConsoleObserver;
 use crate::cli::shell::Shell;
+use crate::client::filters::FilterArgs;
 use crate::client::observer::Session;
+use crate::client::reply;
 use crate::client::stack::follow::{self, WaitCondition};
 use crate::client::stack::plan::{PlanAction, StackPlan};
 use crate::client::stack::rollback::{plan_rollback, roll_back_services};
 use crate::client::stack::{scaling, show};
-use crate::client::{ApiPath, reply};
 
 /// `swarm stack rollback`.
 #[derive(Args, Clone, Debug)]
@@ -48,8 +49,7 @@ impl StackRollbackArgs {
     /// Rolls back the last deployment.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let services = list::services(shell, &self.stack).await?;
-        let networks: Vec<reply::ApiNetwork> =
-            shell.client.get(&ApiPath::new(["networks"])).await?;
+        let networks = shell.client.list_networks(&FilterArgs::default()).await?;
         let names = networks.iter().map(|it| (&*it.id, &*it.name)).collect();
         let plan = plan_rollback(&self.stack, &services, &names)?;
         shell.out.line(show::text(&plan))?;

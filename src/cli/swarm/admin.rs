@@ -4,12 +4,11 @@ use std::io::IsTerminal as _;
 
 use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
-use serde_json::json;
 
 use super::acme::AcmeFlags;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
+use crate::client::engine_api::payloads::SecretOrConfigKind;
 use crate::client::reply;
 use crate::domain::Nanos;
 use crate::domain::access::swarm_api::{ENGINE, LABEL_API};
@@ -250,9 +249,8 @@ pub(crate) struct UnlockArgs {}
 impl JoinTokenArgs {
     /// Prints a token or the command that uses it.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let swarm = ApiPath::new(["swarm"]);
         if self.rotate {
-            let cluster: reply::ApiCluster = shell.client.get(&swarm).await?;
+            let cluster = shell.client.inspect_swarm().await?;
             let rotated = match self.role {
                 JoinRole::Worker => "rotateWorkerToken",
                 JoinRole::Manager => "rotateManagerToken",
@@ -264,10 +262,10 @@ impl JoinTokenArgs {
             }
         }
         if self.quiet {
-            let cluster: reply::ApiCluster = shell.client.get(&swarm).await?;
+            let cluster = shell.client.inspect_swarm().await?;
             return Ok(shell.out.line(token(&cluster, self.role))?);
         }
-        let info: reply::SystemInfo = shell.client.get(&ApiPath::new(["info"])).await?;
+        let info = shell.client.system_info().await?;
         print_join_command(shell, &info.swarm.node_id, self.role).await
     }
 }
@@ -296,12 +294,7 @@ pub(crate) async fn update(
     spec: &ClusterSpec,
     rotate: Option<&str>,
 ) -> anyhow::Result<()> {
-    let mut route =
-        ApiPath::new(["swarm", "update"]).query("version", &cluster.version.index.to_string());
-    for flag in ["rotateWorkerToken", "rotateManagerToken", "rotateManagerUnlockKey"] {
-        route = route.query(flag, if rotate == Some(flag) { "true" } else { "false" });
-    }
-    shell.client.post(&route, spec).await
+    shell.client.update_swarm(cluster.version, spec, rotate).await
 }
 
 /// Prints the command that joins a new node to the swarm.
@@ -313,11 +306,11 @@ pub(crate) async fn print_join_command(
     node: &str,
     role: JoinRole,
 ) -> anyhow::Result<()> {
-    let node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", node])).await?;
+    let node = shell.client.inspect_node(node).await?;
     let Some(manager) = node.manager_status else {
         bail!("this node is not a manager: run the command on a manager");
     };
-    let cluster: reply::ApiCluster = shell.client.get(&ApiPath::new(["swarm"])).await?;
+    let cluster = shell.client.inspect_swarm().await?;
     let token = token(&cluster, role);
     let role = role_name(role);
     shell.out.text(format_args!(
@@ -349,12 +342,12 @@ impl SwarmUpdateArgs {
                  --autolock`; see --help";
             bail!(UsageError(text.to_owned()));
         }
-        let cluster: reply::ApiCluster = shell.client.get(&ApiPath::new(["swarm"])).await?;
+        let cluster = shell.client.inspect_swarm().await?;
         let was_locked = cluster.spec.encryption_config.auto_lock_managers;
         let mut spec = cluster.spec.clone();
         if let Some(page) = self.spec.front_page.as_deref().filter(|it| !it.is_empty()) {
             // The request fails if the config does not exist.
-            let _: serde_json::Value = shell.client.get(&ApiPath::new(["configs", page])).await?;
+            shell.client.inspect_payload_raw(SecretOrConfigKind::Config, page).await?;
         }
         self.spec.apply(&mut spec);
         if let Some(autolock) = self.autolock {
@@ -365,8 +358,7 @@ impl SwarmUpdateArgs {
         shell.out.line("Swarm updated.")?;
         self.spec.warn(shell, &spec)?;
         if locks {
-            let route = ApiPath::new(["swarm", "unlockkey"]);
-            let key: reply::ApiUnlockKey = shell.client.get(&route).await?;
+            let key = shell.client.swarm_unlock_key().await?;
             print_unlock_command(shell, &key.unlock_key)?;
         }
         Ok(())
@@ -377,7 +369,7 @@ impl UnlockKeyArgs {
     /// Prints the unlock key.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         if self.rotate {
-            let cluster: reply::ApiCluster = shell.client.get(&ApiPath::new(["swarm"])).await?;
+            let cluster = shell.client.inspect_swarm().await?;
             if !cluster.spec.encryption_config.auto_lock_managers {
                 bail!("cannot rotate because autolock is not turned on");
             }
@@ -386,11 +378,7 @@ impl UnlockKeyArgs {
                 shell.out.text("Successfully rotated manager unlock key.\n\n")?;
             }
         }
-        let key: reply::ApiUnlockKey = shell
-            .client
-            .get(&ApiPath::new(["swarm", "unlockkey"]))
-            .await
-            .context("could not fetch unlock key")?;
+        let key = shell.client.swarm_unlock_key().await.context("could not fetch unlock key")?;
         if key.unlock_key.is_empty() {
             bail!("no unlock key is set");
         }
@@ -404,7 +392,7 @@ impl UnlockKeyArgs {
 impl UnlockArgs {
     /// Unlocks this manager.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let info: reply::SystemInfo = shell.client.get(&ApiPath::new(["info"])).await?;
+        let info = shell.client.system_info().await?;
         match info.swarm.local_node_state.as_str() {
             "inactive" => bail!("This node is not part of a swarm"),
             // A manager that is starting may turn out to be locked.
@@ -421,10 +409,9 @@ impl UnlockArgs {
             shell.out.line("")?;
         }
         let key = key.context("cannot read the key")?;
-        let body = json!({ "UnlockKey": key.trim() });
-        let route = ApiPath::new(["swarm", "unlock"]);
+
         tokio::select! {
-            unlocked = shell.client.post(&route, &body) => unlocked,
+            unlocked = shell.client.unlock_swarm(key.trim()) => unlocked,
             () = os::interrupted() => bail!("interrupted; run `swarm info` to check whether the swarm is unlocked"),
         }
     }

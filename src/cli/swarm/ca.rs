@@ -10,7 +10,7 @@ use super::admin;
 use crate::cli::os;
 use crate::cli::shell::{OutputStreams, Shell, StdoutKind};
 use crate::cli::text::units;
-use crate::client::ApiPath;
+use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::Nanos;
 use crate::values::UsageError;
@@ -75,7 +75,7 @@ impl CaArgs {
             }
             return show(shell).await;
         }
-        let cluster: reply::ApiCluster = shell.client.get(&ApiPath::new(["swarm"])).await?;
+        let cluster = shell.client.inspect_swarm().await?;
         let mut spec = cluster.spec.clone();
         if let Some(expiry) = self.cert_expiry {
             spec.ca.node_cert_expiry = expiry;
@@ -92,7 +92,7 @@ impl CaArgs {
 }
 
 async fn show(shell: &mut Shell) -> anyhow::Result<()> {
-    let cluster: reply::ApiCluster = shell.client.get(&ApiPath::new(["swarm"])).await?;
+    let cluster = shell.client.inspect_swarm().await?;
     if cluster.tls_info.trust_root.is_empty() {
         bail!("no CA information available");
     }
@@ -133,8 +133,8 @@ async fn follow(shell: &mut Shell, screen: Option<StdoutKind>) -> anyhow::Result
 
 async fn poll_progress(shell: &Shell) -> anyhow::Result<RotationProgress> {
     os::sleep(POLL_INTERVAL).await;
-    let cluster: reply::ApiCluster = shell.client.get(&ApiPath::new(["swarm"])).await?;
-    let nodes: Vec<reply::ApiNode> = shell.client.get(&ApiPath::new(["nodes"])).await?;
+    let cluster = shell.client.inspect_swarm().await?;
+    let nodes = shell.client.list_nodes(&FilterArgs::default()).await?;
     Ok(RotationProgress::of(&cluster, &nodes))
 }
 

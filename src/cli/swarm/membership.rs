@@ -6,8 +6,6 @@ use serde_json::json;
 use super::admin::{self, SpecFlags};
 use super::start;
 use crate::cli::shell::Shell;
-use crate::client::ApiPath;
-use crate::client::reply;
 use crate::domain::SpecPolicy;
 use crate::domain::cluster::ClusterSpec;
 use crate::domain::node::Availability;
@@ -161,8 +159,7 @@ impl InitArgs {
             "Availability": self.address.availability,
             "Spec": spec,
         });
-        let route = ApiPath::new(["swarm", "init"]);
-        let id: String = shell.client.post_for(&route, &body, None).await?;
+        let id = shell.client.init_swarm(&body).await?;
         shell
             .out
             .text(format_args!("Swarm initialized: current node ({id}) is now a manager.\n\n"))?;
@@ -172,8 +169,7 @@ impl InitArgs {
              instructions.\n\n",
         )?;
         if self.autolock {
-            let route = ApiPath::new(["swarm", "unlockkey"]);
-            let key: reply::ApiUnlockKey = shell.client.get(&route).await?;
+            let key = shell.client.swarm_unlock_key().await?;
             admin::print_unlock_command(shell, &key.unlock_key)?;
         }
         self.spec.warn(shell, &spec)
@@ -184,7 +180,7 @@ impl InitArgs {
         if !self.force_new_cluster {
             return Ok(());
         }
-        let info: reply::SystemInfo = shell.client.get(&ApiPath::new(["info"])).await?;
+        let info = shell.client.system_info().await?;
         let given = [
             ("--default-addr-pool", !self.default_addr_pool.is_empty()),
             (
@@ -217,8 +213,8 @@ impl JoinArgs {
             "Availability": self.address.availability,
             "BehindNat": self.behind_nat,
         });
-        shell.client.post(&ApiPath::new(["swarm", "join"]), &body).await?;
-        let info: reply::SystemInfo = shell.client.get(&ApiPath::new(["info"])).await?;
+        shell.client.join_swarm(&body).await?;
+        let info = shell.client.system_info().await?;
         let role = if info.swarm.control_available { "manager" } else { "worker" };
         shell.out.line(format_args!("This node joined a swarm as a {role}."))?;
         Ok(())
@@ -239,11 +235,7 @@ fn with_port(address: &str) -> String {
 impl LeaveArgs {
     /// Ends this node's membership.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let mut route = ApiPath::new(["swarm", "leave"]);
-        if self.force {
-            route = route.query("force", "1");
-        }
-        shell.client.post_empty(&route).await?;
+        shell.client.leave_swarm(self.force).await?;
         shell.out.line("Node left the swarm.")?;
         Ok(())
     }

@@ -6,8 +6,7 @@ use clap::{Args, Subcommand};
 use super::admin;
 use crate::cli::shell::Shell;
 use crate::cli::text::table;
-use crate::client::ApiPath;
-use crate::client::reply;
+use crate::client::filters::FilterArgs;
 use crate::domain::SpecPolicy;
 use crate::domain::admission::Grant;
 
@@ -89,7 +88,7 @@ pub(crate) struct PolicyRestrictArgs {}
 impl PolicyCommand {
     /// Shows or changes the policy.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let cluster: reply::ApiCluster = shell.client.get(&ApiPath::new(["swarm"])).await?;
+        let cluster = shell.client.inspect_swarm().await?;
         let mut policy = cluster.spec.spec_policy();
         match self {
             Self::Show(_) => return Ok(shell.out.text(table::align(&policy_table(&policy)))?),
@@ -131,7 +130,7 @@ fn policy_table(policy: &SpecPolicy) -> String {
 
 /// Lists the services whose current spec violates the new policy.
 async fn list_violating_services(shell: &mut Shell, policy: &SpecPolicy) -> anyhow::Result<()> {
-    let services: Vec<reply::ApiService> = shell.client.get(&ApiPath::new(["services"])).await?;
+    let services = shell.client.list_services(&FilterArgs::default()).await?;
     let mut named = false;
     for service in services {
         let Some(violation) = policy.violations(&service.spec).into_iter().next() else { continue };

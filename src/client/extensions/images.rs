@@ -1,1 +1,16 @@
-//! TODO
+//! The routes that list and remove the images on nodes.
+
+use crate::api_types::images::{ImageList, RemoveImageRequest};
+use crate::client::{ApiPath, Client};
+
+impl Client {
+    /// Lists the images on all nodes, or on a single one.
+    pub(crate) async fn list_images(&self, node: Option<&str>) -> anyhow::Result<ImageList> {
+        self.get(&ApiPath::new(["x", "v1", "images"]).query("node", node.unwrap_or_default())).await
+    }
+
+    /// Removes an image from a node.
+    pub(crate) async fn remove_image(&self, request: &RemoveImageRequest) -> anyhow::Result<()> {
+        self.post(&ApiPath::new(["x", "v1", "images", "remove"]), request).await
+    }
+}

@@ -1,1 +1,90 @@
-//! TODO
+//! The routes for capacity, placement, autoscaling, rebalancing, port forwarding and registry credentials.
+
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+
+use crate::api_types::services::{
+    CapacityResponse, ExplainResponse, ForwardTarget, RebalanceResponse, RegistryAuthResponse,
+};
+use crate::client::{ApiPath, Client};
+use crate::domain::container::RegistryAuth;
+use crate::domain::service::autoscale::Autoscale;
+
+/// The replica count that a service runs after autoscaling is disabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicasAfterAutoscaling {
+    /// The count that autoscaling set last.
+    Current,
+    /// The count in the service's spec.
+    FromSpec,
+}
+
+impl Client {
+    /// Returns the number of a service's tasks that the cluster has capacity for.
+    pub(crate) async fn service_capacity(&self, service: &str) -> anyhow::Result<CapacityResponse> {
+        self.get(&ApiPath::new(["x", "v1", "services", service, "room"])).await
+    }
+
+    /// Explains the placement of a service's tasks.
+    pub(crate) async fn explain_service(&self, service: &str) -> anyhow::Result<ExplainResponse> {
+        self.get(&ApiPath::new(["x", "v1", "services", service, "explain"])).await
+    }
+
+    /// Replaces the autoscaling policy of a service.
+    pub(crate) async fn enable_autoscaling(
+        &self,
+        service: &str,
+        policy: &Autoscale,
+    ) -> anyhow::Result<()> {
+        self.post(&ApiPath::new(["x", "v1", "services", service, "autoscale"]), policy).await
+    }
+
+    /// Removes the autoscaling policy of a service.
+    pub(crate) async fn disable_autoscaling(
+        &self,
+        service: &str,
+        replicas: ReplicasAfterAutoscaling,
+    ) -> anyhow::Result<()> {
+        let route = ApiPath::new(["x", "v1", "services", service, "autoscale"]);
+        self.delete(&route.flag("replicas", "spec", replicas == ReplicasAfterAutoscaling::FromSpec))
+            .await
+    }
+
+    /// Returns the moves that rebalancing would make.
+    pub(crate) async fn plan_rebalance(&self) -> anyhow::Result<RebalanceResponse> {
+        self.get(&ApiPath::new(["x", "v1", "rebalance"])).await
+    }
+
+    /// Starts rebalancing and returns the moves.
+    pub(crate) async fn start_rebalance(&self) -> anyhow::Result<RebalanceResponse> {
+        self.post_empty_for(&ApiPath::new(["x", "v1", "rebalance"])).await
+    }
+
+    /// Resolves the name of a service or task to the task that connections would be forwarded to.
+    pub(crate) async fn find_forward_target(
+        &self,
+        name: &str,
+        port: u16,
+    ) -> anyhow::Result<ForwardTarget> {
+        self.get(&ApiPath::new(["x", "v1", "ports", name, &port.to_string()])).await
+    }
+
+    /// Connects to a task's port. The content type in the returned headers shows whether the task's data is framed.
+    pub(crate) async fn connect_to_port(
+        &self,
+        name: &str,
+        port: u16,
+    ) -> anyhow::Result<(TokioIo<Upgraded>, http::HeaderMap)> {
+        let route = ApiPath::new(["x", "v1", "ports", name, &port.to_string()]);
+        self.upgrade(&route.query("framed", "true"), None).await
+    }
+
+    /// Updates the credentials of all services that use images from the credentials' registry.
+    pub(crate) async fn renew_registry_auth(
+        &self,
+        auth: &RegistryAuth,
+    ) -> anyhow::Result<RegistryAuthResponse> {
+        let route = ApiPath::new(["x", "v1", "registry-auth"]);
+        self.post_for(&route, &serde_json::json!({}), Some(auth.expose())).await
+    }
+}

@@ -5,8 +5,9 @@ use anyhow::Context;
 
 use super::changes::FieldChange;
 use super::rollback::deploy_number;
+use crate::client::Client;
+use crate::client::extensions::services::ReplicasAfterAutoscaling;
 use crate::client::reply;
-use crate::client::{ApiPath, Client};
 use crate::domain::ServiceSpec;
 use crate::domain::service::autoscale::Autoscale;
 use crate::manifest::StackService;
@@ -91,9 +92,8 @@ pub(crate) async fn set(
     service: &str,
     policy: Option<&Autoscale>,
 ) -> anyhow::Result<()> {
-    let route = ApiPath::new(["x", "v1", "services", service, "autoscale"]);
     match policy {
-        Some(policy) => client.post(&route, policy).await,
-        None => client.delete(&route.query("replicas", "spec")).await,
+        Some(policy) => client.enable_autoscaling(service, policy).await,
+        None => client.disable_autoscaling(service, ReplicasAfterAutoscaling::FromSpec).await,
     }
 }

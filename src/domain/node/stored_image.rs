@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 /// The Docker Hub prefixes that engines omit from listed image names.
 const HUB: [&str; 3] = ["docker.io/library/", "index.docker.io/", "docker.io/"];
@@ -24,8 +24,7 @@ pub struct StoredImage {
 }
 
 /// The reason why an image must not be pruned.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ImageKeepReason {
     /// A container uses the image, even if it has exited.
     Container,
@@ -34,6 +33,18 @@ pub enum ImageKeepReason {
     /// The image is not known to be in a registry, so it could not be pulled again. With the containerd image store,
     /// built and pulled images have the same kind of digest, so all tagged images are kept.
     Built,
+}
+
+impl ImageKeepReason {
+    /// Returns the name of the reason in the API.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Container => "container",
+            Self::Service => "service",
+            Self::Built => "built",
+        }
+    }
 }
 
 impl StoredImage {

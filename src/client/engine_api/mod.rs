@@ -1,0 +1,12 @@
+//! The methods of [`Client`](super::Client) for the routes of the Docker Engine API, and for the routes below `/api`.
+//!
+//! A method whose name ends in `_raw` returns the JSON text, for output that must show every field.
+
+pub(crate) mod logs;
+mod networks;
+mod nodes;
+pub(crate) mod payloads;
+pub(crate) mod services;
+mod swarm;
+mod system;
+mod tasks;

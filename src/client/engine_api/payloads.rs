@@ -1,0 +1,72 @@
+//! The routes below `/secrets` and `/configs`, which have the same form.
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use crate::client::filters::FilterArgs;
+use crate::client::{ApiPath, Client, reply};
+
+/// Whether a payload is a secret or a config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SecretOrConfigKind {
+    /// A secret, whose data cannot be read back after creation.
+    Secret,
+    /// A config, whose data can be read back.
+    Config,
+}
+
+impl SecretOrConfigKind {
+    const fn plural(self) -> &'static str {
+        match self {
+            Self::Secret => "secrets",
+            Self::Config => "configs",
+        }
+    }
+
+    /// Returns the name of the kind in messages.
+    pub(crate) const fn singular(self) -> &'static str {
+        match self {
+            Self::Secret => "secret",
+            Self::Config => "config",
+        }
+    }
+}
+
+impl Client {
+    /// Lists the secrets or configs that match the filters.
+    pub(crate) async fn list_payloads(
+        &self,
+        kind: SecretOrConfigKind,
+        filters: &FilterArgs,
+    ) -> anyhow::Result<Vec<reply::ApiPayload>> {
+        self.get(&ApiPath::new([kind.plural()]).filters(filters)).await
+    }
+
+    /// Returns a secret or config as JSON text.
+    pub(crate) async fn inspect_payload_raw(
+        &self,
+        kind: SecretOrConfigKind,
+        name: &str,
+    ) -> anyhow::Result<Bytes> {
+        self.get_raw(&ApiPath::new([kind.plural(), name])).await
+    }
+
+    /// Creates a secret or config.
+    pub(crate) async fn create_payload(
+        &self,
+        kind: SecretOrConfigKind,
+        spec: &impl Serialize,
+    ) -> anyhow::Result<reply::CreateResponse> {
+        self.post_for(&ApiPath::new([kind.plural(), "create"]), spec, None).await
+    }
+
+    /// Removes a secret or config.
+    pub(crate) async fn remove_payload(
+        &self,
+        kind: SecretOrConfigKind,
+        name: &str,
+        force: bool,
+    ) -> anyhow::Result<()> {
+        self.delete(&ApiPath::new([kind.plural(), name]).query("force", &force.to_string())).await
+    }
+}

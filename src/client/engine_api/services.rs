@@ -1,0 +1,100 @@
+//! The routes below `/services`, `/api/services` and `/api/containers`.
+
+use bytes::Bytes;
+
+use crate::client::filters::FilterArgs;
+use crate::client::{ApiPath, Client, reply};
+use crate::domain::ServiceSpec;
+use crate::domain::service::instance::Registration;
+
+/// The options of a service update.
+#[derive(Clone, Copy)]
+pub(crate) struct ServiceUpdateOptions<'a> {
+    /// Whether the service returns to its previous spec.
+    pub(crate) rollback: bool,
+    /// New registry credentials; `None` keeps the current ones.
+    pub(crate) registry_auth: Option<&'a str>,
+}
+
+impl Client {
+    /// Lists the services that match the filters.
+    pub(crate) async fn list_services(
+        &self,
+        filters: &FilterArgs,
+    ) -> anyhow::Result<Vec<reply::ApiService>> {
+        self.get(&ApiPath::new(["services"]).filters(filters)).await
+    }
+
+    /// Lists the services that match the filters, with their task counts.
+    pub(crate) async fn list_services_with_status(
+        &self,
+        filters: &FilterArgs,
+    ) -> anyhow::Result<Vec<reply::ApiService>> {
+        self.get(&ApiPath::new(["services"]).filters(filters).query("status", "true")).await
+    }
+
+    /// Returns a service by name or ID.
+    pub(crate) async fn inspect_service(&self, service: &str) -> anyhow::Result<reply::ApiService> {
+        self.get(&ApiPath::new(["services", service])).await
+    }
+
+    /// Returns a service as JSON text, with default values filled in.
+    pub(crate) async fn inspect_service_raw(&self, service: &str) -> anyhow::Result<Bytes> {
+        self.get_raw(&ApiPath::new(["services", service]).query("insertDefaults", "true")).await
+    }
+
+    /// Creates a service.
+    pub(crate) async fn create_service(
+        &self,
+        spec: &ServiceSpec,
+        registry_auth: Option<&str>,
+    ) -> anyhow::Result<reply::CreateResponse> {
+        self.post_for(&ApiPath::new(["services", "create"]), spec, registry_auth).await
+    }
+
+    /// Replaces the spec of a service, unless the service has changed since it was read.
+    pub(crate) async fn update_service(
+        &self,
+        service: &reply::ApiService,
+        spec: &ServiceSpec,
+        options: ServiceUpdateOptions<'_>,
+    ) -> anyhow::Result<reply::UpdateResponse> {
+        let route = ApiPath::new(["services", &service.id, "update"])
+            .query("version", &service.version.index.to_string())
+            .flag("rollback", "previous", options.rollback)
+            .flag("registryAuthFrom", "spec", options.registry_auth.is_none());
+        self.post_for(&route, spec, options.registry_auth).await
+    }
+
+    /// Removes a service.
+    pub(crate) async fn remove_service(&self, service: &str) -> anyhow::Result<()> {
+        self.delete(&ApiPath::new(["services", service])).await
+    }
+
+    /// Registers an instance of an external service, or renews its registration.
+    pub(crate) async fn register_instance(
+        &self,
+        registration: &Registration,
+    ) -> anyhow::Result<reply::CreateResponse> {
+        self.post_for(&ApiPath::new(["api", "services", "register"]), registration, None).await
+    }
+
+    /// Deregisters the instance at an address, or removes the whole external service.
+    pub(crate) async fn deregister_instances(
+        &self,
+        service: &str,
+        address: Option<&str>,
+    ) -> anyhow::Result<()> {
+        self.delete(&ApiPath::new(["api", "services", service]).optional_query("address", address))
+            .await
+    }
+
+    /// Applies an action, such as `stop` or `pause`, to a task or to all tasks of a service.
+    pub(crate) async fn apply_lifecycle_action(
+        &self,
+        name: &str,
+        action: &str,
+    ) -> anyhow::Result<()> {
+        self.post_empty(&ApiPath::new(["api", "containers", name, action])).await
+    }
+}

@@ -1,0 +1,54 @@
+//! The routes below `/swarm`.
+
+use serde::Serialize;
+
+use crate::client::{ApiPath, Client, reply};
+use crate::domain::cluster::ClusterSpec;
+
+impl Client {
+    /// Returns the cluster's spec, join tokens and root certificate.
+    pub(crate) async fn inspect_swarm(&self) -> anyhow::Result<reply::ApiCluster> {
+        self.get(&ApiPath::new(["swarm"])).await
+    }
+
+    /// Replaces the cluster's spec. `rotate` is the query parameter of a token or key that is to be rotated.
+    pub(crate) async fn update_swarm(
+        &self,
+        version: reply::ObjectVersion,
+        spec: &ClusterSpec,
+        rotate: Option<&str>,
+    ) -> anyhow::Result<()> {
+        let mut route =
+            ApiPath::new(["swarm", "update"]).query("version", &version.index.to_string());
+        for flag in ["rotateWorkerToken", "rotateManagerToken", "rotateManagerUnlockKey"] {
+            route = route.query(flag, if rotate == Some(flag) { "true" } else { "false" });
+        }
+        self.post(&route, spec).await
+    }
+
+    /// Creates a swarm and returns the ID of this node.
+    pub(crate) async fn init_swarm(&self, request: &impl Serialize) -> anyhow::Result<String> {
+        self.post_for(&ApiPath::new(["swarm", "init"]), request, None).await
+    }
+
+    /// Joins this node to a swarm.
+    pub(crate) async fn join_swarm(&self, request: &impl Serialize) -> anyhow::Result<()> {
+        self.post(&ApiPath::new(["swarm", "join"]), request).await
+    }
+
+    /// Makes this node leave its swarm. A manager needs `force`.
+    pub(crate) async fn leave_swarm(&self, force: bool) -> anyhow::Result<()> {
+        self.post_empty(&ApiPath::new(["swarm", "leave"]).flag("force", "1", force)).await
+    }
+
+    /// Returns the key that unlocks the managers.
+    pub(crate) async fn swarm_unlock_key(&self) -> anyhow::Result<reply::ApiUnlockKey> {
+        self.get(&ApiPath::new(["swarm", "unlockkey"])).await
+    }
+
+    /// Unlocks this manager.
+    pub(crate) async fn unlock_swarm(&self, key: &str) -> anyhow::Result<()> {
+        self.post(&ApiPath::new(["swarm", "unlock"]), &serde_json::json!({ "UnlockKey": key }))
+            .await
+    }
+}

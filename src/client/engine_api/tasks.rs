@@ -1,0 +1,19 @@
+//! The routes below `/tasks`.
+
+use crate::client::filters::FilterArgs;
+use crate::client::{ApiPath, Client, reply};
+
+impl Client {
+    /// Lists the tasks that match the filters.
+    pub(crate) async fn list_tasks(
+        &self,
+        filters: &FilterArgs,
+    ) -> anyhow::Result<Vec<reply::ApiTask>> {
+        self.get(&ApiPath::new(["tasks"]).filters(filters)).await
+    }
+
+    /// Returns a task by name or ID.
+    pub(crate) async fn inspect_task(&self, task: &str) -> anyhow::Result<reply::ApiTask> {
+        self.get(&ApiPath::new(["tasks", task])).await
+    }
+}
