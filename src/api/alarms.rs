@@ -15,7 +15,8 @@ use crate::health::{self, AlarmTracker, HealthChange, HealthInputs, HealthReport
 use crate::raft::Store;
 use crate::state::View;
 
-/// The time between two checks: short enough for users, and cheap for the processor.
+/// The interval between two checks of this node's alarms. It is short enough for users to see alarms promptly, and long
+/// enough to use little CPU.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// The type of alarms in Docker's event stream.
 const KIND: &str = "alarm";
@@ -47,7 +48,7 @@ impl AlarmCheck {
     }
 }
 
-/// Checks the alarms for as long as the API serves.
+/// Checks this node's alarms periodically for as long as the API server runs.
 pub(super) async fn run(ctx: Ctx) {
     loop {
         let clock = &ctx.deps.env.clock;

@@ -161,8 +161,8 @@ async fn forward(
     response
 }
 
-/// The networks that a new container asks for, without those that every engine has. The first one
-/// becomes the container's default route.
+/// Returns the attachment requests for the networks that a new container is to join, except the engine's predefined
+/// networks. The first network provides the container's default route.
 fn attachment_requests(wanted: &Value, name: &str) -> Vec<AttachmentRequest> {
     let mode = wanted["HostConfig"]["NetworkMode"].as_str();
     let endpoints = &wanted["NetworkingConfig"]["EndpointsConfig"];

@@ -11,7 +11,7 @@ use super::extract::{self, ApiRequest};
 use super::schemas;
 use crate::app::scaling;
 
-/// `POST`: replaces the whole policy.
+/// `POST /x/v1/services/{id}/autoscale`: enables autoscaling of a service, replacing any existing autoscaling policy.
 pub(super) async fn set(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -23,7 +23,8 @@ pub(super) async fn set(
     Ok(StatusCode::OK.into_response())
 }
 
-/// `DELETE`: disables autoscaling. With `replicas=spec`, the service returns to the replica count in its spec.
+/// `DELETE /x/v1/services/{id}/autoscale`: disables autoscaling of a service. With `replicas=spec`, the service returns
+/// to the replica count in its spec.
 pub(super) async fn disable(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,

@@ -80,12 +80,13 @@ impl Ctx {
         Ok(self.app.store()?)
     }
 
-    /// Reads a view that is as fresh as the request demands.
+    /// Reads a snapshot of the cluster state with the consistency level that the request specifies.
     pub(super) async fn read(&self, req: &ApiRequest) -> Result<Read, Error> {
         Ok(self.app.read(req.freshness).await?)
     }
 
-    /// Reads a view with everything that was committed before the request, as changes need it.
+    /// Reads a linearizable snapshot of the cluster state, which includes everything that was committed before the
+    /// request. Changes must be computed from such a snapshot.
     pub(super) async fn read_to_change(&self) -> Result<Read, Error> {
         Ok(self.app.read_to_change().await?)
     }

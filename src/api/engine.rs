@@ -38,7 +38,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the engine to return a list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long an engine that hangs may delay a client's first request (`/_ping`).
+/// How long the API waits for the engine's API version while it handles a client's first request (`/_ping`), so that an
+/// unresponsive engine does not block the client.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the engine's range of versions is cached: the engine may be upgraded while this daemon
 /// runs.
@@ -311,7 +312,8 @@ impl LocalEngine for Engine {
     }
 }
 
-/// The path, without the client's version prefix, with the engine's prefix.
+/// Returns a request's URI with the given API version as its prefix, for forwarding to the engine. `uri` must not have a
+/// version prefix.
 fn rewritten(uri: &Uri, version: Option<ApiVersion>) -> Result<Uri, Error> {
     let rest = uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
     let text = version.map_or_else(|| rest.to_owned(), |version| format!("/v{version}{rest}"));

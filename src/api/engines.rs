@@ -16,7 +16,7 @@ use crate::domain::NodeId;
 use crate::domain::node::stored_image::StoredImage;
 use crate::domain::text::url;
 
-/// The largest response that is read, in bytes.
+/// The maximum size of a response from a node's engine that is read into memory, in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// A client for the container engines of all nodes.

@@ -31,11 +31,11 @@ use crate::raft::Store;
 
 /// The number of events kept for `since` (dockerd keeps 256) and queued for a slow reader.
 const HISTORY_SIZE: usize = 256;
-/// The number of the engine's lines queued for a slow reader; the engine waits when the queue is
-/// full.
+/// The number of the local engine's events that are queued for a slow client. Reading from the engine pauses while the
+/// queue is full.
 const ENGINE_QUEUE_SIZE: usize = 64;
-/// How long an engine that hangs may delay the cluster's events; they are then sent without the
-/// engine's.
+/// How long `GET /events` waits for the local engine's event stream to open. After this timeout, the cluster's events are
+/// sent without the engine's events.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How much earlier than this daemon the engine may consider `until` to be reached.
@@ -43,8 +43,8 @@ const UNTIL_TOLERANCE: Duration = Duration::from_secs(1);
 const ENGINE_STOPPED: IncompleteStream = IncompleteStream("the engine has stopped or started");
 const EVENTS_MISSED: IncompleteStream = IncompleteStream("the client has missed events");
 
-/// The event types that the engine does not send: a stream of these only does not depend on the
-/// engine.
+/// The event types that only the cluster produces, never the engine. An event stream that is filtered to these types does
+/// not depend on the engine.
 const CLUSTER_ONLY_TYPES: [&str; 5] = ["alarm", "config", "node", "secret", "service"];
 
 /// A cluster event in Docker's format.
@@ -141,7 +141,8 @@ impl EventHub {
         drop(self.sender.send(message));
     }
 
-    /// The kept events since a time, and a receiver of all later ones, without a gap.
+    /// Returns the stored events since the given time, and a receiver for all later events. No event is lost between the
+    /// two.
     fn subscribe(
         &self,
         since: Option<Timestamp>,

@@ -19,7 +19,7 @@ use crate::domain::NodeId;
 
 /// The maximum number of tracked sessions; beyond it, the oldest one without an open stream is evicted.
 const SESSIONS_MAX: usize = 4096;
-/// The longest description of a session that is read, in bytes.
+/// The maximum size of an engine's JSON response about an exec session that is read into memory, in bytes.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The exec sessions that this daemon tracks, by ID. Cheap to clone.
@@ -34,7 +34,7 @@ struct SessionTable {
 
 #[derive(Clone, Copy, Debug)]
 struct ExecSession {
-    /// The node of the container; `None` for this one.
+    /// The node on which the session's container runs, or `None` if it runs on this node.
     node: Option<NodeId>,
     stream: ExecStreamState,
     sequence: u64,

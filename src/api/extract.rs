@@ -81,7 +81,7 @@ impl QueryParams {
 /// An extractor for what most handlers need from a request: the query, common headers and the requester.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ApiRequest {
-    /// The query.
+    /// The query parameters of the request.
     pub(super) params: QueryParams,
     /// The requested read consistency: stale with `?stale=true` or `X-Swarm-Stale: 1`.
     pub(super) freshness: ReadConsistency,

@@ -14,7 +14,7 @@ use crate::domain::Labels;
 pub(super) struct FilterMap(BTreeMap<String, Vec<String>>);
 
 impl FilterMap {
-    /// Reads the parameter.
+    /// Parses the `filters` query parameter of a request.
     ///
     /// # Errors
     /// 400 when the parameter has neither form.
@@ -94,7 +94,7 @@ impl FilterMap {
         self
     }
 
-    /// The filters in the first form, for the engine.
+    /// Encodes the filters as JSON in the form `{"label":{"a=b":true}}`, for a request to the engine.
     pub(super) fn to_json(&self) -> Value {
         let set = |values: &[String]| -> Value {
             values.iter().map(|value| (value.clone(), Value::Bool(true))).collect()

@@ -21,7 +21,7 @@ pub struct ServiceLogOptions {
     pub only: Option<LogStream>,
 }
 
-/// The kind of a piece of output.
+/// The output stream that a log item belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogStream {
     /// Standard output.
@@ -33,7 +33,7 @@ pub enum LogStream {
     Warning,
 }
 
-/// A piece of output: one line, or what a terminal sent.
+/// An item of a task's log: one line, or one chunk of output if the container has a TTY.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogItem {
     /// The task that wrote the output.

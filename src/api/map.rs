@@ -1,9 +1,9 @@
-//! `GET /x/v1/map`: nodes, services, tasks and alerts as the dashboard draws them, followed by their
-//! changes, one line of JSON each.
+//! `GET /x/v1/map`: streams the nodes, services, tasks and alerts that the dashboard displays, followed by their changes,
+//! as newline-delimited JSON.
 //!
-//! Readers are cheap: parts that two states share are skipped, and changes close in time form one
-//! line. A client that reconnects soon with `?since=REVISION`, the revision of its last line, gets
-//! only the changes since then.
+//! Serving a client is cheap: the parts that two state snapshots share are skipped, and changes that are close in time
+//! are sent as one line. A client that reconnects soon with `?since=REVISION`, the revision of its last line, gets only
+//! the changes since then.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,16 +33,18 @@ use crate::health::facts::name_of;
 use crate::health::services::service_health;
 use crate::state::{State as Replicated, View};
 
-/// The minimum interval between two lines.
+/// The minimum interval between two updates in the stream of `GET /x/v1/map`.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
-/// The time after which an empty line is sent, which detects a reader that is gone.
+/// The idle time after which an empty JSON object is sent on the stream, in order to detect a client that has
+/// disconnected.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The number of states kept for clients that reconnect. The states share their equal parts in
-/// memory.
+/// The number of cluster state snapshots that are kept for clients that reconnect to the stream. The snapshots share
+/// their unchanged parts in memory.
 const HISTORY_SIZE: usize = 64;
 
-/// The states most recently sent to clients, from which a reconnecting client can resume.
+/// The cluster state snapshots that were most recently sent to clients of `GET /x/v1/map`, from which a reconnecting
+/// client can resume.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ViewHistory(Arc<Mutex<VecDeque<View>>>);
 
@@ -237,7 +239,7 @@ fn instance(instance: &ExternalInstance) -> Value {
     })
 }
 
-/// The alerts that fire.
+/// Returns the alerts that are currently firing, as JSON.
 fn alerts(view: &View) -> Vec<Value> {
     let firing = view.cluster.iter().flat_map(|cluster| &cluster.firing);
     let firing = firing.filter(|it| it.ended.is_none()).map(|it| {

@@ -1,4 +1,4 @@
-//! Corrects the member names of request bodies to Docker's spelling.
+//! Corrects the case of JSON field names in request bodies to Docker's spelling.
 //!
 //! Go ignores the case of member names, so clients really send `"replicated"`, `"global"` or
 //! `"order"`; serde does not ignore it. Names are corrected only where a struct is expected: the
@@ -10,8 +10,8 @@ use serde_json::{Map, Value};
 
 use crate::domain::text::base64;
 
-/// The expected JSON type of a member. Types other than `Leaf`, `Struct` and `List` are for members that the daemon only
-/// stores, but that clients must be able to decode again.
+/// The expected JSON type of a field in a request body. Types other than `Leaf`, `Struct` and `List` are for fields that
+/// the daemon only stores, but that clients must be able to decode again.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JsonFieldKind {
     /// A value without known members, whose type is checked when it is decoded.
@@ -44,7 +44,7 @@ use JsonFieldKind::{
     Addresses, Binary, Count, Flag, Leaf, List, Mode, Number, Options, Struct, Text, Texts,
 };
 
-/// The known members of a struct.
+/// The known fields of a JSON object in a request body, each with Docker's spelling of its name and its expected type.
 pub(super) type Schema = &'static [(&'static str, JsonFieldKind)];
 
 /// Corrects the member names of a value to the schema's spelling and drops `null`s, recursively.

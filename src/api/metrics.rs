@@ -21,7 +21,7 @@ use crate::health::services::service_health;
 use crate::health::{AlarmName, ClusterSummary};
 use crate::raft::{Leadership, MemberHealth as RaftVitals};
 
-/// The maximum number of services that get their own series: the first ones by name.
+/// The maximum number of services that get their own Prometheus time series. The first services in name order are chosen.
 const SERVICES_MAX: usize = 200;
 /// The states that nodes are counted by.
 const NODE_STATES: [&str; 4] = ["ready", "degraded", "down", "unknown"];

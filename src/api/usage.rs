@@ -40,7 +40,7 @@ pub(super) async fn usage(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
     Ok(read.json(&response))
 }
 
-/// The new connections per second to each service.
+/// Returns the rate of new connections per second to each service, summed over all nodes.
 fn requests(state: &Replicated, query: &UsageQuery, readings: &[NodeUsage]) -> Value {
     let selected: BTreeSet<ServiceId> =
         query.tasks.iter().filter_map(|id| Some(state.task(*id)?.service)).collect();
@@ -184,8 +184,8 @@ fn task(state: &Replicated, task: &Task, usage: &[Value]) -> Option<Value> {
     }))
 }
 
-/// One reading. `NanoCPUs` is the average since the previous reading; memory and pids are current
-/// values, the rest are sums.
+/// Converts one resource usage reading to JSON. `NanoCPUs` is the average since the previous reading, memory and PIDs are
+/// current values, and the other fields are cumulative totals.
 fn reading_json(at: Timestamp, usage: &Usage) -> Value {
     json!({
         "At": at.to_string(),

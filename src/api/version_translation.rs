@@ -19,10 +19,12 @@ use super::router::{ApiVersion, BODY_BYTES_MAX};
 use crate::domain::Labels;
 use crate::domain::text::url::escape;
 
-/// Since this version, pruning keeps named volumes, and stop and restart accept a signal.
+/// Docker Engine API version 1.42. From this version on, pruning keeps named volumes, and stop and restart accept a
+/// signal.
 const V42: ApiVersion = ApiVersion::new(1, 42);
 const V43: ApiVersion = ApiVersion::new(1, 43);
-/// Since this version, a container can be created in several networks, and images have only one size field.
+/// Docker Engine API version 1.44. From this version on, a container can be created in several networks, and images have
+/// only one size field.
 const V44: ApiVersion = ApiVersion::new(1, 44);
 
 /// The API version of a client's request, and the version in which it is sent to the engine.
@@ -33,12 +35,14 @@ pub(super) struct VersionTranslation {
 }
 
 impl VersionTranslation {
-    /// Whether the client's version has what the engine's lacks.
+    /// Whether a feature that was introduced in API version `since` exists in the client's version but not in the
+    /// engine's.
     fn loses(self, since: ApiVersion) -> bool {
         self.from >= since && self.to < since
     }
 
-    /// Whether the engine's version has what the client's lacks.
+    /// Whether a feature that was introduced in API version `since` exists in the engine's version but not in the
+    /// client's.
     fn gains(self, since: ApiVersion) -> bool {
         self.from < since && self.to >= since
     }

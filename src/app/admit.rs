@@ -119,19 +119,19 @@ fn resolve_networks(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> 
     Ok(())
 }
 
-/// Rejects a feature of [`Format::NETWORKS`] while a manager of an older release would drop it from the state or not
-/// enforce it.
+/// Rejects a feature that needs the data format version [`Format::NETWORKS`] while the cluster has a manager of an older
+/// release, because that manager would drop the feature from the state or not enforce it.
 ///
 /// # Errors
-/// Fails while such a manager is in the cluster, and for a short time after its upgrade.
+/// Fails while a manager of an older release is in the cluster, and for a short time after its upgrade.
 pub(crate) fn require_networks_format(state: &State, what: &str) -> Result<(), Error> {
     require_format(state, Format::NETWORKS, what)
 }
 
-/// Rejects a feature until the cluster's state format includes `feature`, that is, until all managers support it.
+/// Rejects a feature until the cluster's data format version includes `feature`, that is, until all managers support it.
 ///
 /// # Errors
-/// As [`require_networks_format`].
+/// Fails while a manager that does not support the feature is in the cluster, and for a short time after its upgrade.
 pub(crate) fn require_format(state: &State, feature: Format, what: &str) -> Result<(), Error> {
     if state.format().has(feature) {
         return Ok(());
@@ -181,13 +181,13 @@ pub(super) fn check_routes(spec: &ServiceSpec, current: Option<&ServiceSpec>) ->
         .map_err(|text| Error::control(Code::InvalidArgument, format!("invalid Labels: {text}")))
 }
 
-/// Checks the host access that a spec requests against the cluster's policy. A container spec that the service already
-/// runs is not checked again, so that a stricter policy does not block scaling. Returns where the spec's mounts may
-/// resolve to on the host.
+/// Checks the host access that a service spec requests against the cluster's security policy. A container spec that the
+/// service already runs is not checked again, so that a stricter policy does not block scaling. Returns the scope of host
+/// paths that the spec's bind mounts may resolve to.
 ///
 /// # Errors
-/// All violations, and the one command that would permit them. Violations that no command permits
-/// come first.
+/// Fails with the policy violations and the `swarm policy allow` command that would permit them. If there are violations
+/// that no command can permit, only those are reported.
 pub(super) fn admit(
     state: &State,
     spec: &ServiceSpec,

@@ -1,5 +1,5 @@
-//! Attaches standalone containers to cluster networks: tells cluster networks from the engine's own, reserves addresses,
-//! and rejects unsupported requests.
+//! Attaches standalone containers to cluster networks: distinguishes cluster networks from the engine's local networks,
+//! reserves addresses, and rejects unsupported requests.
 
 use std::net::Ipv4Addr;
 

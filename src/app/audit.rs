@@ -159,11 +159,12 @@ impl App {
         self.write_audit_record_in_background(actor, event, "done");
     }
 
-    /// Records an action before it starts. Without a quorum the record cannot be written, so the action is rejected. Only
-    /// local users on the Unix socket proceed anyway, because everything must remain possible there.
+    /// Records an action in the audit log before the action starts. Without a quorum the record cannot be written, so the
+    /// action is rejected. Only local users on the Unix socket proceed anyway, so that they can still administer a
+    /// cluster that has no quorum.
     ///
     /// # Errors
-    /// When the record cannot be written.
+    /// Fails if the audit record cannot be written.
     pub(crate) async fn audit_started(
         &self,
         actor: &Actor,

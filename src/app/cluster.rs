@@ -13,7 +13,7 @@ use crate::domain::node::Availability;
 use crate::domain::{Cluster, Format, Node, NodeId, Revision, SpecPolicy, UnlockKey};
 use crate::state::{Change, Object, Precondition, View};
 
-/// How long [`init`] waits for the store that the daemon has announced.
+/// How long [`init`] waits for the daemon to open the replicated store of the new cluster.
 const STORE_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates a cluster with this node as its first manager or, with `ForceNewCluster`, makes this node the only manager of

@@ -8,7 +8,7 @@ use crate::state::Rejection;
 /// Docker's error message for a cluster without a leader.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.";
 
-/// The gRPC status codes of SwarmKit's control API. Clients see them in error messages.
+/// The gRPC status codes of SwarmKit's control API. Docker clients see these codes in error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
     InvalidArgument,

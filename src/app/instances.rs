@@ -162,10 +162,10 @@ pub(crate) async fn deregister(
     app.change(by, deregister).await
 }
 
-/// Refuses to run or restart tasks for a service whose instances are outside of the cluster.
+/// Rejects an update that would run or restart tasks of an external service, whose instances run outside the cluster.
 ///
 /// # Errors
-/// An error that names the command which adds an instance instead.
+/// Fails with a message that names the command to register an instance instead.
 pub(super) fn check_external_service_update(
     service: &Service,
     current: &ServiceSpec,

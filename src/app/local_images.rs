@@ -14,7 +14,8 @@ use crate::domain::NodeId;
 use crate::env::Instant;
 use crate::state::State;
 
-/// How long a failed registry lookup is remembered, waiting for the client's update.
+/// How long this manager remembers that an image's registry lookup failed. A service update for that image within this
+/// time switches to the latest local build.
 const FAILED_LOOKUP_TTL: Duration = Duration::from_secs(30);
 /// How long to wait for an image that was just built on this host to appear in the cluster state.
 const IMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,7 +49,8 @@ pub(crate) async fn record_failed_lookup(app: &App, image: &str) {
     }
 }
 
-/// Whether the state has the node's build `id` of the image for all services that the node runs with it.
+/// Whether the cluster state records image ID `id` as the node's local build of `image`, for every service that runs this
+/// image on the node.
 fn is_reported(state: &State, node: NodeId, image: &str, id: &str) -> bool {
     let described = state.node(node).and_then(|node| node.description.as_ref());
     let Some(images) = described.map(|it| &it.local_images) else { return true };

@@ -1,9 +1,9 @@
 //! The application layer: the use cases of the cluster, independent of the API through which they are requested.
 //!
 //! A use case takes a [`Requester`] and `domain` types, and returns such types or an [`Error`]. It decides based on a
-//! view that includes every earlier change ([`Read`]) and proposes its changes ([`App::propose`]). The proposal is where
-//! the changes are authorized against the caller's permissions and recorded in the audit log. `api` decodes requests,
-//! calls the use cases and encodes the results.
+//! snapshot of the cluster state that includes every earlier change ([`Read`]), and proposes its changes
+//! ([`App::propose`]). The proposal is where the changes are authorized against the caller's permissions and recorded in
+//! the audit log. `api` decodes requests, calls the use cases and encodes the results.
 
 pub(crate) mod accounts;
 pub(crate) mod admit;
@@ -122,7 +122,8 @@ pub(crate) enum ReadConsistency {
     Stale,
 }
 
-/// The view of the replicated state from which a request is served.
+/// The snapshot of the replicated cluster state from which a request is served, with the store that it was read from and
+/// its consistency level.
 #[derive(Clone, Debug)]
 pub(crate) struct Read {
     pub(crate) store: Store,
@@ -131,14 +132,15 @@ pub(crate) struct Read {
 }
 
 impl Read {
-    /// The current leader, as far as this manager knows.
+    /// Returns the current Raft leader according to this manager's local information.
     pub(crate) fn leadership(&self) -> Leadership {
         *self.store.leadership().borrow()
     }
 }
 
 impl App {
-    /// Returns the store, or Docker's error for the reason why this node has none.
+    /// Returns the replicated store. If this node has none, for example because it is a worker, returns Docker's error
+    /// for that reason.
     pub(crate) fn store(&self) -> Result<Store, Error> {
         if let Some(store) = self.store.borrow().clone() {
             return Ok(store);
@@ -166,7 +168,7 @@ impl App {
         Ok(self.dispatcher()?.tunnels())
     }
 
-    /// Reads a view that is as fresh as the request demands.
+    /// Reads a snapshot of the cluster state with the given consistency level.
     pub(crate) async fn read(&self, freshness: ReadConsistency) -> Result<Read, Error> {
         let store = self.store()?;
         let view = match freshness {
@@ -179,12 +181,13 @@ impl App {
         Ok(Read { store, view, freshness })
     }
 
-    /// Reads a view with everything that was committed before the request, as changes need it.
+    /// Reads a linearizable snapshot of the cluster state, which includes everything that was committed before the
+    /// request. Changes must be computed from such a snapshot.
     pub(crate) async fn read_to_change(&self) -> Result<Read, Error> {
         self.read(ReadConsistency::Linearizable).await
     }
 
-    /// Proposes changes to the state, which apply all or not at all.
+    /// Authorizes changes to the cluster state and proposes them through Raft. The changes are applied atomically.
     pub(crate) async fn propose(
         &self,
         store: &Store,

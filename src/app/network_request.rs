@@ -20,8 +20,8 @@ pub(crate) const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 const MAX_AUX_ADDRESSES: usize = 100;
 /// The smallest MTU that IPv4 hosts must support (RFC 791).
 const MTU_MIN: u16 = 576;
-/// The longest prefix of a subnet. Two addresses are unusable, and a node, a service and a task
-/// need one each; a /29 has six usable ones.
+/// The longest prefix length that a network's subnet may have. A node, a service and a task need one address each, and a
+/// /29 subnet has six usable addresses.
 const PREFIX_MAX: u8 = 29;
 
 /// A request to create a cluster network.
@@ -121,7 +121,8 @@ fn check_name(name: &str) -> Result<(), Error> {
     let begins = name.chars().next().is_some_and(is_plain);
     if !begins || name.len() > 128 || !name.chars().all(|it| is_plain(it) || "-_.".contains(it)) {
         return refuse(format!(
-            "invalid network name {name:?}: letters, digits, - _ and . are allowed, the first of them a letter or digit"
+            "invalid network name {name:?}: the name must start with a letter or digit, contain \
+             only letters, digits, - _ and ., and be at most 128 characters"
         ));
     }
     Ok(())
@@ -227,12 +228,12 @@ fn vni(options: &Labels) -> Result<Option<u32>, Error> {
 }
 
 impl NetworkDraft {
-    /// Whether the user named no subnet, so that any free one will do.
+    /// Whether the user specified no subnet, so that the cluster allocates any free subnet.
     pub(super) const fn has_automatic_subnet(&self) -> bool {
         self.subnet.is_none()
     }
 
-    /// Whether a network that is being removed still holds addresses of the wanted subnet.
+    /// Whether the requested subnet overlaps the subnet of a network that is still being removed.
     pub(super) fn overlaps_network_in_removal(&self, state: &State) -> bool {
         let overlaps = |subnet: Subnet| {
             state.networks.values().any(|it| it.removing && it.subnet.overlaps(subnet))

@@ -21,7 +21,7 @@ pub(crate) async fn add(
             known(name).map_err(Error::missing)?;
         }
         if matches!(rule.to, RulePeer::Service(_)) && !service.instances.is_empty() {
-            let text = format!("{} is outside of the swarm: give its address", service.name);
+            let text = format!("{} is an external service: use its IP address in the rule instead of its name", service.name);
             return Err(Error::invalid(text));
         }
         // Use the services' canonical names.
@@ -57,7 +57,7 @@ pub(crate) async fn add(
     .await
 }
 
-/// Removes a rule.
+/// Removes a network policy rule that was added to a service by command.
 pub(crate) async fn remove(
     app: &App,
     by: &Requester,
@@ -74,7 +74,7 @@ pub(crate) async fn remove(
         let where_else = if is_declared {
             "it is in the stack file: remove it there"
         } else {
-            "`swarm network rules` lists them"
+            "`swarm network rules` lists the existing rules"
         };
         let text =
             format!("{} has no such manually added rule: {rule}; {where_else}", service.name);

@@ -12,7 +12,8 @@ use crate::state::{Change, Object, Precondition};
 /// The maximum number of attempts to create a network while concurrent requests take the free subnets.
 const MAX_ATTEMPTS: u32 = 8;
 
-/// Creates a network; a repeated request finds the one that the first created.
+/// Creates a cluster network. A retried request with the same idempotency key returns the network that the first attempt
+/// created.
 pub(crate) async fn create(
     app: &App,
     by: &Requester,
@@ -78,8 +79,8 @@ pub(crate) async fn prune(
     Ok(pruned)
 }
 
-/// The removal of a network: the network disappears for users at once; tasks in it stop in the
-/// background.
+/// Returns the change that marks a network as being removed. The network disappears for users at once, and its tasks stop
+/// in the background.
 fn removal(network: &Network) -> Change {
     let gone = Network { removing: true, ..network.clone() };
     let expect = Precondition::SpecAt(network.meta.spec_revision);

@@ -69,7 +69,7 @@ pub struct LocalState {
     pub error: String,
     /// A message for users that says how to fix the expired certificate; empty if the certificate is valid.
     pub expired: String,
-    /// The managers that the node knows.
+    /// The IDs and addresses of the managers that are known to this node.
     pub managers: Vec<(NodeId, SocketAddr)>,
     /// The host name, for `GET /info` without an engine.
     pub hostname: String,
@@ -199,7 +199,8 @@ pub struct RecoverRequest {
     pub run: RunMode,
 }
 
-/// The effects of a recovery, and the state that it starts from.
+/// The result of recovering a cluster from a loss of quorum: the remaining manager, the Raft state that it starts from,
+/// and the removed managers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// The manager that remains.
@@ -212,7 +213,7 @@ pub struct Recovery {
     pub term: u64,
     /// The last log entry of this manager. The recovery keeps all its entries.
     pub last: Position,
-    /// The index up to which this manager knew entries to be committed.
+    /// The index of the last Raft log entry that this manager had recorded as committed.
     pub committed: u64,
     /// The cluster time of the last change that this manager has.
     pub newest: Timestamp,
@@ -226,7 +227,7 @@ pub struct Recovery {
     pub tasks: usize,
 }
 
-/// Whether a node may leave although that harms the cluster.
+/// Whether a node leaves the cluster only if that is safe, or is forced to leave even if that harms the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum LeaveMode {
     /// The node leaves only if the cluster loses nothing.
@@ -256,7 +257,8 @@ pub struct JoinTokens {
     pub manager: String,
 }
 
-/// Why the node could not carry out a request. The texts are Docker's where Docker has one.
+/// The error for a request to control this node, such as init, join or leave, that could not be carried out. The messages
+/// are Docker's where Docker has one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
     /// The request was to init or join, but the node is already in a cluster.
@@ -280,7 +282,7 @@ pub enum ControlError {
         "You are attempting to leave the swarm on a node that is participating as a manager. Removing the last manager erases all current state of the swarm. Use `--force` to ignore this message. "
     )]
     LastManager,
-    /// A manager may not leave gracefully: too few would remain.
+    /// A manager may not leave without `--force`, because the remaining managers would have no quorum.
     #[error(
         "You are attempting to leave the swarm on a node that is participating as a manager. Removing this node leaves {left} managers out of {of}. Without a Raft quorum your swarm will be inaccessible. Bring the other managers back, then demote this node first with `swarm node demote`. Use `--force` to suppress this message."
     )]
@@ -330,7 +332,7 @@ pub struct NodeDiagnostics {
     pub local: health::LocalStatus,
     /// The status of this node's Raft member, on a manager.
     pub raft: Option<raft::MemberHealth>,
-    /// The number of tasks that the agent knows, by state.
+    /// The number of this node's tasks in each task state, according to its agent.
     pub tasks: BTreeMap<TaskState, usize>,
     /// The resources that the tasks of each service have used on this node.
     pub usage: Arc<BTreeMap<String, Usage>>,
@@ -364,8 +366,8 @@ pub trait NodeControl: Send + Sync + Debug {
     /// published.
     fn restore(&self, request: RestoreRequest) -> BoxFuture<'_, Result<NodeId, ControlError>>;
 
-    /// Makes this manager the only one of its cluster and keeps its state, or only describes the
-    /// effects.
+    /// Recovers from a loss of quorum by making this manager the only manager of its cluster, keeping its state. A dry
+    /// run only describes the effects.
     fn recover(&self, request: RecoverRequest) -> BoxFuture<'_, Result<Recovery, ControlError>>;
 
     /// Gives this node the new addresses of managers whose addresses have changed.
@@ -377,8 +379,8 @@ pub trait NodeControl: Send + Sync + Debug {
     /// Unlocks a locked manager's data with the unlock key.
     fn unlock<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), ControlError>>;
 
-    /// Stores the key of this manager's data as the applied state demands: locked with the
-    /// cluster's unlock key, or unlocked. Other managers do the same on their own.
+    /// Applies the cluster's autolock setting on this manager: stores the key that encrypts the manager's data either
+    /// encrypted with the unlock key, or unencrypted. The other managers apply the setting on their own.
     fn apply_autolock(&self) -> BoxFuture<'_, Result<(), ControlError>>;
 
     /// Allocates an address for a standalone container in each requested cluster network. Returns when the node is ready
@@ -392,8 +394,7 @@ pub trait NodeControl: Send + Sync + Debug {
     /// Releases the addresses of standalone containers on this node. Failures are retried later.
     fn detach<'a>(&'a self, addrs: &'a [Ipv4Addr]) -> BoxFuture<'a, ()>;
 
-    /// Creates the root certificate that is to follow the cluster's current one, signed by the
-    /// current one.
+    /// Creates the next root CA certificate for a root rotation, cross-signed by the cluster's current root.
     fn next_root(&self, cluster: &Cluster) -> Result<RootRotation, ControlError>;
 
     /// Creates the root CA that signs the certificates of the TLS API port for remote clients.

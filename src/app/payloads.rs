@@ -47,8 +47,8 @@ impl SecretOrConfigRequest {
     }
 }
 
-/// Refuses templates while a manager runs the previous release, which would give tasks the template
-/// itself.
+/// Rejects a templated secret or config while a manager runs an older release, because that manager would give tasks the
+/// unrendered template.
 fn check_template(store: &Store, spec: &PayloadSpec) -> Result<(), Error> {
     let text = "templates in secrets and configs";
     if spec.is_template() { admit::require_networks_format(&store.view(), text) } else { Ok(()) }
@@ -93,11 +93,13 @@ pub(crate) async fn update_secret_labels(
     Ok(())
 }
 
-/// Whether a secret or config is removed although a label or a setting needs it.
+/// Whether a secret or config is removed only if it is unused, or even if a service label or a cluster setting refers to
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SecretOrConfigRemoval {
     IfUnused,
-    /// Use by containers still prevents the removal, because their tasks could no longer start.
+    /// The secret or config is removed even if labels or settings refer to it. Use by containers still prevents the
+    /// removal, because their tasks could no longer start.
     Forced,
 }
 

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a node must have been ready before tasks are moved to it automatically.
 const NODE_STABILIZATION_DELAY: Duration = Duration::from_secs(60);
 
-/// Starts rebalancing. Returns the planned moves and the view from which they were computed.
+/// Starts rebalancing. Returns the planned task moves and the state snapshot from which they were computed.
 pub(crate) async fn start(app: &App, by: &Requester) -> Result<(Read, Vec<TaskMove>), Error> {
     let read = app.read_to_change().await?;
     admit::require_format(&read.view, Format::PLACES, "task moves")?;

@@ -108,7 +108,7 @@ fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
     Ok(())
 }
 
-/// Sets the number of tasks.
+/// Sets the replica count of a service.
 pub(crate) async fn scale(
     app: &App,
     by: &Requester,

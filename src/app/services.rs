@@ -19,7 +19,7 @@ pub(crate) const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest wait for a removed service to release its name, since clients time out eventually.
 const MAX_NAME_RELEASE_TIMEOUT: Duration = Duration::from_secs(100);
 
-/// A service that is about to be created.
+/// A service that is about to be created: its generated ID, and the state snapshot against which its spec is checked.
 #[derive(Debug)]
 pub(crate) struct ServiceDraft {
     read: Read,
@@ -47,7 +47,7 @@ pub(crate) async fn draft(app: &App, by: &Requester) -> Result<ServiceDraft, Err
     Ok(ServiceDraft { read, id })
 }
 
-/// Creates a service; a repeated request finds the one that the first created.
+/// Creates a service. A retried request with the same idempotency key returns the service that the first attempt created.
 pub(crate) async fn create(
     app: &App,
     by: &Requester,

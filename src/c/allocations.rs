@@ -11,7 +11,8 @@ use crate::client::Error;
 
 static ALLOCATIONS: Mutex<BTreeMap<usize, Arena>> = Mutex::new(BTreeMap::new());
 
-/// The buffers that make up one object. Each is a vector, so that its content keeps its address when the vector is moved.
+/// The heap buffers that make up one object that is returned to a C caller. Each buffer is a vector, so that its content
+/// keeps its address when the vector is moved.
 #[derive(Default)]
 pub(super) struct Arena(Vec<Box<dyn Any>>);
 
@@ -70,7 +71,7 @@ pub(super) fn free<T>(address: *const T) {
     let _memory = allocations().remove(&address.addr());
 }
 
-/// Calls a function with an opaque object.
+/// Calls `act` with the opaque object, such as a load balancer, that this library allocated for a C caller at `address`.
 ///
 /// # Errors
 /// Fails if the address is not that of such an object, or was freed.

@@ -39,7 +39,7 @@ struct MapTask {
     error: String,
 }
 
-/// An event with its service's name and a message.
+/// An event for the C callback: the event's type, the service's name and a message.
 pub(super) type EventRecord = (containerv_event, String, String);
 
 /// The last known state of a monitored application's services and tasks.
@@ -57,8 +57,8 @@ impl WatchedApplication {
         Self { application, services, tasks, is_initialized: false }
     }
 
-    /// Applies a message and returns its events. The first message reports each service's health; later ones report
-    /// changes.
+    /// Applies a message of the daemon's cluster state stream, and returns the resulting events for the C callback. The
+    /// first message yields each service's health; later messages yield changes.
     pub(super) fn next(&mut self, mut line: MapUpdate) -> Vec<EventRecord> {
         if line.whole {
             // Objects that were removed while the stream was disconnected appear in no row.

@@ -113,7 +113,7 @@ pub(super) unsafe fn text<'a>(address: *const c_char) -> Result<Option<&'a str>,
 /// Reads a C string that must not be NULL.
 ///
 /// # Safety
-/// As for [`text`].
+/// `address` must be NULL or point to a NUL-terminated string that stays unchanged for `'a`.
 pub(super) unsafe fn required_text<'a>(
     address: *const c_char,
     name: &str,

@@ -19,8 +19,8 @@ use crate::domain::{Nanos, TaskState};
 
 /// The interval at which the node's tasks are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// The drain counts as stuck once all remaining tasks have been unable to start elsewhere for this long. It is longer
-/// than the restart delay of a failed task.
+/// A drain counts as stuck once all remaining tasks have been unable to start on another node for this long. The timeout
+/// is longer than the restart delay of a failed task.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A task counts as stuck after this many of its replacements have failed, even while another attempt is running.
 /// Otherwise a crash loop would keep the command waiting forever.

@@ -85,7 +85,7 @@ const GLOBAL_OPTIONS_HEADING: &str = "Global options";
 /// The mode in which the program runs, as selected by its arguments.
 #[derive(Debug)]
 pub enum Invocation {
-    /// A command of this module, which [`run`] executes.
+    /// A client command, such as `swarm service ls`, which [`run`] executes.
     Command(Box<ParsedCommand>),
     /// `swarm daemon`, with the program's name and the arguments that follow `daemon`.
     Daemon(Vec<OsString>),
@@ -105,7 +105,7 @@ pub enum Invocation {
     Describe(DescribeCommand),
 }
 
-/// A parsed command.
+/// A parsed command line of a client command, ready to be passed to [`run`].
 #[derive(Debug)]
 pub struct ParsedCommand(Cli);
 
@@ -192,7 +192,7 @@ pub fn run(command: ParsedCommand) -> u8 {
     }
 }
 
-/// Prints a text, or the error in place of the text, and returns the exit code of the program.
+/// Prints a command's output text, or its error if the command failed, and returns the exit code of the program.
 #[must_use]
 pub fn report(outcome: anyhow::Result<String>) -> u8 {
     match outcome.and_then(|text| Ok(OutputStreams::system().line(text)?)) {
@@ -375,7 +375,7 @@ enum CliAction {
 }
 
 impl Cli {
-    /// Discards the environment variables that name a daemon if a flag names one.
+    /// Ignores the environment variables that select a daemon if `--host`, `--socket` or `--context` selects one.
     fn prefer_flags(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         let [host, socket, context] = ["endpoint", "socket", "context"].map(is_flag);

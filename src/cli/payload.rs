@@ -1,4 +1,4 @@
-//! `swarm secret` and `swarm config`, which share their subcommands. Secrets and configs are both called payloads.
+//! `swarm secret` and `swarm config`, which share their subcommands. In the code, "payload" means a secret or a config.
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
@@ -16,7 +16,7 @@ use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 use crate::domain::text::base64;
 use crate::values::env::pairs;
 
-/// Whether a payload is a secret or a config.
+/// Whether a command operates on secrets or on configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SecretOrConfigKind {
     /// A secret, whose data cannot be read back after creation.

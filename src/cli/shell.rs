@@ -12,7 +12,8 @@ use super::DaemonPaths;
 use crate::client::Client;
 use crate::client::observer::{Observer, Session};
 
-/// The environment that a command runs with.
+/// The context that every CLI command runs with: the client of the daemon's API, the output streams and the daemon's
+/// paths.
 #[derive(Debug)]
 pub(crate) struct Shell {
     /// The client of the daemon's API.
@@ -93,18 +94,18 @@ impl OutputStreams {
         self.screen
     }
 
-    /// Writes a line of data.
+    /// Writes a line to standard output.
     pub(crate) fn line(&mut self, line: impl fmt::Display) -> io::Result<()> {
         writeln!(self.stdout, "{line}")
     }
 
-    /// Writes data without a line break at the end.
+    /// Writes a text to standard output, without a trailing newline.
     pub(crate) fn text(&mut self, text: impl fmt::Display) -> io::Result<()> {
         write!(self.stdout, "{text}")?;
         self.stdout.flush()
     }
 
-    /// Writes bytes unchanged.
+    /// Writes bytes to standard output unchanged.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stdout.write_all(bytes)?;
         self.stdout.flush()

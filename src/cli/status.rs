@@ -226,7 +226,7 @@ fn push_cluster_lines(reply: &StatusResponse, cluster: &ClusterStatus, lines: &m
     lines.extend(cluster.hints.iter().map(|it| format!("  hint: {}: {}", it.service, it.text)));
 }
 
-/// Describes a pending upgrade of the state format, and the managers that block it.
+/// Describes a pending upgrade of the cluster's data format version, and the managers that block the upgrade.
 fn format_upgrade_line(upgrade: &FormatUpgradeStatus) -> String {
     let FormatUpgradeStatus { used, known, waits_for } = upgrade;
     let begin = format!("format:   {used} in use, upgrade to {known} pending:");

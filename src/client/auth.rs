@@ -32,7 +32,7 @@ pub(crate) async fn header(image: &str) -> anyhow::Result<Option<String>> {
 /// Returns the `X-Registry-Auth` header for all images of a service.
 ///
 /// # Errors
-/// As [`header`].
+/// Fails if Docker's config cannot be read or the credential helper fails.
 pub(crate) async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Option<String>> {
     let template = &spec.task_template;
     let registries: BTreeSet<&str> =
@@ -48,7 +48,7 @@ pub(crate) async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Opti
 /// Returns the caller's credentials for a registry, if there are any.
 ///
 /// # Errors
-/// As [`header`].
+/// Fails if Docker's config cannot be read or the credential helper fails.
 pub(crate) async fn credentials(registry: &str) -> anyhow::Result<Option<Value>> {
     let path = config_path();
     let text = match std::fs::read_to_string(&path) {

@@ -67,7 +67,7 @@ pub(crate) struct StoredContexts {
     pub(crate) contexts: BTreeMap<String, StoredContext>,
 }
 
-/// A stored context.
+/// A named daemon address that is stored in `contexts.toml`, like a Docker context.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StoredContext {

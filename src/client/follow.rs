@@ -19,7 +19,7 @@ const UPDATE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// The prefix of the daemon's message for a completed rollback.
 const ROLLBACK_COMPLETED_PREFIX: &str = "rollback completed: ";
 
-/// The kind of change that is waited for.
+/// The kind of change to a service whose completion the client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AwaitedChange {
     /// A new spec was submitted, so a rollback counts as a failure.
@@ -104,7 +104,7 @@ pub(crate) async fn fetch_snapshot(client: &Client, id: &str) -> anyhow::Result<
 /// Tracks the convergence of a service across snapshots.
 pub(crate) struct ConvergenceTracker {
     change: AwaitedChange,
-    /// The daemon's message on a rollback that is in progress or completed.
+    /// The daemon's status message for a rollback of the service, or `None` if no rollback has been observed.
     pub(crate) rolled_back: Option<String>,
     /// The time since which all tasks have been running.
     pub(crate) converged: Option<Moment>,

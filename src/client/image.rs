@@ -91,7 +91,8 @@ pub(crate) fn has_resolved_image(spec: &ServiceSpec, tagged: &str) -> bool {
         .is_some_and(|(name, digest)| name == tagged && is_resolved_digest(spec, name, digest))
 }
 
-/// Replaces the image in a spec, and clears the marker of a resolved digest.
+/// Replaces the image in a spec. Also removes the field `ResolvedDigest` and the placement platforms, which described the
+/// previous image.
 pub(crate) fn replace(spec: &mut ServiceSpec, image: String) {
     spec.task_template.container_spec.image = image;
     spec.extra.remove(RESOLVED_DIGEST_FIELD);

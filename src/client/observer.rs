@@ -15,17 +15,17 @@ pub(crate) trait Observer: Send {
     /// Reports a warning or other information.
     fn note(&mut self, text: Arguments<'_>) -> io::Result<()>;
 
-    /// Reports the progress of the awaited services, as pairs of service name and status text.
+    /// Reports the progress of the services that the operation is waiting for, as pairs of service name and status text.
     fn progress(&mut self, _services: &[(String, String)]) -> io::Result<()> {
         Ok(())
     }
 
-    /// Reports that a wait has ended.
+    /// Reports that the operation has stopped waiting for services to converge.
     fn wait_finished(&mut self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Completes when the caller cancels the wait.
+    /// Returns a future that completes when the caller cancels the wait for services, for example with Ctrl-C.
     fn interrupted(&self) -> BoxFuture<'static, ()> {
         Box::pin(pending())
     }

@@ -18,7 +18,7 @@ const MAX_DISPLAYED_SLOTS: usize = 20;
 /// The number of steps in a progress bar.
 pub(crate) const BAR_STEPS: u32 = 9;
 
-/// The progress of a service.
+/// The progress of a service towards its desired state: how many of its slots have converged, and the state of each slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServiceProgress {
     /// The number of slots in their desired state, with a running or completed task.
@@ -31,7 +31,8 @@ pub(crate) struct ServiceProgress {
     pub(crate) slots: Vec<SlotProgress>,
 }
 
-/// The progress of a slot.
+/// The progress of one slot of a service (one replica, or one node of a global service), as shown in the progress
+/// display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SlotProgress {
     /// The slot's number, such as `1/3`, or the name of the node.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// How long a service whose tasks fail may make no progress before the wait ends. It is longer than a second attempt to
-/// pull most images takes.
+/// How long a command keeps waiting for a service whose tasks fail and whose number of running tasks does not increase.
+/// The timeout is long enough for a second attempt to pull most images.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Detects that a service has stopped making progress. Times are measured from the start of the wait.

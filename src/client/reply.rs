@@ -85,7 +85,7 @@ pub(crate) struct SystemInfo {
     pub(crate) swarm: SwarmInfo,
 }
 
-/// The node's own view of its cluster.
+/// The `Swarm` section of `GET /info`: this node's membership state and its information about the cluster.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct SwarmInfo {
@@ -178,7 +178,7 @@ pub(crate) struct ApiService {
     pub(crate) endpoint: ApiEndpoint,
     pub(crate) update_status: Option<ApiUpdateStatus>,
     pub(crate) service_status: Option<ServiceStatus>,
-    /// The service's progress as text. Daemons that predate state format 4 omit this field.
+    /// The service's progress as text. Daemons that predate data format version 4 omit this field.
     pub(crate) progress: Option<String>,
     pub(crate) autoscale: Option<Autoscale>,
     pub(crate) autoscaled: Option<AutoscaleEvent>,
@@ -401,7 +401,7 @@ pub(crate) struct ApiPayload {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct ApiPayloadUser {
-    /// Whether this user switches to a new version automatically, as with a certificate.
+    /// Whether the object switches to a new version of the secret or config automatically, as happens with a certificate.
     pub(crate) takes_any_replacement: bool,
 }
 

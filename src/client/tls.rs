@@ -103,7 +103,7 @@ impl TlsEndpoint {
     /// `SWARM_TOKEN`.
     ///
     /// # Errors
-    /// As [`new`](Self::new).
+    /// Fails if the address is invalid or a TLS file cannot be read.
     pub(super) fn from_env(endpoint: &str) -> anyhow::Result<Self> {
         let folder = std::env::var_os("DOCKER_CERT_PATH").map(PathBuf::from);
         let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".docker");

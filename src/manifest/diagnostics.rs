@@ -57,7 +57,7 @@ impl Diagnostics {
         self.errors.borrow_mut().push(Diagnostic { position, text: text.into() });
     }
 
-    /// Adds a warning about a setting with no effect or an unexpected one. Duplicate warnings are dropped.
+    /// Adds a warning about a setting that has no effect or an unexpected effect. Duplicate warnings are dropped.
     pub(super) fn warn(&self, position: SourcePosition, text: impl Into<String>) {
         let text = text.into();
         let mut warnings = self.warnings.borrow_mut();

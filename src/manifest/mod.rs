@@ -96,7 +96,7 @@ pub(crate) struct Stack {
 /// A service that the files describe.
 #[derive(Clone, Debug)]
 pub(crate) struct StackService {
-    /// The spec without secrets and configs, whose ids only the cluster knows; networks are
+    /// The service's spec without its secrets and configs, whose IDs must be looked up in the cluster. Networks are
     /// referred to by name.
     pub(crate) spec: ServiceSpec,
     pub(crate) secrets: Vec<SecretOrConfigRef>,
@@ -117,7 +117,7 @@ pub(crate) struct Dependency {
     position: SourcePosition,
 }
 
-/// The state in which a service counts as ready for those that depend on it.
+/// The state that a service must reach before the services that depend on it are deployed (`condition` in `depends_on`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DependencyCondition {
     /// The service is created.

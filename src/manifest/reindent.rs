@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-/// The maximum number of spaces that are added to one file.
+/// The maximum total number of spaces that re-indenting may add to one YAML file.
 const MAX_ADDED_SPACES: usize = 4 << 20;
 
 /// YAML source in which some lines have been indented further.

@@ -1,8 +1,8 @@
-//! Labels the volumes of a stack that must be on the same node, for cases in which the scheduler would find that out too
-//! late.
+//! Adds a label to a stack's services that lists the volumes which must be on the same node, for cases in which the
+//! scheduler would otherwise detect this too late.
 //!
-//! If a deploy waits for one service before it creates the next, the first is scheduled before the cluster has the other
-//! services that share its volumes.
+//! If a deployment waits for one service before it creates the next, the first service is scheduled before the other
+//! services that share its volumes exist in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 

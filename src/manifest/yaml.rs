@@ -12,7 +12,7 @@ use super::tree::{Map, MappingEntry, MergeMode, TreeNode, Value};
 const MAX_DEPTH: usize = 64;
 /// The maximum size of a file with its aliases expanded: this many characters, or a hundred thousand values.
 const MAX_EXPANDED_SIZE: usize = 16 << 20;
-/// The size that each value is charged in addition to its characters.
+/// The amount that each YAML value counts towards `MAX_EXPANDED_SIZE`, in addition to its characters.
 const VALUE_COST: usize = MAX_EXPANDED_SIZE / 100_000;
 
 /// Parses all documents of a file. Errors are collected in the diagnostics.
@@ -154,7 +154,7 @@ impl<'a> TreeBuilder<'a> {
         }
     }
 
-    /// Adds the cost of a node to the total, and fails above the limit.
+    /// Adds the size of a YAML node to the file's expanded size, and fails if the total exceeds `MAX_EXPANDED_SIZE`.
     fn charge(&mut self, position: SourcePosition, cost: usize) -> Result<(), ParseError> {
         self.expanded_size += cost;
         if self.expanded_size > MAX_EXPANDED_SIZE {
@@ -262,7 +262,7 @@ fn finish_collection(open: UnclosedCollection) -> TreeNode {
     node
 }
 
-/// The cost of a copy of a tree, and the tree's depth.
+/// Returns how much a copy of a YAML tree counts towards `MAX_EXPANDED_SIZE`, and the tree's depth.
 fn measure(node: &TreeNode) -> (usize, usize) {
     let inner: Vec<(usize, usize)> = match &node.value {
         Value::Null => Vec::new(),

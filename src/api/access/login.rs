@@ -21,7 +21,7 @@ use crate::domain::access::{AccessRole, AccessSpec, Credential, RoleGrant};
 
 /// The session cookie's name and its `SameSite` attribute.
 pub(super) const COOKIE: (&str, &str) = ("__Host-swarm", "Strict");
-/// The header that carries the page secret.
+/// The request header that carries the page secret, a CSRF token that must accompany the session cookie.
 const PAGE_SECRET_HEADER: &str = "x-swarm-page";
 
 /// Whether a page of another origin made the request. Clients other than browsers send no such headers.
@@ -33,8 +33,8 @@ pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
         || matches!(text("sec-fetch-site"), Some("cross-site" | "same-site"))
 }
 
-/// Returns the session cookie if this request may use it: only the dashboard's requests may, never Docker's own paths or
-/// an engine's.
+/// Returns the session cookie if this request may authenticate with it. Only the dashboard's routes accept the cookie;
+/// Docker API routes and requests that are proxied to an engine never do.
 pub(super) fn cookie<'a>(method: &Method, route: &str, headers: &'a HeaderMap) -> Option<&'a str> {
     let is_pages = route.starts_with("/x/v1/") || route.starts_with("/api/");
     let changes = !matches!(*method, Method::GET | Method::HEAD);

@@ -1,8 +1,8 @@
 //! The authentication and authorization middleware in front of every handler.
 //!
 //! The server adds a [`RequestSource`] to each request. The middleware turns it into a [`Caller`], authorizes the request
-//! according to `table` against a linearizable view, and redacts from the response what the caller may not see
-//! (`redaction`). Changes are authorized again, with their content, in `App::propose`.
+//! according to `table` against a linearizable snapshot of the cluster state, and redacts from the response what the
+//! caller may not see (`redaction`). Changes are authorized again, with their content, in `App::propose`.
 
 pub(super) mod code_flow;
 mod connection;
@@ -166,7 +166,8 @@ async fn handle_container_request(
     redaction::redact_response(&account, &view, (row, &id), response).await
 }
 
-/// Passes the caller to the handler. A read need not confirm that its state is current, because the middleware just has.
+/// Passes the authenticated caller to the request's handler. A read request is also marked as already linearizable,
+/// because the middleware has just confirmed that the state is current.
 fn set_caller(parts: &mut Parts, account: &Arc<Account>) {
     parts.extensions.insert(Caller::Account(Arc::clone(account)));
     if matches!(parts.method, Method::GET | Method::HEAD) {

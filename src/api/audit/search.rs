@@ -14,7 +14,7 @@ use crate::dispatcher::AuditVerification;
 use crate::domain::Timestamp;
 use crate::domain::access::audit::{AuditEvent, AuditLimits, AuditRecord};
 
-/// The default number of records in a response; the constant below is the maximum.
+/// The default number of records in the response to an audit log query. A query may request up to `MAX_LIMIT`.
 const DEFAULT_LIMIT: usize = 1_000;
 const MAX_LIMIT: usize = 100_000;
 

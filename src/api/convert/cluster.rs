@@ -34,8 +34,8 @@ pub(in crate::api) fn cluster(cluster: &Cluster) -> Value {
     Value::Object(members)
 }
 
-/// The cluster's spec, with Docker's defaults for the settings of its own Raft, which clients
-/// expect.
+/// Converts the cluster's spec to Docker's JSON. Docker's default Raft settings are added, because clients expect these
+/// fields.
 fn spec(cluster: &Cluster) -> Value {
     let mut spec = spec_value(&cluster.spec, schemas::CLUSTER);
     // Accounts have their own routes, which never reveal keys.
@@ -53,7 +53,8 @@ fn spec(cluster: &Cluster) -> Value {
     spec
 }
 
-/// The trusted roots, if known, and the issuer of certificates, as DER in base 64.
+/// Builds Docker's `TLSInfo` object: the trusted root certificates, if they are known, and the subject and public key of
+/// the issuing CA as base64-encoded DER.
 pub(in crate::api) fn tls_info(roots_pem: Option<&str>, issuer_pem: &str) -> Value {
     let mut members = Map::new();
     if let Some(roots) = roots_pem {

@@ -39,8 +39,8 @@ pub(in crate::api) fn docker_event(event: &Event, state: &State) -> Option<ApiEv
     }
 }
 
-/// The event of a changed network. An update alone is none, because each new address updates the
-/// network; a network counts as removed once the user has removed it.
+/// Returns the Docker event for a changed network, if there is one. A plain update produces no event, because every
+/// address allocation updates the network. A network counts as removed as soon as the user has removed it.
 fn network_event(
     event: &Event,
     network: &Network,

@@ -1,4 +1,5 @@
-//! Conversion of domain values to Docker's JSON. The shapes are those of Engine 20.10, as recorded.
+//! Conversion of domain values to Docker's JSON. The JSON structure follows responses that were recorded from Docker
+//! Engine 20.10.
 
 mod cluster;
 pub(super) mod event;
@@ -30,7 +31,7 @@ fn value(of: &impl Serialize) -> Value {
     serde_json::to_value(of).unwrap_or_default()
 }
 
-/// A user's spec, without members that clients could not decode.
+/// Serializes a user's spec to JSON, omitting fields whose type Docker clients could not decode.
 fn spec_value(spec: &impl Serialize, schema: Schema) -> Value {
     let mut shown = value(spec);
     member_names::remove_mistyped_members(&mut shown, schema);

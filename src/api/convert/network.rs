@@ -129,8 +129,8 @@ pub(in crate::api) fn network_members(
     shown["Peers"] = peers.collect();
 }
 
-/// The member that `verbose=true` adds: the services of a network with their addresses, ports and
-/// tasks.
+/// Returns the `Services` field that `GET /networks/{id}?verbose=true` adds: the services of a network with their virtual
+/// IPs, ports and tasks.
 pub(in crate::api) fn network_services(state: &State, network: &Network) -> Value {
     let is_attached = |service: &&Arc<Service>| {
         let spec = state.current_spec(service);

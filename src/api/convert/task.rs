@@ -45,7 +45,8 @@ pub(in crate::api) fn task(state: &State, task: &Task, now: Timestamp) -> Value 
     Value::Object(members)
 }
 
-/// Adds to a task's error when its next attempt is due, and how often its container has exited recently.
+/// Adds restart information to the error text in a task's JSON: when the next attempt is due, and how often the task's
+/// container has exited recently.
 pub(in crate::api) fn add_restart_info(
     shown: &mut Value,
     state: &State,
@@ -74,7 +75,8 @@ pub(in crate::api) fn add_restart_info(
     }
 }
 
-/// The desired state of a task as Docker shows it: tasks of a job are to complete.
+/// Returns the desired state of a task as Docker shows it. For a job's tasks, Docker shows `complete` instead of
+/// `running`.
 pub(in crate::api) fn desired(state: &State, task: &Task) -> TaskState {
     let is_job = state.service(task.service).is_some_and(|service| service.job.is_some());
     let is_done = task.status.state == TaskState::Complete && task.desired == TaskState::Shutdown;

@@ -126,7 +126,7 @@ fn restore_request(
     Ok(RestoreVolumeRequest { volume, node, source, passphrase: passphrase(headers)? })
 }
 
-/// The location in the parameter `key`, with its credentials.
+/// Returns the backup source that the query parameter `key` names, with the credentials for reading it.
 fn source(view: &View, volume: &str, req: &ApiRequest, key: &str) -> Result<BackupSource, Error> {
     let (location, secret) = (req.params.get(key), req.params.non_empty("credentials"));
     Ok(BackupSource::new(&req.by.caller, view, volume, location, secret)?)
@@ -138,7 +138,7 @@ fn timeout(req: &ApiRequest) -> Result<u64, Error> {
     seconds.map_err(|reason| Error::bad_request(format!("timeout: {reason}")))
 }
 
-/// The passphrase in the header; empty if there is none.
+/// Returns the backup passphrase from the request's header. The result is empty if the header is absent.
 fn passphrase(headers: &HeaderMap) -> Result<Bytes, Error> {
     let text =
         headers.get(PASSPHRASE_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();

@@ -31,9 +31,9 @@ use crate::state::View;
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct VolumeReferenceBody {
-    /// `NAME` or `NODE/NAME`.
+    /// The volume, as `NAME` or `NODE/NAME`.
     volume: String,
-    /// Further copies on the same node, for `use`.
+    /// Further volume copies on the same node that `swarm volume use` switches to at the same time.
     #[serde(default)]
     with: Vec<String>,
 }
@@ -42,7 +42,7 @@ struct VolumeReferenceBody {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct VolumeRemovalBody {
-    /// `NAME` or `NODE/NAME`.
+    /// The volume to remove, as `NAME` or `NODE/NAME`.
     volume: String,
     /// Whether to succeed if the volume does not exist.
     #[serde(default)]

@@ -21,7 +21,8 @@ pub(crate) const SESSION_TTL: Duration = Duration::from_secs(12 * 3_600);
 #[derive(Debug)]
 pub(crate) struct SessionCredentials {
     pub(crate) cookie: String,
-    /// The secret that the page stores and sends with each request.
+    /// The CSRF token ("page secret") that the dashboard page stores and sends with each request, in addition to the
+    /// cookie.
     pub(crate) page_secret: String,
 }
 

@@ -14,8 +14,9 @@ use crate::state::data::placer::VolumePlacer;
 /// The maximum number of slots whose volumes are examined for warnings.
 const SLOTS_MAX: u32 = 16;
 
-/// Rejects unknown label values, and a canary that would be a second writer. Problems that the `current` spec already has do
-/// not block an update.
+/// Rejects a spec with an unknown value of the label `swarm.data`, or one that would make a service and its canary run at
+/// the same time although the service runs at most once or both would write to the same exclusive volume. Problems that
+/// the `current` spec already has do not block an update.
 pub(in crate::app) fn check(
     state: &State,
     spec: &ServiceSpec,
@@ -23,7 +24,7 @@ pub(in crate::app) fn check(
 ) -> Result<(), Error> {
     let known = current.map(ServiceSpec::unknown_data_labels).unwrap_or_default();
     if let Some(value) = spec.unknown_data_labels().difference(&known).next() {
-        let text = format!("the label {LABEL_DATA} is bind, shared, prefer or free, not {value:?}");
+        let text = format!("the label {LABEL_DATA} must be bind, shared, prefer or free, not {value:?}");
         return Err(Error::control(Code::InvalidArgument, text));
     }
     match second_writer(state, spec) {
@@ -38,7 +39,8 @@ fn original_of(canary: &ServiceSpec) -> Option<String> {
     Some(canary.labels.get(CANARY)?.parse::<Canary>().ok()?.of)
 }
 
-/// Why a spec conflicts with its primary service if it is a canary, or else with its existing canary.
+/// Returns the reason why a service and its canary must not run at the same time, or `None` if they may. `spec` is either
+/// the canary or the primary service.
 fn second_writer(state: &State, spec: &ServiceSpec) -> Option<String> {
     if let Some(original) = original_of(spec) {
         let service = state.service_named(&original).filter(|it| !it.removing)?;

@@ -18,7 +18,7 @@ use crate::domain::backup::retention::RetentionPolicy;
 use crate::domain::volume::data_set::DataSet;
 use crate::state::View;
 
-/// Resolves the node of an operation: the node that the user named, or else the node with the volume.
+/// Returns the node on which a volume operation runs: the node that the user named, or else the node that has the volume.
 pub(crate) fn resolve_node(view: &View, volume: &str, node: Option<&str>) -> Result<NodeId, Error> {
     match node {
         Some(text) => Ok(lookup::node(view, text)?.id),
@@ -26,7 +26,8 @@ pub(crate) fn resolve_node(view: &View, volume: &str, node: Option<&str>) -> Res
     }
 }
 
-/// The content of a secret with the keys of an object store; empty if none is named.
+/// Returns the content of the secret that holds the credentials of an object store. The result is empty if no secret is
+/// named.
 pub(crate) fn credentials(
     caller: &Caller,
     view: &View,
@@ -38,19 +39,20 @@ pub(crate) fn credentials(
     Ok(Bytes::copy_from_slice(secret.data.expose()))
 }
 
-/// The data set in a node's volume; `None` if the cluster does not track the volume, or the copy is not current.
+/// Returns the ID of the data set in a node's volume. Returns `None` if the cluster does not track the volume, or if the
+/// node's copy is not the current one.
 pub(super) fn data_set_of(view: &View, node: NodeId, volume: &str) -> Option<DataSet> {
     view.data().claimed_copy(node, volume)?.data_set()
 }
 
-/// The service in whose container the commands for a volume run: the named service, or else the one in the volume's labels.
-/// An empty name leaves the choice to the node.
+/// Returns the service in whose container the backup or restore commands for a volume run: the named service, or else the
+/// service in the volume's backup labels. If the result is empty, the node chooses the service.
 pub(super) fn command_service(view: &View, volume: &str, named: &str) -> String {
     let labelled = backup_labels(view, volume).into_iter().map(|plan| plan.service);
     std::iter::once(named.to_owned()).chain(labelled).find(|it| !it.is_empty()).unwrap_or_default()
 }
 
-/// Begins a backup.
+/// Starts a backup of a volume on a node, and returns the channel with its progress events.
 pub(crate) fn back_up(
     app: &App,
     caller: &Caller,
@@ -62,21 +64,23 @@ pub(crate) fn back_up(
     request.keep.parse::<RetentionPolicy>().map_err(Error::invalid)?;
     if request.directory.is_empty() == request.command.is_empty() {
         return Err(Error::invalid(
-            "say where the backup goes: a directory of the node, s3://BUCKET/PREFIX, or a command that reads it",
+            "the backup must have exactly one destination: a directory on the node, \
+             s3://BUCKET/PREFIX, or a command that reads the backup",
         ));
     }
     if !request.directory.is_empty() && !is_bucket(&request.directory) {
         check_host_path(view, &request.directory, MountAccess::Write)?;
     }
     if !request.command.is_empty() && !policy(view).docker_socket {
-        let text = "the policy of the swarm keeps commands off its hosts; to permit them: swarm policy allow docker-socket";
+        let text = "the policy of the swarm forbids running backup commands on its hosts; to permit \
+             them: swarm policy allow docker-socket";
         return Err(Error::forbidden(text));
     }
     if [&request.dump, &request.before, &request.after].iter().any(|it| !it.is_empty()) {
         request.service = command_service(view, &request.volume, &request.service);
     } else if !request.service.is_empty() || request.timeout_seconds > 0 {
         return Err(Error::invalid(
-            "--service and --timeout are for commands: add --dump, --pre or --post",
+            "--service and --timeout apply only to backup commands: add --dump, --pre or --post",
         ));
     }
     // The copy may not have its marker yet.
@@ -100,7 +104,7 @@ pub(crate) fn back_up(
     }))
 }
 
-/// Begins to copy a volume into a new one on its node.
+/// Starts to copy a volume into a new volume on the same node, and returns the channel with the progress events.
 pub(crate) fn snapshot(
     app: &App,
     caller: &Caller,

@@ -18,7 +18,7 @@ use crate::health::data::waiting_reasons;
 use crate::health::volumes::{VolumeRow, VolumeState, find, volumes};
 use crate::state::State;
 
-/// The volume that a user names, as `NAME` or `NODE/NAME`.
+/// Finds the volume that a user refers to as `NAME` or `NODE/NAME`.
 pub(crate) fn named<'a>(rows: &'a [VolumeRow], text: &str) -> Result<&'a VolumeRow, Error> {
     find(rows, text).map_err(Error::missing)
 }
@@ -31,7 +31,8 @@ fn row(state: &State, text: &str) -> Result<VolumeRow, Error> {
     named(&volumes(state), text).cloned()
 }
 
-/// Detaches a volume, so that its services start with an empty one. Returns the reasons why they still cannot start.
+/// Detaches a volume from its services, so that they start with an empty volume. Returns the reasons, if any, why the
+/// services still cannot start.
 pub(crate) async fn detach(app: &App, by: &Requester, volume: &str) -> Result<Vec<String>, Error> {
     let mut slots = Vec::new();
     app.change(by, |read| {
@@ -64,11 +65,11 @@ pub(crate) async fn adopt(app: &App, by: &Requester, copies: &[String]) -> Resul
     by.caller.authorize(Permission::Admin)?;
     let view = app.read_to_change().await?.view;
     let rows = copies.iter().map(|text| row(&view, text)).collect::<Result<Vec<_>, _>>()?;
-    let Some(first) = rows.first() else { return Err(Error::invalid("Volume: name a copy")) };
+    let Some(first) = rows.first() else { return Err(Error::invalid("Volume: at least one volume copy must be given, as NODE/NAME")) };
     if let Some(other) = rows.iter().find(|it| it.node != first.node) {
         let (one, other) = (&first.host, &other.host);
         return Err(Error::invalid(format!(
-            "the copies are on {one} and {other}: name those of one node"
+            "the volume copies are on {one} and {other}: all copies must be on the same node"
         )));
     }
     let data_sets: Vec<_> =
@@ -105,7 +106,7 @@ async fn adopt_on_node(
     Ok(())
 }
 
-/// The claims that change if the volume of a node becomes the current copy.
+/// Returns the updated volume claims for the case that the volume on `node` becomes the current copy.
 fn adopted_claims(
     state: &State,
     (node, row): (&Node, &VolumeRow),
@@ -118,7 +119,7 @@ fn adopted_claims(
     if is_empty || matches!(row.state, VolumeState::Missing | VolumeState::Removed) {
         let (host, state) = (&row.host, row.state.as_str());
         return Err(Error::conflict(format!(
-            "volume {volume} of {host} is {state}: no data is there"
+            "volume {volume} of {host} is {state}: it contains no data to use"
         )));
     }
     if marker.is_some_and(|it| it.kind == CopyKind::Incomplete) {

@@ -21,7 +21,8 @@ pub(crate) fn restore(
     caller.authorize(Permission::Admin)?;
     if request.source.is_snapshot() {
         return Err(Error::invalid(
-            "a snapshot is no dump: give the absolute path of a dump or of its directory, or s3://BUCKET/PREFIX",
+            "a volume snapshot cannot be restored as a dump: give the absolute path of a dump \
+             or of its directory, or s3://BUCKET/PREFIX",
         ));
     }
     let mut flags = " --stdout".to_owned();

@@ -1,7 +1,8 @@
-//! Stops the tasks of volumes for a move or a restore, and finishes such an operation if its manager is lost.
+//! Stops the tasks that use volumes during a move or a restore, and finishes such an operation if the manager that
+//! started it is lost.
 //!
-//! The claims record that a volume is in maintenance and which manager performs the operation. The planner stops the
-//! volume's tasks and starts no new ones.
+//! The volume claims record that a volume is in maintenance and which manager performs the operation. The planner stops
+//! the volume's tasks and starts no new ones.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,15 +17,16 @@ use crate::domain::volume::mount::VolumeAffinity;
 use crate::domain::{NodeId, VolumeClaim};
 use crate::state::{State, View};
 
-/// How long tasks may take to stop: longer than any usual grace period.
+/// How long a volume move or restore waits for the volume's tasks to stop. It is longer than any usual stop grace period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// How long an operation waits for jobs that use its volumes to finish.
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a manager checks for abandoned operations.
+/// How often a manager checks for volume moves and restores that were interrupted and must be finished.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay before an operation that could not be finished is retried.
+/// The delay before an interrupted volume move or restore that could not be finished is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The delay before a node is asked again to mark a superseded copy. Nodes of earlier releases never mark copies.
+/// The delay before a node is asked again to mark an outdated copy of a volume as outdated. Nodes of earlier releases
+/// never mark copies.
 const MARK_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The volume copies that this manager has locked for an operation.
@@ -71,7 +73,8 @@ pub(super) fn begin(app: &App, work: MaintenanceOperation) -> Result<VolumeMaint
     Ok(VolumeMaintenance { by, began: app.env.clock.now(), work })
 }
 
-/// Rejects an operation on a copy that is used by a task which the planner would not stop, or must not stop.
+/// Rejects a move or restore of a node's volume if the volume is used by a task that the planner would not stop, or must
+/// not stop, for the operation.
 pub(super) fn check_users(state: &State, node: NodeId, volume: &str) -> Result<(), Error> {
     let is_claimed = state.data().claimed_copy(node, volume).is_some();
     let mut users = tasks_using(state, node, volume).filter(|(task, _)| task.is_live());
@@ -85,7 +88,8 @@ pub(super) fn check_users(state: &State, node: NodeId, volume: &str) -> Result<(
     stays.map_or(Ok(()), |(_, spec)| {
         let (service, host) = (&spec.name, state.node(node).map(|it| it.title()).unwrap_or_default());
         Err(Error::conflict(format!(
-            "{service} uses the volume {volume} on {host} without keeping its data there: stop it first, as by `swarm service scale {service}=0`"
+            "{service} uses the volume {volume} on {host} but is not stopped automatically for \
+             this operation: stop it first, for example with `swarm service scale {service}=0`"
         )))
     })
 }
@@ -147,7 +151,7 @@ pub(super) async fn await_stop(app: &App, node: NodeId, volumes: &[String]) -> R
             Err(Error::conflict("another command has changed which copy of the volume is current"))
         }
         None => Err(Error::unavailable(
-            "the tasks that use the volume do not stop: see `swarm service ps`",
+            "timed out waiting for the tasks that use the volume to stop: see `swarm service ps`",
         )),
     }
 }
@@ -156,7 +160,7 @@ pub(super) fn is_lost(state: &State, node: NodeId) -> bool {
     state.node(node).is_none_or(|it| it.status.reachability == Reachability::Unreachable)
 }
 
-/// Edits the claims that have the given maintenance record.
+/// Applies `edit` to all volume claims that have the maintenance record `mark`, and stores the result.
 pub(super) async fn edit(
     app: &App,
     mark: VolumeMaintenance,
@@ -169,18 +173,20 @@ pub(super) async fn edit(
     .await
 }
 
-/// Ends the maintenance, so that the tasks start again on the same node.
+/// Removes a maintenance record from its volume claims, so that the volumes' tasks start again on the same node.
 pub(super) async fn end(app: &App, mark: VolumeMaintenance) -> Result<(), Error> {
     edit(app, mark, |claim| VolumeClaim { maintenance: None, ..claim }).await
 }
 
-/// Whether a manager must finish an operation: its own after a restart and, as the leader, those of lost managers.
+/// Whether this manager must finish an interrupted volume operation that the manager `by` started. A manager finishes its
+/// own operations after a restart. The leader also finishes those of managers that are unreachable, demoted or removed.
 fn is_responsible_for(state: &State, by: NodeId, (own, leads): (NodeId, bool)) -> bool {
     let is_manager = state.node(by).is_some_and(|node| node.spec.role == Role::Manager);
     by == own || leads && (!is_manager || is_lost(state, by))
 }
 
-/// Finishes abandoned operations, and has nodes mark their superseded copies.
+/// Periodically finishes interrupted volume moves and restores. On the leader, also instructs nodes to mark their
+/// outdated copies of volumes.
 pub(super) async fn run(app: App) {
     loop {
         app.env.clock.sleep(POLL_INTERVAL).await;
@@ -215,7 +221,8 @@ pub(super) async fn run(app: App) {
     }
 }
 
-/// Resumes the operation on a claim in a separate async task, so that unresponsive nodes do not delay other services.
+/// Resumes the interrupted move or restore that a volume claim records. It runs in a separate async task, so that
+/// unresponsive nodes do not delay other services.
 fn resume(app: &App, view: &View, claim: &Arc<VolumeClaim>, own: NodeId) {
     let is_alike = |it: &&Arc<VolumeClaim>| {
         let source = |claim: &VolumeClaim| claim.switch.as_ref().map(|it| it.from);
@@ -228,14 +235,14 @@ fn resume(app: &App, view: &View, claim: &Arc<VolumeClaim>, own: NodeId) {
     let Some(lock) = app.volume_locks.lock(source, &volumes) else { return };
     let (work, claim) = (app.clone(), Arc::clone(claim));
     app.scope.spawn("volume-work", async move {
-        tracing::info!(volume = claim.volume, host = claim.host, "resuming interrupted work on a volume");
+        tracing::info!(volume = claim.volume, host = claim.host, "resuming an interrupted volume move or restore");
         let ended = match claim.maintenance {
             // The node aborts a restore when its manager is gone.
             Some(mark @ VolumeMaintenance { work: MaintenanceOperation::Restore, .. }) => end(&work, mark).await,
             Some(_) | None => moves::resume(&work, &claim, volumes, own).await,
         };
         if let Err(error) = ended {
-            tracing::warn!(volume = claim.volume, %error, "interrupted work on a volume has failed");
+            tracing::warn!(volume = claim.volume, %error, "failed to finish an interrupted volume move or restore");
             work.env.clock.sleep(RETRY_DELAY).await;
         }
         drop(lock);
@@ -255,11 +262,12 @@ fn lacks_marker(state: &State, claim: &VolumeClaim, copy: &SupersededCopy) -> bo
         && data.claimed_copy(copy.node, &claim.volume).is_none()
 }
 
-/// Has a node write a marker into a superseded copy. Returns whether that succeeded.
+/// Instructs a node to mark its copy of a volume as outdated, by writing a marker into the copy. Returns whether that
+/// succeeded.
 pub(super) async fn mark_superseded(app: &App, volume: &str, copy: SupersededCopy) -> bool {
     let marked = async { Ok::<_, Error>(app.tunnels()?.supersede(volume, copy).await?) }.await;
     marked
-        .inspect_err(|error| tracing::debug!(volume, %error, "a superseded copy is not marked yet"))
+        .inspect_err(|error| tracing::debug!(volume, %error, "failed to mark an outdated copy of a volume"))
         .is_ok()
 }
 

@@ -1,8 +1,9 @@
 //! Use cases for the volumes of all nodes: locating the data of services, and copying, moving, backing up and removing it.
 //!
-//! Nodes do the work, and long operations report their progress through [`steps`]. These use cases change claims and never a
-//! spec: the planner then moves the tasks. They act as the daemon, since the request may have ended by then, so they check
-//! the caller's permission before they start.
+//! Nodes do the work, and long operations report their progress through [`steps`]. These use cases change volume claims
+//! and never a service spec; the planner then moves the tasks. The changes are proposed with the daemon's own
+//! permissions, since the request may have ended by then, so the use cases check the caller's permission before they
+//! start.
 
 pub(crate) mod admission;
 pub(crate) mod backups;
@@ -31,7 +32,7 @@ pub(crate) fn spawn_background_tasks(app: &App) {
     app.scope.spawn("volume-maintenance", maintenance::run(app.clone()));
 }
 
-/// The changes that store claims, on the condition that the claims have not changed since they were read.
+/// Returns the changes that store volume claims, on the condition that the claims have not changed since they were read.
 fn put_claims(state: &State, claims: impl IntoIterator<Item = VolumeClaim>) -> Vec<Change> {
     let put = |claim: VolumeClaim| Change::Put {
         expect: Precondition::At(claim.meta.revision),

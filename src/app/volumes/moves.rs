@@ -5,9 +5,9 @@
 //!     ─▶ the new copies lose their markers ─▶ tasks start ─▶ the old copies get markers
 //! ```
 //!
-//! Until the claims change node, the data stays on the source node, and after a failure the tasks start there again. No task
-//! starts before all volumes of the move are released. Each step is recorded in the claims, so that another manager can
-//! resume the move.
+//! Until the volume claims point to the new node, the data stays on the source node, and after a failure the tasks start
+//! there again. No task starts before the new node has activated its copies of all volumes of the move. Each step is
+//! recorded in the volume claims, so that another manager can resume the move.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +33,8 @@ use crate::state::{Change, State};
 
 /// How long a command waits for a move that another manager performs.
 const END_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// How often a step is retried while the services are stopped, and the delay between attempts: agents find another manager
-/// within seconds.
+/// The number of times that the final copy of a volume move is retried while the services are stopped. `RETRY_DELAY`
+/// between the attempts is short, because agents reconnect to another manager within seconds.
 const RETRIES: u32 = 12;
 const RETRY_DELAY: Duration = Duration::from_millis(700);
 
@@ -48,12 +48,13 @@ pub(super) struct MovePlan {
     pub(super) services: Vec<String>,
     /// The images of the services, with the credentials to pull them.
     images: Vec<(String, Option<RegistryAuth>)>,
-    /// The claims on the volumes; none for a volume that no service has used.
+    /// The volume claims that refer to the moved volumes. The list is empty for a volume that no service has used.
     claims: Vec<Arc<VolumeClaim>>,
 }
 
 impl MovePlan {
-    /// Plans the move of a volume and of the other volumes in its group.
+    /// Plans the move of a volume, together with the other volumes that must stay on the same node because services use
+    /// them together.
     ///
     /// # Errors
     /// If the move is not possible; the message gives the reason and the next step.
@@ -83,10 +84,11 @@ impl MovePlan {
         Ok(Self { from, to: to.id, volumes, services: group.services(), images, claims })
     }
 
-    /// Plans a move to the best node: one that has an earlier copy to update, else the one with the fewest tasks.
+    /// Plans a volume move to the best node that can take the volume. Nodes that have an earlier copy to update are
+    /// preferred, then nodes with the fewest tasks.
     ///
     /// # Errors
-    /// Why the best node cannot take the volume, if none can.
+    /// Fails if no node can take the volume. The error gives the reason for the best node.
     pub(super) fn to_best_node(state: &State, volume: &str, from: NodeId) -> Result<Self, Error> {
         let mut nodes: Vec<_> =
             state.nodes.values().filter(|it| it.id != from && it.takes_tasks()).collect();
@@ -102,7 +104,7 @@ impl MovePlan {
             }
         }
         Err(refusal.unwrap_or_else(|| {
-            Error::conflict(format!("no other node takes tasks, so volume {volume} cannot move"))
+            Error::conflict(format!("volume {volume} cannot be moved, because no other node accepts tasks"))
         }))
     }
 }
@@ -161,7 +163,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Resumes the move that a claim is part of, taking over from the manager that started it.
+/// Resumes the volume move that a volume claim records, taking over from the manager that started the move.
 pub(super) async fn resume(
     app: &App,
     claim: &VolumeClaim,
@@ -206,7 +208,8 @@ impl RunningMove {
         state.node(self.to).ok_or_else(|| Error::not_found("node", &self.to.to_string()))
     }
 
-    /// Checks the move once more, as the passes may have taken hours, and puts its volumes in maintenance.
+    /// Validates the move again, because copying the data may have taken hours, and puts its volumes in maintenance so
+    /// that their tasks stop.
     async fn stop_services(&self) -> Result<(VolumeMaintenance, Vec<String>), Error> {
         let mark = maintenance::begin(
             &self.app,
@@ -218,7 +221,7 @@ impl RunningMove {
             let plan = MovePlan::new(state, &self.volumes[0], self.from, self.target(state)?)?;
             let has_all = plan.volumes.len() == self.volumes.len() && plan.volumes.iter().all(|it| self.volumes.contains(it));
             if !has_all || plan.claims.is_empty() {
-                return Err(Error::conflict("the volumes of the services have changed meanwhile: give the command again"));
+                return Err(Error::conflict("the volumes of the services changed during the move: run the command again"));
             }
             if let Some(claim) = plan.claims.iter().find(|it| it.is_in_maintenance()) {
                 return Err(busy(&claim.volume));
@@ -245,7 +248,8 @@ impl RunningMove {
         if let Err(error) = switched.await {
             maintenance::end(&self.app, mark).await?;
             let text = format!(
-                "{error}; the data stays where it was, and the same command goes on with the copy"
+                "{error}; the data stays where it was; run the same command again to resume the \
+                 move"
             );
             return Err(Error::unavailable(text));
         }
@@ -267,7 +271,7 @@ impl RunningMove {
         Ok(try_join_all(passes).await.map(drop)?)
     }
 
-    /// The changes by which the copies on the new node become the current ones.
+    /// Returns the changes to the volume claims that make the copies on the destination node the current ones.
     fn switch(&self, state: &State, mark: VolumeMaintenance) -> Result<Vec<Change>, Error> {
         let claims = |volume| state.claims_on(self.from, volume).filter(|it| !it.detached);
         let is_held = |volume| {
@@ -293,8 +297,8 @@ impl RunningMove {
         Ok(put_claims(state, volumes().flat_map(claims).map(moved)))
     }
 
-    /// Has the new node remove its markers, and lets the tasks start. If the node lacks a complete copy, they start on the old
-    /// one, which nothing has changed.
+    /// Instructs the destination node to activate its copies of the volumes, and lets the tasks start. If that node lacks
+    /// a complete copy, the tasks start on the source node instead, whose data is unchanged.
     async fn release(&self) -> Result<(), Error> {
         let tunnels = self.app.tunnels()?;
         let released: Vec<_> =
@@ -304,7 +308,7 @@ impl RunningMove {
             Err(TunnelError::Refused(text)) => Some(text),
             Err(error) => {
                 return Err(Error::unavailable(format!(
-                    "{error}; the move goes on when the node answers"
+                    "{error}; the move continues when the destination node responds"
                 )));
             }
         };
@@ -337,7 +341,8 @@ impl RunningMove {
         })
     }
 
-    /// Moves a volume that no service has claimed, so that the first one finds it on the new node.
+    /// Moves a volume that has no volume claim, so that the first service that uses the volume finds it on the
+    /// destination node.
     async fn move_unclaimed(&self, sessions: Vec<Option<VolumeTransfer>>) -> Result<(), Error> {
         let (volume, tunnels) = (&self.volumes[0], self.app.tunnels()?);
         self.last_passes(sessions).await?;
@@ -346,14 +351,15 @@ impl RunningMove {
         let view = self.app.read_to_change().await?.view;
         if view.data().claimed_copy(self.from, volume).is_some() {
             return Err(Error::conflict(
-                "a service has begun to use the volume meanwhile: give the command again",
+                "a service started to use the volume during the move: run the command again",
             ));
         }
         maintenance::mark_superseded(&self.app, volume, copy).await;
         Ok(tunnels.adopt(self.to, volume, CopyRole::Active).await?)
     }
 
-    /// Has the old node mark its copies at once, so that a move back only updates them.
+    /// Instructs the source node of a finished move to mark its copies as outdated at once, so that a later move back
+    /// only has to update them.
     async fn mark_sources(&self) {
         let Ok(read) = self.app.read_to_change().await else { return };
         for volume in &self.volumes {
@@ -364,7 +370,7 @@ impl RunningMove {
     }
 }
 
-/// Whether services are stopped because their volume moves to a node.
+/// Whether a move of the volume to the node `to` has reached the phase in which the volume's services are stopped.
 pub(super) fn is_under_way(state: &State, volume: &str, to: NodeId) -> bool {
     state.claim_table.on_volume(volume).any(|claim| {
         let work = claim.maintenance.map(|it| it.work);
@@ -394,10 +400,12 @@ pub(super) async fn await_end(app: &App, volume: &str, to: NodeId) -> Result<(),
     match clock.timeout(END_TIMEOUT, ended).await {
         Ok(Some(true)) => Ok(()),
         Ok(Some(false)) => Err(Error::unavailable(
-            "the move was given up, and the data stays where it was: `swarm status` says more",
+            "the volume move was aborted, and the data stays where it was: see `swarm status` \
+             for details",
         )),
         Ok(None) | Err(_) => Err(Error::unavailable(
-            "the move goes on when its nodes answer: `swarm status` names the ways out",
+            "the volume move continues when its nodes respond: see `swarm status` for recovery \
+             options",
         )),
     }
 }

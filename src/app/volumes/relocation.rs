@@ -1,5 +1,5 @@
-//! The logic that `move`, `use` and `restore` share: moving claims to another node, which is validated before any task
-//! stops.
+//! The logic that `swarm volume move`, `use` and `restore` share: reassigning volume claims to another node. The
+//! reassignment is validated before any task stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) enum VolumeSplitPolicy {
     AcceptIfStopped,
 }
 
-/// Checks that the services of some volumes can run on a node once the claims are as given.
+/// Checks that the services that use some volumes could run on `node` if the given volume claims were stored.
 ///
 /// # Errors
 /// If a service could not run there; the message gives the reason and the command that resolves it.
@@ -53,7 +53,8 @@ pub(super) fn check(
     {
         let (service, volume) = (&claim.service, &claim.volume);
         return Err(Error::conflict(format!(
-            "{service} is a global service and keeps its own data in {volume} on each node, so that data cannot go to another one"
+            "{service} is a global service and keeps its own data in {volume} on each node, so \
+             that data cannot be moved to another node"
         )));
     }
     let is_paused = |member: &&GroupMember| {
@@ -90,7 +91,8 @@ pub(super) fn check(
     refusal_to_run(state, node, &members).map_or(Ok(()), |text| Err(Error::conflict(text)))
 }
 
-/// Whether a global service needs the volume of a claim on the node of its slot: it writes there, or has no writer to follow.
+/// Whether a global service needs the volume of a volume claim on the node of its slot. That is the case if the service
+/// writes to the volume, or if no service writes to it.
 fn stays_on_its_node(data: VolumeClaimView<'_>, claim: &VolumeClaim) -> bool {
     let service = data.state.service_named(&claim.service).filter(|it| !it.removing);
     let spec = service.and_then(|it| data.state.current_spec(it));
@@ -99,7 +101,8 @@ fn stays_on_its_node(data: VolumeClaimView<'_>, claim: &VolumeClaim) -> bool {
     volume.is_some_and(|it| it.tie.is_writer() || !data.is_written(&it.name))
 }
 
-/// Why a slot could not run on a node that gets some volumes; `None` if it could, at once or when other work has ended.
+/// Returns the reason why a service's slot could not run on `node` after the given volumes are relocated there. Returns
+/// `None` if the slot could run there, either at once or after another operation has ended.
 fn explain(
     data: VolumeClaimView<'_>,
     (node, volumes): (&Node, &BTreeSet<&str>),
@@ -123,7 +126,8 @@ fn explain(
         Some(VolumePlacementError::OtherCopy(volume, copy)) => {
             let (name, kind) = (qualified_name(node, volume), copy.kind.as_str());
             return Some(format!(
-                "{service} also needs a volume {volume}, whose copy on {host} is {kind}: take it, too, or first `swarm volume rm {name}`"
+                "{service} also needs a volume {volume}, whose copy on {host} is {kind}: use \
+                 that copy as well, or first remove it with `swarm volume rm {name}`"
             ));
         }
         Some(VolumePlacementError::Missing(copy)) => copy,
@@ -142,25 +146,29 @@ fn explain(
         let all: Vec<_> =
             volumes.iter().map(|it| qualified_name(node, it)).chain([there]).collect();
         format!(
-            "{service} also needs {name}; to go on with its copy on {host}, too: `swarm volume use {}`",
+            "{service} also needs {name}; to use its copy on {host} as well, run `swarm volume \
+             use {}`",
             all.join(" ")
         )
     } else if data.unavailability(other).is_none() && !data.is_missing(other) {
         format!(
-            "{service} also needs {name}, and its volumes must be on one node: `swarm volume move {name} {host}` takes them there"
+            "{service} also needs {name}, and its volumes must be on one node: `swarm volume \
+             move {name} {host}` moves them there"
         )
     } else {
         format!(
-            "{service} also needs {name}, of which {host} has no complete copy: first `swarm volume restore {there} --from BACKUP`, or give its data up with `swarm volume detach {name}`"
+            "{service} also needs {name}, of which {host} has no complete copy: first `swarm \
+             volume restore {there} --from BACKUP`, or abandon its data with `swarm volume \
+             detach {name}`"
         )
     })
 }
 
-/// The claims that move to a node if a user chooses the copy there; empty if no service has its data in a volume with this
-/// name.
+/// Returns the volume claims that are reassigned to `node` if a user chooses that node's copy of the volume. The list is
+/// empty if no service has its data in a volume with this name.
 ///
 /// # Errors
-/// If slots have copies of their own, and it is ambiguous which of them is replaced.
+/// Fails if the slots of a service each have their own copy of the volume, and it is ambiguous which copy is replaced.
 pub(super) fn claims_to_replace(
     state: &State,
     node: &Node,
@@ -199,12 +207,14 @@ pub(super) fn claims_to_replace(
     }
     let hosts: Vec<_> = by_node.values().map(|claims| claims[0].host.as_str()).collect();
     Err(Error::conflict(format!(
-        "the tasks of a service have their own volumes {volume}, on {}: say whose data is replaced with `swarm volume detach NODE/{volume}` first",
+        "the tasks of a service have their own volumes {volume}, on {}: select the copy to \
+         replace by running `swarm volume detach NODE/{volume}` first",
         hosts.join(" and ")
     )))
 }
 
-/// Whether a service has claims on two of the copies, which means that its slots have their own data.
+/// Whether a service has volume claims on two different nodes among `copies`, which means that each of its slots has its
+/// own data.
 fn has_service_twice(copies: &[&Vec<Arc<VolumeClaim>>]) -> bool {
     let mut nodes: BTreeMap<&str, NodeId> = BTreeMap::new();
     copies
@@ -214,7 +224,8 @@ fn has_service_twice(copies: &[&Vec<Arc<VolumeClaim>>]) -> bool {
         .any(|it| *nodes.entry(&it.service).or_insert(it.node) != it.node)
 }
 
-/// The claims after a node's volume has become their current copy, with a new data set.
+/// Returns the volume claims as they are after the volume on `node` has become their current copy, with a new data set
+/// ID.
 pub(super) fn with_new_data(
     state: &State,
     claims: &[Arc<VolumeClaim>],

@@ -50,7 +50,7 @@ pub(super) fn check(state: &State, volume: &str, node: NodeId) -> Result<(), Err
     }
 }
 
-/// The claims that move to a node when the volume is restored there.
+/// Returns the volume claims that are reassigned to a node when the volume is restored on that node.
 fn arriving_claims(
     state: &State,
     (volume, node): (&str, NodeId),
@@ -82,7 +82,8 @@ pub(super) async fn replace(
         check_jobs(state, node, &volumes)?;
         let Some(copy) = data.current_copy(node, volume) else { return Ok(Vec::new()) };
         in_place = Some(VolumeGroup::of(data, vec![copy.clone()]).users_of(volume));
-        // The data set changes first: whatever interrupts the restore, backups of restored data displace no earlier ones.
+        // The data set ID changes first, so that even after an interrupted restore, the retention of backups of the
+        // restored data does not delete backups of the earlier data.
         let held = |it: &Arc<VolumeClaim>| VolumeClaim {
             maintenance: Some(mark),
             data_set: Some(data_set),

@@ -40,7 +40,7 @@ pub(crate) async fn disk_usage(
         async move {
             let counted = tunnels.disk_usage(node, volume).await;
             let counted = counted.unwrap_or_else(|error| {
-                tracing::warn!(%error, "the size of volumes is not known");
+                tracing::warn!(%error, "failed to query the disk usage of a node's volumes");
                 Vec::new()
             });
             counted.into_iter().map(move |it| ((node, it.name.clone()), it))
@@ -49,7 +49,7 @@ pub(crate) async fn disk_usage(
     join_all(counts).await.into_iter().flatten().collect()
 }
 
-/// An existing service that needs a node's volume, because it writes or reads data there.
+/// Returns the name of an existing service that needs a node's volume, because the service writes or reads data there.
 fn needed_by(view: &View, node: NodeId, name: &str) -> Option<String> {
     let copy = view.data().claimed_copy(node, name)?;
     let owner = copy.claims().iter().find(|it| view.service_named(&it.service).is_some());
@@ -59,13 +59,13 @@ fn needed_by(view: &View, node: NodeId, name: &str) -> Option<String> {
     })
 }
 
-/// The claim for which a node's volume is a regularly updated standby copy.
+/// Returns the volume claim for which a node's volume is the regularly updated standby copy, if there is one.
 fn original<'a>(view: &'a View, node: NodeId, name: &str) -> Option<&'a Arc<VolumeClaim>> {
     let mut claims = view.claim_table.on_volume(name);
     claims.find(|claim| claim.standby.as_ref().is_some_and(|it| it.node == node))
 }
 
-/// Whether a move needs the volume of a node.
+/// Whether a node's volume is in maintenance, or is the source or the destination of a move in progress.
 fn is_moving(view: &View, node: NodeId, name: &str) -> bool {
     view.claim_table.on_volume(name).any(|claim| {
         let work = claim.maintenance.map(|it| it.work);
@@ -138,8 +138,9 @@ pub(crate) async fn remove(
     app.change(by, |read| Ok(forget(&read.view, node, &name))).await
 }
 
-/// The changes to claims after a volume was removed from a node. No service returns to the removed volume. While other
-/// copies remain, a claim is kept to record that none of them is current.
+/// Returns the changes to the volume claims after a volume was removed from a node, so that no service is scheduled back
+/// to the removed volume. While other copies of the volume remain, a volume claim is kept to record that none of them is
+/// current.
 fn forget(view: &View, node: NodeId, name: &str) -> Vec<Change> {
     let data = view.data();
     let is_left = |other: NodeId| {
@@ -171,7 +172,8 @@ fn forget(view: &View, node: NodeId, name: &str) -> Vec<Change> {
     changes
 }
 
-/// Resolves a user's reference to a volume. Nodes do not report anonymous volumes.
+/// Resolves `NAME` or `NODE/NAME` to a node and a volume name. An anonymous volume must be given with its node, because
+/// nodes do not report anonymous volumes.
 fn resolve_volume(read: &Read, text: &str) -> Result<(NodeId, String), Error> {
     let rows = volumes(&read.view);
     match find(&rows, text) {
@@ -185,7 +187,8 @@ fn resolve_volume(read: &Read, text: &str) -> Result<(NodeId, String), Error> {
     }
 }
 
-/// Refuses the removal of data that a service needs.
+/// Rejects the removal of a volume that a service needs, that is being moved or restored, or that is a regularly updated
+/// standby copy.
 fn check(view: &View, node: NodeId, name: &str) -> Result<(), Error> {
     let host = view.node(node).map(|it| name_of(it)).unwrap_or_default();
     let refused = |text| Err(Error::conflict(text));
@@ -202,7 +205,9 @@ fn check(view: &View, node: NodeId, name: &str) -> Result<(), Error> {
     }
     if let Some(service) = needed_by(view, node, name) {
         return refused(format!(
-            "volume {name} of {host} has the data of {service}, which returns to it: first `swarm service rm {service}`; or, to begin empty elsewhere, `swarm volume detach {host}/{name}`"
+            "volume {name} of {host} has the data of {service}, which still needs it: first run \
+             `swarm service rm {service}`; or, to start the service with an empty volume \
+             elsewhere, run `swarm volume detach {host}/{name}`"
         ));
     }
     if let Some(claim) = original(view, node, name) {

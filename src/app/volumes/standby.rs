@@ -1,4 +1,4 @@
-//! Standby copies of volumes: the claims store the schedule, and the leader periodically copies the changes.
+//! Standby copies of volumes: the volume claims store the schedule, and the leader periodically copies the changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,8 @@ pub(super) fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
     match text.parse() {
         Ok(every) if every == 0 || every >= MIN_INTERVAL_SECS => Ok(Some(every)),
         _ => Err(Error::invalid(format!(
-            "every: expected at least {MIN_INTERVAL_SECS} seconds, or 0 to copy no more"
+            "every: expected at least {MIN_INTERVAL_SECS} seconds, or 0 to stop updating the \
+             standby copy"
         ))),
     }
 }
@@ -33,12 +34,13 @@ pub(super) fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
 pub(super) fn check(state: &State, volume: &str, from: NodeId) -> Result<(), Error> {
     state.data().claimed_copy(from, volume).map(drop).ok_or_else(|| {
         Error::conflict(format!(
-            "no service has its data in volume {volume}: only such a volume has a copy that is kept up to date"
+            "no service has its data in volume {volume}: only a volume that a service uses can \
+             have a standby copy that is kept up to date"
         ))
     })
 }
 
-/// Stores the schedule of a standby copy in the claims; an interval of 0 removes it.
+/// Stores the update schedule of a standby copy in the volume claims. An interval of 0 removes the schedule.
 pub(super) async fn save_schedule(
     app: &App,
     (volume, from): (&str, NodeId),
@@ -64,7 +66,7 @@ fn standby_changes(
     )
 }
 
-/// Makes copies when they are due, while this manager leads.
+/// Updates standby copies of volumes when they are due, while this manager is the leader.
 pub(super) async fn run(app: App) {
     let clock = &app.env.clock;
     let mut failed: BTreeMap<(String, NodeId), Timestamp> = BTreeMap::new();
@@ -105,7 +107,7 @@ async fn update(app: &App, (volume, from): (&str, NodeId), standby: &StandbyCopy
     let updated = match transfer.copy().await {
         Ok(()) => StandbyCopy { copied: begun, error: String::new(), ..standby.clone() },
         Err(error) => {
-            tracing::warn!(volume, %error, "the standby copy of a volume was not updated");
+            tracing::warn!(volume, %error, "failed to update the standby copy of a volume");
             StandbyCopy { error: error.message, ..standby.clone() }
         }
     };
@@ -120,7 +122,7 @@ async fn update(app: &App, (volume, from): (&str, NodeId), standby: &StandbyCopy
         })
     };
     if let Err(error) = app.change(&Requester::daemon(), changes).await {
-        tracing::warn!(volume, %error, "the age of a standby copy was not recorded");
+        tracing::warn!(volume, %error, "failed to record the result of a standby copy update");
     }
     updated.error.is_empty()
 }

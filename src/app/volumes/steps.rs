@@ -17,7 +17,7 @@ pub(crate) enum ProgressEvent {
     Planned { host: String, volumes: Vec<String>, services: Vec<String> },
     /// A warning for the user; the operation continues.
     Warning(String),
-    /// A pass over the files is in progress, or has ended.
+    /// A round of copying the volume's files to the destination node is in progress or has ended.
     Passing(TransferPassKind, TransferProgress),
     /// An error after which the operation continues.
     Interrupted(Error),
@@ -62,7 +62,8 @@ impl ProgressSender {
     /// Reports a progress event. A slow reader misses intermediate events, but never the last one.
     pub(super) fn report(&self, step: ProgressEvent) {
         if self.0.try_send(step).is_err() {
-            tracing::trace!("a step is not told");
+            tracing::trace!("dropped a progress event of a volume operation: the client is slow or has \
+                 disconnected");
         }
     }
 }
@@ -79,7 +80,7 @@ where
         let last = match working.await {
             Ok(()) => ProgressEvent::Done,
             Err(error) => {
-                tracing::warn!(%error, "what was asked for a volume is not done");
+                tracing::warn!(%error, "a volume operation failed");
                 ProgressEvent::Failed(error)
             }
         };

@@ -39,7 +39,8 @@ pub(crate) struct BackupSource {
 }
 
 impl BackupSource {
-    /// Reads the location and the name of the secret that a user has given.
+    /// Builds the source of a restore from the location and the secret name that a user has given. Omitted settings come
+    /// from the volume's backup labels.
     pub(crate) fn new(
         caller: &Caller,
         view: &View,
@@ -70,7 +71,7 @@ impl BackupSource {
         })
     }
 
-    /// Whether the location is the name of a volume.
+    /// Whether the source is a snapshot, that is, whether the location is the name of a volume rather than a path or URL.
     pub(super) fn is_snapshot(&self) -> bool {
         !self.location.contains('/')
     }
@@ -89,7 +90,8 @@ impl BackupSource {
         let listing = tunnels.list_backups(node, volume, location, self.credentials.clone());
         let listed = app.env.clock.timeout(LIST_TIMEOUT, listing).await;
         let late =
-            |_| Error::unavailable(format!("{location} does not answer: check it on the node"));
+            |_| Error::unavailable(format!("timed out listing the backups in {location}: check that the node can access \
+                 this location"));
         Ok(listed.map_err(late)??)
     }
 }
@@ -124,7 +126,8 @@ fn labelled_location<'a>(plans: &'a [BackupPlan], volume: &str) -> Result<&'a st
     match locations.as_slice() {
         [one] => Ok(one),
         [] => Err(Error::invalid(format!(
-            "no service mounts volume {volume} with the label swarm.backup.to: say where its backups are with --from"
+            "no service mounts volume {volume} with the label swarm.backup.to: specify the \
+             location of its backups with --from"
         ))),
         several => Err(Error::invalid(format!(
             "the backups of volume {volume} go to {}: choose one with --from",
@@ -133,8 +136,9 @@ fn labelled_location<'a>(plans: &'a [BackupPlan], volume: &str) -> Result<&'a st
     }
 }
 
-/// The node that reads backups without changing the volume: the named node, or else the volume's node, or else this manager,
-/// since backups are needed most when the volume's node is lost.
+/// Returns the node that reads a volume's backups for an operation that does not change the volume: the named node, or
+/// else the volume's node if it is up, or else this manager. The fallback exists because backups are needed most when the
+/// volume's node is lost.
 pub(crate) fn reading_node(
     app: &App,
     view: &View,

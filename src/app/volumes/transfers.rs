@@ -21,9 +21,10 @@ use crate::domain::volume::claim::StandbyCopy;
 use crate::domain::{Node, NodeId};
 use crate::state::{State, View};
 
-/// The maximum number of passes while containers write.
+/// The maximum number of incremental copy rounds that a volume transfer runs while containers still write to the volume.
 const MAX_LIVE_PASSES: u32 = 5;
-/// A pass that takes less time is short enough to stop a service for the next one.
+/// If an incremental copy round takes less than this time, few changes remain, so the service can be stopped or paused
+/// for the final round.
 const SHORT_PASS_THRESHOLD: Duration = Duration::from_millis(1_500);
 /// The maximum number of attempts at a copy whose connection is interrupted, and the delay between them.
 const MAX_ATTEMPTS: u32 = 20;
@@ -40,7 +41,8 @@ pub(crate) enum TransferMode {
     PlanMove,
 }
 
-/// The destination that lets the manager choose the node of a move. No node has such a name.
+/// The value of the destination parameter that lets the manager choose the destination node of a volume move. No node can
+/// have this name.
 const BEST_NODE: &str = "*";
 
 /// A request to copy or move a volume, with its parameters as the user wrote them.
@@ -81,7 +83,7 @@ pub(crate) fn begin(
     caller.authorize(Permission::Admin)?;
     let rate = request.limit.unwrap_or("0").parse();
     let rate = rate.map_err(|_| Error::invalid("limit: expected a number of bytes per second"))?;
-    let to = request.to.ok_or_else(|| Error::invalid("to: name the node that gets the volume"))?;
+    let to = request.to.ok_or_else(|| Error::invalid("to: the destination node is required"))?;
     match request.purpose {
         TransferMode::Copy => begin_copy(app, view, (request, lookup::node(view, to)?), rate),
         TransferMode::Move | TransferMode::PlanMove => {
@@ -167,7 +169,8 @@ fn begin_move(
     }))
 }
 
-/// Checks that a volume of a node is the one to copy, and that the copy replaces no data of a service.
+/// Checks that the volume on the node `from` is a valid source for a transfer, and that the transfer would not overwrite
+/// a service's data on the node `to`.
 pub(super) fn check_route(
     state: &State,
     volume: &str,
@@ -177,7 +180,7 @@ pub(super) fn check_route(
     let data = state.data();
     let source = state.node(from).ok_or_else(|| {
         Error::conflict(format!(
-            "the node with volume {volume} was removed: `swarm status` names the ways out"
+            "the node with volume {volume} was removed: `swarm status` lists the recovery options"
         ))
     })?;
     let (here, there) = (qualified_name(source, volume), qualified_name(to, volume));
@@ -187,7 +190,7 @@ pub(super) fn check_route(
     }
     if data.claimed_copy(from, volume).is_some_and(|it| data.is_missing(&it)) {
         return refused(format!(
-            "{here} is missing from its node: `swarm status` names the ways out"
+            "{here} is missing from its node: `swarm status` lists the recovery options"
         ));
     }
     let has_current = !data.current_copies(volume).is_empty();
@@ -216,19 +219,21 @@ pub(super) fn check_route(
     Ok(())
 }
 
-/// Whether another attempt may succeed.
+/// Whether a failed volume transfer may succeed if it is retried.
 pub(super) const fn is_transient(error: &TunnelError) -> bool {
     matches!(error, TunnelError::Broken(_) | TunnelError::Unavailable(_))
 }
 
 impl Transfer {
-    /// Makes a complete copy, while the volume's containers pause for its last pass only.
+    /// Makes a complete copy of the volume on the destination node. The volume's containers are paused only during the
+    /// final copy round.
     pub(super) async fn copy(&self) -> Result<(), Error> {
         let session = self.live_passes().await?;
         Ok(self.complete(Some(session), TransferPassKind::Paused).await?)
     }
 
-    /// Connects the two nodes, if the copy still replaces no data: a retry may come minutes after the command.
+    /// Opens a transfer session between the two nodes. First checks again that the transfer would overwrite no service's
+    /// data, because a retry may come minutes after the command.
     async fn connect(&self) -> Result<VolumeTransfer, TunnelError> {
         let broken = |error: Error| TunnelError::Broken(error.message);
         let view = self.app.read_to_change().await.map_err(broken)?.view;
@@ -257,7 +262,8 @@ impl Transfer {
         self.app.tunnels().map_err(broken)?.start_transfer(&route).await
     }
 
-    /// Makes the last pass, after which the node has a complete copy on which no container starts.
+    /// Runs the final copy round. Afterwards the destination node has a complete standby copy, on which no container
+    /// starts.
     pub(super) async fn complete(
         &self,
         session: Option<VolumeTransfer>,
@@ -271,7 +277,8 @@ impl Transfer {
         session.end(CopyRole::Standby).await
     }
 
-    /// Copies while containers write, until few changes remain. Resumes after a broken connection.
+    /// Copies the volume in incremental rounds while containers still write to it, until few changes remain. Resumes
+    /// after a broken connection.
     pub(super) async fn live_passes(&self) -> Result<VolumeTransfer, Error> {
         let mut tries = 0;
         loop {
@@ -304,7 +311,7 @@ impl Transfer {
             let passed = tokio::select! {
                 biased;
                 () = self.steps.0.closed() => {
-                    return Err(TunnelError::Refused("nobody waits for the copy any more".to_owned()));
+                    return Err(TunnelError::Refused("the volume transfer was canceled, because the client disconnected".to_owned()));
                 }
                 passed = self.pass(&mut session, TransferPassKind::Live) => passed?,
             };
@@ -317,7 +324,8 @@ impl Transfer {
         Ok(session)
     }
 
-    /// Performs a pass. The last pass is repeated if the data read back from the target's disk differs.
+    /// Runs one copy round over the volume's files. The final round is repeated if the data that is read back from the
+    /// destination's disk differs from what was sent.
     async fn pass(
         &self,
         session: &mut VolumeTransfer,
@@ -334,13 +342,15 @@ impl Transfer {
                 _ => return Ok(passed),
             }
         }
-        let text = "the node's disk does not give back what was written to it: check the disk";
+        let text = "the data read back from the destination node's disk differs from what was written: \
+             check the disk";
         Err(TunnelError::Refused(text.to_owned()))
     }
 }
 
-/// Whether the next pass may be the last, given the durations of the previous two: a service is down for about as long as
-/// the last pass takes, and a further pass reduces that only while passes get shorter.
+/// Whether the next copy round can be the final one, given the durations of the previous two rounds. A service is down
+/// for about as long as the final round takes, and another round reduces that downtime only while the rounds keep getting
+/// shorter.
 fn has_converged(before: Duration, took: Duration) -> bool {
     took < SHORT_PASS_THRESHOLD || took > before / 5 * 3
 }

@@ -35,7 +35,8 @@ pub(super) fn yields_to_maintenance(
     tie_of(state, user, volume).is_some()
 }
 
-/// The affinity by which a volume binds a task to its node; `None` if there is none.
+/// Returns the kind of volume affinity that binds a task to the node of a volume, or `None` if the volume does not bind
+/// the task.
 pub(super) fn tie_of(
     state: &State,
     (task, spec): (&Task, &ServiceSpec),
@@ -84,7 +85,7 @@ pub(super) fn node_with_volume(
             let names = several.iter().filter_map(|id| state.node(*id));
             let names: Vec<_> = names.map(|node| qualified_name(node, name)).collect();
             let text =
-                format!("several nodes have a volume {name}: say which: {}", names.join(", "));
+                format!("several nodes have a volume {name}: specify one of {}", names.join(", "));
             Err(Error::invalid(text))
         }
     }

@@ -21,7 +21,7 @@ pub(super) async fn on_scale(
 ) -> anyhow::Result<Option<String>> {
     let service: ApiService = client.get(&ApiPath::new(["services", name])).await?;
     let now = service.spec.mode.slots().unwrap_or(wanted);
-    // Daemons that predate state format 4 do not report the available capacity.
+    // Daemons that predate data format version 4 do not report the available capacity.
     let room = ApiPath::new(["x", "v1", "services", name, "room"]);
     let room = client.get::<serde_json::Value>(&room).await.ok().and_then(|it| it["Room"].as_u64());
     Ok(scale_prompt(&service.spec.name, now, wanted, room))

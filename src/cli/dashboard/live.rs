@@ -25,11 +25,12 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct EventStream {
     client: Client,
-    /// The daemon's stream of cluster map changes; `None` while it is not connected.
+    /// The daemon's stream of changes to the cluster state (`GET /x/v1/map`), or `None` while the stream is not
+    /// connected.
     map: Option<ResponseStream>,
-    /// The last revision that the browser has received.
+    /// The last revision of the cluster state that the browser has received.
     last_revision: Option<String>,
-    /// The bytes of the map stream that have not been forwarded yet.
+    /// The bytes of the daemon's cluster state stream that have not been forwarded to the browser yet.
     buffer: Vec<u8>,
     /// The length of the prefix of `buffer` that is known to contain no newline.
     searched: usize,
@@ -95,7 +96,7 @@ impl EventStream {
         Some(std::mem::replace(&mut self.buffer, rest))
     }
 
-    /// Polls the cluster status, and reopens the map stream if it has ended.
+    /// Polls the cluster status, and reopens the daemon's cluster state stream if that stream has ended.
     async fn poll_status(&mut self) {
         self.last_polled[0] = Some(Moment::now());
         let status = ApiPath::new(["x", "v1", "status"]);
@@ -125,7 +126,8 @@ impl EventStream {
             os::timeout(REQUEST_TIMEOUT, self.client.stream(&route)).await.and_then(Result::ok);
     }
 
-    /// Polls the resource usage, links and routes. A failed request is ignored, since the next poll may succeed.
+    /// Polls the resource usage, the connections between services, and the reverse proxy's routes. A failed request is
+    /// ignored, since the next poll may succeed.
     async fn poll_usage(&mut self) {
         self.last_polled[1] = Some(Moment::now());
         let usage = ApiPath::new(["x", "v1", "usage"]);

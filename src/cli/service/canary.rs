@@ -15,7 +15,8 @@ use crate::domain::route::{ROUTE, has_routing_labels};
 use crate::domain::service::mode::Mode;
 use crate::values::UsageError;
 
-/// The value of `--canary`.
+/// The step of a canary deployment that `--canary` requests: set the canary's share of clients, promote the canary, or
+/// remove it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CanaryStep {
     /// Sends this percentage of clients to the canary.

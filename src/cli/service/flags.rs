@@ -221,7 +221,7 @@ struct ContainerFlags {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommandLine(pub(crate) Vec<String>);
 
-/// Splits a command line.
+/// Splits a command line, such as the value of `--entrypoint`, into words.
 ///
 /// # Errors
 /// Fails if a quote is not closed.
@@ -462,8 +462,9 @@ impl ContainerFlags {
         }
     }
 
-    /// As in Docker, adding a dropped capability, or dropping an added one, first returns to the default; a capability in
-    /// both lists is added.
+    /// Applies `--cap-add` and `--cap-drop` to the container spec. As in Docker, adding a capability that the spec drops,
+    /// or dropping one that the spec adds, only removes the existing entry. A capability that is passed to both flags is
+    /// added.
     fn apply_capabilities(&self, container: &mut ContainerSpec) {
         if self.cap_add.is_empty() && self.cap_drop.is_empty() {
             return;

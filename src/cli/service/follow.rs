@@ -118,7 +118,8 @@ pub(super) async fn wait_for_convergence(
 }
 
 impl ConvergenceTracker {
-    /// Returns the lines of the progress display, each with a key that is stable across snapshots.
+    /// Returns the lines of the progress display. Each line has a key that identifies it from one poll of the service to
+    /// the next.
     fn lines(&self, snapshot: &ServiceSnapshot) -> Vec<(String, ScreenLine)> {
         let ServiceProgress { running, wanted, slots, .. } = &snapshot.progress;
         let rollback = if self.rolled_back.is_some() { "rolling back update: " } else { "" };
@@ -181,7 +182,8 @@ pub(in crate::cli) struct ProgressDisplay {
     screen: Option<StdoutKind>,
     /// The number of lines above the cursor that the next drawing overwrites.
     drawn: usize,
-    /// The normalized text that was last printed for each key.
+    /// The text that was last printed for each line of the display, by the line's key, with addresses and restart counts
+    /// removed.
     printed: BTreeMap<String, String>,
 }
 

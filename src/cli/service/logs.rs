@@ -87,7 +87,7 @@ impl ServiceLogsArgs {
     }
 }
 
-/// A source with an open log stream.
+/// A service or task whose log stream is open, with the decoder for the stream's frames.
 struct OpenLogSource {
     source: LogSource,
     stream: ResponseStream,
@@ -276,7 +276,7 @@ pub(in crate::cli) fn messages(stream: &[u8]) -> Vec<Vec<u8>> {
 /// A cache of the task name prefixes of log lines, each looked up on the daemon once.
 struct PrefixCache {
     names: NameCache,
-    /// The number of digits of the highest slot, to which task names are padded.
+    /// The number of digits of the highest slot number. Task names are padded to this width so that log lines align.
     digits: usize,
     known: BTreeMap<String, String>,
 }

@@ -16,7 +16,7 @@ pub(super) struct AtMostOnceFlag {
 }
 
 impl AtMostOnceFlag {
-    /// Sets or removes the label, if the flag was given.
+    /// Sets or removes the label `swarm.once` if `--once` was given.
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), UsageError> {
         match self.once {
             Some(true) => spec.set_once().map_err(UsageError)?,

@@ -44,7 +44,8 @@ pub(super) struct ScheduleFlags {
 }
 
 impl ScheduleFlags {
-    /// Returns the mode of a new service: a schedule turns it into a job.
+    /// Returns the mode of a new service. `--schedule` turns a replicated or global service into a replicated or global
+    /// job.
     pub(super) fn mode(&self, mode: Mode) -> Mode {
         match mode {
             Mode::Replicated { .. } if self.schedule.is_some() => {
@@ -55,7 +56,7 @@ impl ScheduleFlags {
         }
     }
 
-    /// Writes the labels; an empty value removes one.
+    /// Writes the cron job flags into the service's labels. A flag with an empty value removes its label.
     pub(super) fn apply(&self, labels: &mut Labels) {
         let suspended = self.suspended.map(|it| if it { "true" } else { "" }.to_owned());
         for (name, value) in [

@@ -205,7 +205,7 @@ impl ServiceUpdateArgs {
         follow::wait_for_convergence(shell, &service.id, &self.follow, options).await
     }
 
-    /// Applies all flags.
+    /// Applies all flags of `swarm service update` to the service spec.
     async fn change(&self, shell: &mut Shell, spec: &mut ServiceSpec) -> anyhow::Result<()> {
         for line in self.unmatched_removal_warnings(spec) {
             shell.out.note(line)?;

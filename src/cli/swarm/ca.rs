@@ -18,7 +18,7 @@ use crate::values::number;
 
 /// The interval at which the rotation's progress is polled, as in Docker's client.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The maximum number of consecutive polls that may fail.
+/// The maximum number of consecutive failed polls of a root CA rotation's progress that the command tolerates.
 const MAX_CONSECUTIVE_FAILURES: u32 = 20;
 /// The maximum number of pending nodes that the progress display lists by name.
 const MAX_LISTED_NODES: usize = 5;

@@ -18,7 +18,7 @@ use crate::client::address::{Address, DEFAULT_SOCKET};
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between two attempts to reach the daemon.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of log lines that an error quotes.
+/// The number of lines from the end of the daemon's log that the error for a failed start quotes.
 const LOG_TAIL_LINES: usize = 8;
 /// The default state directory, which holds the log of a background daemon.
 const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";

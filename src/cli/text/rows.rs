@@ -10,7 +10,7 @@ use crate::template::{MissingField, Template};
 /// The columns and the default table template of a list command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableLayout {
-    /// Docker's default template, without `table`.
+    /// The Go template of the command's default table, as in Docker but without the leading word `table`.
     pub(crate) template: &'static str,
     /// The names of the fields, each with its column heading.
     pub(crate) headings: &'static [(&'static str, &'static str)],
@@ -30,7 +30,8 @@ pub(crate) struct ListArgs {
     pub(crate) quiet: bool,
 }
 
-/// A row of a list. The member `$labels` provides the labels for `.Label "key"` and is not shown.
+/// A row in the output of a list command, as a map from field names to values. The special field `$labels` provides the
+/// labels for the template function `.Label "key"` and is not shown.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Row(Map<String, Value>);
 
@@ -42,7 +43,8 @@ impl Row {
         self
     }
 
-    /// Returns the row with labels, both as a text and for `.Label "key"`.
+    /// Returns the row with an object's labels added, both as the text field `Labels` and for the template function
+    /// `.Label "key"`.
     #[must_use]
     pub(crate) fn with_labels(self, labels: &crate::domain::Labels) -> Self {
         let text: Vec<String> =

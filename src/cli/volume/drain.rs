@@ -14,7 +14,7 @@ async fn pinning_volumes(shell: &Shell, node: &str) -> anyhow::Result<Vec<ApiVol
     let node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", node])).await?;
     let route =
         ApiPath::new(["x", "v1", "volumes"]).filters(&FilterArgs::default().with("node", &node.id));
-    // Older daemons do not support volume claims, so an error counts as an empty list.
+    // Older daemons do not track which node holds a service's volumes, so an error counts as an empty list.
     let mut found: Vec<ApiVolume> = shell.client.get(&route).await.unwrap_or_default();
     found.retain(|it| !it.tied.is_empty());
     Ok(found)
@@ -43,8 +43,8 @@ pub(crate) async fn confirm_stop(shell: &mut Shell, node: &str) -> anyhow::Resul
     Ok(())
 }
 
-/// Moves the volumes that pin services to a node to the node `to`, or each to the best available node. All moves are
-/// validated first.
+/// Moves every volume that pins a service to `node`. The destination is the node `to`, or the best available node for
+/// each volume if `to` is `*`. All moves are validated before the first one starts.
 pub(crate) async fn move_away(shell: &mut Shell, node: &str, to: &str) -> anyhow::Result<()> {
     let volumes = pinning_volumes(shell, node).await?;
     for volume in &volumes {

@@ -50,7 +50,8 @@ fn last_use(at: &str, now: Timestamp) -> String {
     }
 }
 
-/// Describes whether a copy is current and, if not, the age of its data: `standby, of 5 minutes ago`.
+/// Describes whether a copy of a volume is the current one and, if it is not, how old its data is: `standby, of 5 minutes
+/// ago`.
 pub(super) fn copy_status(volume: &ApiVolume) -> String {
     let word = volume.standing.clone().unwrap_or_default();
     match &volume.as_of {

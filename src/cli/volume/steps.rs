@@ -43,13 +43,14 @@ impl fmt::Display for ConnectionLost {
     }
 }
 
-/// Reads the first step, which describes the planned move.
+/// Reads the first progress message of a volume move, which describes the planned move.
 pub(super) async fn planned(mut steps: ResponseStream) -> anyhow::Result<VolumeStep> {
     let step = steps.next_object::<VolumeStep>().await?.filter(|it| it.step == "planned");
     step.context("the daemon did not report the volume's destination: upgrade the daemon")
 }
 
-/// Shows the progress until the operation ends. Returns the second-to-last step, which holds the result.
+/// Shows the progress of a volume operation until it ends. Returns the second-to-last progress message, which holds the
+/// result.
 pub(super) async fn follow(
     shell: &mut Shell,
     mut steps: ResponseStream,
@@ -86,7 +87,8 @@ pub(super) async fn follow(
     Err(anyhow::Error::msg(ConnectionLost))
 }
 
-/// Returns the message of a step that stays on the screen instead of being overwritten.
+/// Returns the text of a progress message that must stay on the screen, such as a warning. Returns `None` for a message
+/// that the next one may overwrite.
 fn persistent_message(step: &VolumeStep) -> Option<String> {
     match (step.step.as_str(), step.volumes.split_first()) {
         ("warning", _) => Some(step.message.clone()),

@@ -14,8 +14,8 @@ use crate::domain::text::duration;
 use crate::domain::volume::short_duration;
 use crate::values::number;
 
-/// The maximum number of retries after the connection to the daemon is lost. They are `RETRY_DELAY` apart, since a daemon
-/// restarts within seconds.
+/// The maximum number of times that a volume transfer is retried after the connection to the daemon is lost. Retries are
+/// `RETRY_DELAY` apart, since a daemon restarts within seconds.
 const MAX_RETRIES: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 

@@ -12,7 +12,8 @@ use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::policy::UpdatePolicy;
 use crate::values::units;
 
-/// A field that differs. A value is `None` where the field is absent.
+/// A field of a service spec that a deployment changes, with its old and new value. A value is `None` where the field is
+/// absent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldChange {
     pub(crate) field: String,
@@ -20,7 +21,8 @@ pub(crate) struct FieldChange {
     pub(crate) to: Option<String>,
 }
 
-/// The fields that identify the items of a list.
+/// The names of the fields that identify an item of a list in a service spec, such as a mount's `Target`. The item's key
+/// appears in the field paths of a plan.
 const ITEM_KEY_FIELDS: [&str; 6] =
     ["Target", "File", "TargetPort", "Name", "Spread", "PathInContainer"];
 /// Prefixes that are stripped from field paths, since they add no information.

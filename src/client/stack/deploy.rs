@@ -161,8 +161,8 @@ async fn read_current_state(
     Ok(present)
 }
 
-/// Returns the IDs of earlier versions of the stack's secrets and configs that are still needed even if a new version
-/// exists.
+/// Returns the IDs of the outdated versions of the stack's secrets and configs that must be kept, because an object uses
+/// them and does not switch to a new version automatically.
 async fn in_use(client: &Client, present: &CurrentState) -> anyhow::Result<BTreeSet<String>> {
     let mut ids = BTreeSet::new();
     for (kind, all) in

@@ -22,8 +22,8 @@ use crate::domain::{ConfigId, Labels, SecretId, ServiceSpec};
 use crate::manifest::{self, NAMESPACE, Stack, StackSecretOrConfig};
 use crate::values::files::SecretOrConfigRef;
 
-/// The label with the file's replica count at the last deployment. A count that was set by other means is kept until the
-/// count in the file changes.
+/// The service label that stores the stack file's replica count at the last deployment. A replica count that was set by
+/// other means, such as `swarm service scale`, is kept until the count in the file changes.
 pub(super) const LABEL_FILE_REPLICAS: &str = "com.docker.stack.replicas";
 /// The label with the number of the deployment that last changed a service.
 pub(super) const LABEL_LAST_DEPLOY: &str = "com.docker.stack.deploy";
@@ -43,7 +43,8 @@ pub(crate) struct CurrentState {
     pub(crate) configs: Vec<reply::ApiPayload>,
     /// The IDs of the secrets and configs whose content equals that of their files.
     pub(crate) current: BTreeSet<String>,
-    /// The IDs of other versions that the daemon reports as in use, inside or outside the stack.
+    /// The IDs of outdated versions of secrets and configs that the daemon reports as still in use, inside or outside the
+    /// stack.
     pub(crate) in_use: BTreeSet<String>,
 }
 
@@ -69,7 +70,7 @@ pub(crate) enum OrphanedServices {
     Pruned,
 }
 
-/// Computes the plan.
+/// Computes the steps that bring the existing objects of a stack to the state that its files describe.
 ///
 /// # Errors
 /// Fails if an external object does not exist, or a route is invalid.

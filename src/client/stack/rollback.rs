@@ -63,7 +63,8 @@ pub(crate) fn plan_rollback(
     Ok(plan)
 }
 
-/// Whether both the current and the previous spec carry this deployment's number, so that no spec from before it is left.
+/// Whether a service's current spec and its previous spec, if any, both carry the number of the given deployment. The
+/// service then has no spec from before that deployment to roll back to.
 fn has_nothing_before(service: &reply::ApiService, deploy: u64) -> bool {
     let mut specs = [Some(&service.spec), service.previous_spec.as_ref()].into_iter().flatten();
     specs.all(|spec| deploy_number(spec) == deploy)

@@ -14,7 +14,8 @@ pub(super) fn matches(wanted: &str, name: &str) -> bool {
         .map_or(wanted == name, |prefix| name.len() > prefix.len() && name.starts_with(prefix))
 }
 
-/// Expands a wildcard request into one request per matching secret. A `*` in the variable or path is replaced by the key.
+/// Expands a wildcard secret reference, such as `db.*`, into one reference per matching secret. A `*` in the reference's
+/// environment variable or file path is replaced by the matching key.
 pub(super) fn expand<'a>(
     request: &SecretOrConfigRef,
     known: impl Iterator<Item = &'a str>,

@@ -10,7 +10,8 @@ use crate::manifest::tree::{MappingEntry, TreeNode};
 use crate::manifest::{DependencyCondition, StackService, order};
 use crate::values::files::SecretOrConfigRef;
 
-/// Settings that apply to a whole task, and so are taken from the main service only.
+/// The Compose service keys that apply to a whole task. They are taken from the main service only, and are ignored on a
+/// sidecar or init container.
 const TASK_LEVEL_KEYS: [&str; 9] = [
     "dns",
     "dns_opt",

@@ -20,7 +20,8 @@ pub(crate) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// An error in variable interpolation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ExpandError {
-    /// Docker's client rejects the string, too: its syntax is invalid, or a required variable is missing.
+    /// The string has invalid interpolation syntax, or a required variable is missing. Docker's client rejects such a
+    /// string too.
     #[error("Invalid template: {0:?}")]
     Template(String),
     #[error("{0}")]

@@ -20,7 +20,8 @@ const STRING_OR_LIST_KEYS: [&str; 5] = ["env_file", "dns", "dns_search", "dns_op
 /// Lists that a later file replaces as a whole.
 const REPLACED_LIST_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
 
-/// Normalises a file, so that it can be merged.
+/// Converts the alternative syntaxes in a Compose file, such as labels written as a list, to one canonical form, so that
+/// the file can be merged with others.
 pub(super) fn normalize(file: &mut TreeNode, log: &Diagnostics) {
     for section in LABELLED_SECTIONS {
         for object in section_values(file, section) {
@@ -32,7 +33,7 @@ pub(super) fn normalize(file: &mut TreeNode, log: &Diagnostics) {
     }
 }
 
-/// The values in a section of a file.
+/// Returns the objects in a top-level section of a Compose file, such as `services`.
 fn section_values<'a>(
     file: &'a mut TreeNode,
     section: &str,
@@ -41,7 +42,8 @@ fn section_values<'a>(
     map.into_iter().flat_map(BTreeMap::values_mut).map(|member| &mut member.node)
 }
 
-/// Normalises a service, so that it can be merged.
+/// Converts the alternative syntaxes in a Compose service, such as `environment` written as a list, to one canonical
+/// form, so that the service can be merged with others.
 pub(super) fn normalize_service(service: &mut TreeNode, log: &Diagnostics) {
     KEY_VALUE_KEYS.iter().for_each(|name| list_to_mapping(service, name, log));
     if let Some(deploy) = service.get_mut("deploy") {

@@ -158,7 +158,7 @@ fn read_long_syntax(item: &TreeNode, path: &str, service: &Fields<'_>) -> Result
         options("TmpfsOptions", size.into_iter().chain(mode).collect());
     }
     if mount.target.is_empty() {
-        fields.error("target", "a mount needs a target");
+        fields.error("target", "a mount must have a target");
     }
     if mount.kind == MountKind::Bind && !mount.source.starts_with('/') {
         let message = "invalid mount config for type \"bind\": field Source must not be empty";

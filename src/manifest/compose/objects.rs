@@ -18,7 +18,7 @@ use crate::manifest::{ClientEnvironment, NAMESPACE};
 pub(crate) struct StackSecretOrConfig {
     /// The labels, including the stack's namespace label.
     pub(crate) labels: Labels,
-    /// The content.
+    /// The content of the secret or config.
     pub(crate) data: Vec<u8>,
     /// The driver that fills in templates in the content.
     pub(crate) template_driver: Option<String>,
@@ -32,7 +32,8 @@ pub(super) struct DeclaredObject<T> {
     pub(super) definition: Option<T>,
 }
 
-/// The objects that services refer to, by their names in the file.
+/// The networks, volumes, secrets and configs that a Compose file declares, by the names that its services use to refer
+/// to them.
 #[derive(Debug, Default)]
 pub(super) struct DeclaredObjects {
     networks: BTreeMap<String, DeclaredObject<Value>>,
@@ -68,7 +69,7 @@ impl SecretOrConfigKind {
 }
 
 impl DeclaredObjects {
-    /// Reads the sections of a file.
+    /// Reads the top-level sections `networks`, `volumes`, `secrets` and `configs` of a Compose file.
     pub(super) fn read(file: &Fields<'_>, stack: &str, outside: &ClientEnvironment<'_>) -> Self {
         let payloads = |section, kind| {
             let of = |fields: &Fields<'_>| payload(fields, kind, stack, outside);

@@ -15,17 +15,18 @@ use crate::manifest::tree::{Map, MappingEntry, TreeNode, Value};
 use crate::manifest::{ClientEnvironment, decode};
 use crate::values::number;
 
-/// The key for the stack's name in the files that this client writes.
+/// The `x-` key that holds the stack's name in the output of `swarm stack config`.
 pub(super) const NAME: &str = extensions::NAME;
-/// The key for the conditions of `depends_on` in the files that this client writes.
+/// The `x-` key that holds the conditions of `depends_on` in the output of `swarm stack config`.
 pub(super) const DEPENDS_ON: &str = extensions::DEPENDS_ON;
 
-/// The key that enables IPv6 on a network in the files that this client writes.
+/// The `x-` key that enables IPv6 on a network in the output of `swarm stack config`.
 pub(super) const ENABLE_IPV6: &str = extensions::ENABLE_IPV6;
 
 /// The Compose file format version, which Docker clients support from 20.10 on.
 const VERSION: &str = "3.9";
-/// Keys that `VERSION` lacks. Newer clients accept them in a file without a version.
+/// The Compose keys that file format version 3.9 (`VERSION`) does not have. Newer Docker clients accept these keys in a
+/// file without a `version` key.
 const KEYS_NEWER_THAN_VERSION: [&str; 4] = [
     "services.*.build.*",
     "services.*.oom_score_adj",
@@ -107,7 +108,7 @@ const NON_STRING_SCALARS: [(&str, ScalarKind); 35] = [
     ("services.*.volumes.*.bind.create_host_path", ScalarKind::Flag),
 ];
 
-/// Rewrites the merged files, which must be free of errors.
+/// Rewrites the merged Compose files in place so that Docker's client accepts them. The files must be free of errors.
 pub(super) fn rewrite(root: &mut TreeNode, outside: &ClientEnvironment<'_>) {
     if let Some(map) = root.map_mut() {
         map.remove("models");

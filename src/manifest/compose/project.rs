@@ -125,7 +125,8 @@ impl ProjectReader<'_> {
         (self.outside.variable)(name).or_else(|| scope.variables.get(name).cloned())
     }
 
-    /// The variables of `.env`, or of the files that replace it, merged over those of the including file.
+    /// Returns the interpolation variables from `.env`, or from the env files that are given instead of it. They override
+    /// the variables of the including Compose file (`outer`).
     fn variables(
         &self,
         dir: &Path,

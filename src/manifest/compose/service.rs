@@ -142,7 +142,8 @@ pub(super) fn read(
     service
 }
 
-/// Network policy rules belong at the top level of a file, not in a service.
+/// Reports an error if a service has `x-allow` or `x-deny`, because network policy rules belong at the top level of a
+/// Compose file.
 fn reject_network_rules(name: &str, fields: &Fields<'_>) {
     for rule in [extensions::ALLOW, extensions::DENY] {
         if fields.get(rule).is_some() {
@@ -468,8 +469,8 @@ fn ports(fields: &Fields<'_>) -> Vec<PortConfig> {
     all
 }
 
-/// Reads the services that a service depends on. Portable files keep the conditions in `x-depends-on`, since Docker's
-/// client accepts only a list of names.
+/// Reads the services that a service depends on. The output of `swarm stack config` keeps the conditions in
+/// `x-depends-on`, since Docker's client accepts only a list of names in `depends_on`.
 fn dependencies(fields: &Fields<'_>) -> BTreeMap<String, Dependency> {
     let read = |(name, member): (&String, &crate::manifest::tree::MappingEntry)| {
         let path = format!("{}.{name}", fields.path_of("depends_on"));

@@ -19,7 +19,8 @@ struct UnboundVolume {
     volume: PodVolume,
 }
 
-/// Binds claims to the PersistentVolumes in the manifests. Unbound claims are omitted: they get a swarm volume.
+/// Binds the PersistentVolumeClaims in the manifests to the PersistentVolumes in the manifests. A PersistentVolumeClaim
+/// that matches no PersistentVolume is omitted from the result, and gets a swarm volume instead.
 pub(super) fn read_all(
     objects: &[KubeObject<'_>],
     stack: &str,
@@ -56,7 +57,8 @@ pub(super) struct ClaimRequest {
     selector: Labels,
 }
 
-/// Reads the `spec` of a claim. Size and storage class do not apply to the local volumes of swarm nodes.
+/// Reads the `spec` of a PersistentVolumeClaim. The requested size and storage class do not apply to the local volumes of
+/// swarm nodes.
 pub(super) fn read_claim(spec: &Fields<'_>) -> ClaimRequest {
     let request = ClaimRequest {
         volume: spec.text("volumeName").filter(|name| !name.is_empty()),

@@ -119,8 +119,9 @@ fn read_probes_and_hooks(
     labels
 }
 
-/// Handles a privileged container, and returns whether it has any work left. Host sysctls that an init container sets are
-/// reported, so that an operator can set them on the nodes; any other privileged container is an error.
+/// Handles a privileged container, and returns whether the container still has to run. If an init container sets host
+/// sysctls, a warning lists them so that an operator can set them on the nodes. Any other privileged container is an
+/// error.
 fn handle_privileged(
     fields: &Fields<'_>,
     pod: &PodContext<'_>,

@@ -20,9 +20,9 @@ use crate::values::files::SecretOrConfigRef;
 pub(super) enum PodVolume {
     /// Files from ConfigMaps and Secrets.
     Files(Vec<PodFile>),
-    /// A claim, by the name of its volume in the swarm.
+    /// A PersistentVolumeClaim, with the name of its volume in the swarm.
     Claim(String),
-    /// An `emptyDir`; `size` limits one that is in memory.
+    /// An `emptyDir` volume. `size` is the size limit in bytes, which applies only if the volume is in memory.
     Empty { in_memory: bool, size: Option<i64> },
     /// A `hostPath`.
     Host(String),
@@ -55,7 +55,7 @@ impl PodVolume {
         matches!(self, Self::Host(path) if matches!(path.trim_end_matches('/'), "" | "/proc"))
     }
 
-    /// Whether the volume is a claim, whose data outlives the pod.
+    /// Whether the volume is a PersistentVolumeClaim, whose data outlives the pod.
     pub(super) const fn is_claim(&self) -> bool {
         matches!(self, Self::Claim(_))
     }

@@ -125,7 +125,8 @@ fn convert_restart_policy(restart: Option<&str>) -> Option<RestartPolicy> {
     Some(RestartPolicy { condition: Some(condition), ..RestartPolicy::default() })
 }
 
-/// The object store, the workload's namespace and the workload's name.
+/// The context in which a Kubernetes workload is converted: the store of the manifests' objects, the workload's namespace
+/// and the workload's name.
 type WorkloadContext<'a> = (&'a ObjectStore<'a>, &'a str, &'a str);
 
 /// Reads a workload with long-running pods, such as a Deployment, StatefulSet or DaemonSet.

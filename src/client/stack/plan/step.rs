@@ -77,7 +77,7 @@ pub(crate) struct PlanStep {
     pub(crate) scaling: Option<ScalingChange>,
 }
 
-/// The state of an object after the step.
+/// The desired state of a network, secret, config or service after a step of a deployment plan.
 #[derive(Clone, Debug)]
 pub(crate) enum DesiredObject {
     Nothing,
