@@ -24,7 +24,8 @@ use crate::state::View;
 /// The number of characters of an id that lists show.
 const SHORT_ID_LENGTH: usize = 12;
 
-/// This node's view of the cluster's networks; none on workers and outside of a cluster.
+/// Returns this manager's local snapshot of the cluster state, which has the cluster's networks. Returns `None` on a
+/// worker and outside of a cluster.
 pub(super) fn view(ctx: &Ctx) -> Option<View> {
     ctx.deps.store.borrow().as_ref().map(crate::raft::Store::view)
 }
@@ -65,8 +66,8 @@ fn matches(view: &View, network: &Network, filters: &FilterMap) -> bool {
         && filters.labels("label", &network.labels)
 }
 
-/// Whether a name matches a filter. Engines match names by regular expression, of which scripts use
-/// the anchors (`^web$`).
+/// Whether a network's name matches the value of a `name` filter. Docker engines treat the value as a regular expression;
+/// this function supports only the anchors that scripts use, as in `^web$`.
 fn is_named(name: &str, pattern: &str) -> bool {
     let (start, rest) = pattern.strip_prefix('^').map_or((false, pattern), |rest| (true, rest));
     let (end, text) = rest.strip_suffix('$').map_or((false, rest), |text| (true, text));

@@ -11,14 +11,14 @@ use crate::app::rebalance;
 use crate::domain::NodeId;
 use crate::state::rebalance::TaskMove;
 
-/// `GET`: returns the moves that rebalancing would make.
+/// `GET /x/v1/rebalance`: returns the task moves that rebalancing would make.
 pub(super) async fn plan(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let shown = moves_json(&read, &read.view.rebalancing_moves());
     Ok(read.json(&shown))
 }
 
-/// `POST`: starts rebalancing and returns the moves.
+/// `POST /x/v1/rebalance`: starts rebalancing and returns the task moves.
 pub(super) async fn start(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let (read, moves) = rebalance::start(&ctx.app, &req.by).await?;
     Ok(read.json(&moves_json(&read, &moves)))

@@ -31,8 +31,8 @@ pub(super) struct ApiVersion {
     minor: u32,
 }
 
-/// The newest version that the API supports and announces to clients. Newer clients negotiate down to it, and those of
-/// Docker 29.0 to 29.2 reject every older one.
+/// The newest Docker Engine API version that this API supports and announces to clients. Newer clients negotiate down to
+/// this version, and the clients of Docker 29.0 to 29.2 reject every older version.
 pub(super) const VERSION_MAX: ApiVersion = ApiVersion::new(1, 44);
 /// The oldest version whose paths the API accepts.
 pub(super) const VERSION_MIN: ApiVersion = ApiVersion::new(1, 24);
@@ -58,7 +58,8 @@ impl fmt::Display for ApiVersion {
     }
 }
 
-/// The version that the client's path named; `None` without a prefix.
+/// The Docker Engine API version in the prefix of a request's path, such as `/v1.41`. It is `None` if the path has no
+/// version prefix.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestedVersion(pub(super) Option<ApiVersion>);
 

@@ -1,19 +1,19 @@
-//! The members of request bodies in Docker's spelling, with their types.
+//! The schemas of JSON request bodies: their field names in Docker's spelling, with their types.
 
 use super::member_names::JsonFieldKind::{
     Addresses, Binary, Count, Flag, Leaf, List, Mode, Number, Options, Struct, Text, Texts,
 };
 use super::member_names::Schema;
 
-/// The number of containers in a request to scale a service.
+/// The schema of a request to scale a service.
 pub(super) const SCALE: Schema = &[("Replicas", Leaf)];
-/// A rule of the network policy.
+/// The schema of a request to add a network policy rule.
 pub(super) const NETWORK_RULE: Schema = &[("Rule", Leaf)];
-/// A request that names a volume on a node.
+/// The schema of a request that names a volume on a node.
 pub(super) const VOLUME: Schema = &[("Volume", Leaf), ("With", Leaf)];
-/// A request to remove an image.
+/// The schema of a request to remove an image.
 pub(super) const IMAGE_REMOVAL: Schema = &[("Node", Leaf), ("Image", Leaf)];
-/// A request to remove a volume.
+/// The schema of a request to remove a volume.
 pub(super) const VOLUME_REMOVAL: Schema = &[("Volume", Leaf), ("Force", Leaf)];
 /// An autoscaling policy (`Autoscale`), optionally with the name of its service.
 pub(super) const POLICY: Schema = &[
@@ -105,7 +105,7 @@ const PRIVILEGES: Schema = &[
     ("AppArmor", Struct(&[("Mode", Text)])),
     ("NoNewPrivileges", Flag),
 ];
-/// `ContainerSpec`.
+/// The schema of Docker's `ContainerSpec`.
 pub(super) const CONTAINER: Schema = &[
     ("Image", Leaf),
     ("Labels", Texts),
@@ -202,7 +202,7 @@ const PORT: Schema = &[
     ("HostIP", Leaf),
 ];
 
-/// `ServiceSpec`.
+/// The schema of Docker's `ServiceSpec`.
 pub(super) const SERVICE: Schema = &[
     ("Name", Leaf),
     ("Labels", Texts),
@@ -222,11 +222,11 @@ pub(super) const SERVICE: Schema = &[
     ("EndpointSpec", Struct(&[("Mode", Leaf), ("Ports", List(PORT))])),
 ];
 
-/// `NodeSpec`.
+/// The schema of Docker's `NodeSpec`.
 pub(super) const NODE: Schema =
     &[("Name", Leaf), ("Labels", Texts), ("Role", Leaf), ("Availability", Leaf)];
 
-/// `SecretSpec` and `ConfigSpec`.
+/// The schema of Docker's `SecretSpec` and `ConfigSpec`.
 pub(super) const PAYLOAD: Schema = &[
     ("Name", Leaf),
     ("Labels", Texts),
@@ -235,7 +235,7 @@ pub(super) const PAYLOAD: Schema = &[
     ("Templating", Struct(DRIVER)),
 ];
 
-/// `SwarmSpec`.
+/// The schema of Docker's `SwarmSpec`.
 pub(super) const CLUSTER: Schema = &[
     ("Name", Leaf),
     ("Labels", Texts),

@@ -52,7 +52,8 @@ fn take(container: &mut Value, name: &str) -> Option<Value> {
     members.remove(&found)
 }
 
-/// Converts networks that are given by name only.
+/// Expands the entries of the field `Networks` that are plain names to objects of the form `{"Target": NAME}`. Other
+/// fields are returned unchanged.
 fn named(name: &str, mut member: Value) -> Value {
     if name == "Networks" {
         for network in member.as_array_mut().into_iter().flatten().filter(|it| it.is_string()) {

@@ -34,7 +34,8 @@ pub(in crate::api) async fn list(
     Ok(read.json(&all.map(|task| convert::task(&read.view, task, now)).collect()))
 }
 
-/// The tasks of users' services.
+/// Returns the tasks of the services that users created, without the internal tasks that attach standalone containers to
+/// networks.
 fn tasks(state: &Replicated) -> impl Iterator<Item = &Arc<Task>> {
     let is_users = |task: &Task| {
         let version = state.spec(task.service, task.spec);
