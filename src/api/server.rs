@@ -41,7 +41,7 @@ const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// another one.
 const MONITORING_CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why the API cannot listen.
+/// The error for a Unix socket on which the API cannot listen.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// Another process is listening on the socket.

@@ -127,7 +127,7 @@ fn started(view: &View, service: ServiceId) -> BTreeSet<TaskId> {
 
 /// The stream of logs to one client.
 struct LogBody {
-    /// The logs that are read to their end.
+    /// The finite logs of tasks, which are read to their end and merged in order of time.
     ended: LogMerger,
     /// The logs that are sent as they arrive.
     items: SelectAll<ReceiverStream<LogItem>>,
@@ -137,7 +137,8 @@ struct LogBody {
     subscribed: BTreeSet<TaskId>,
     /// The tasks whose last item is a warning.
     incomplete: BTreeSet<TaskId>,
-    /// The service whose new tasks are followed, and the state that shows them.
+    /// The service whose new tasks are followed, and the receiver of the cluster state snapshots in which those tasks
+    /// appear.
     follow: Option<(ServiceId, watch::Receiver<View>)>,
     options: ServiceLogOptions,
     format: LogEncoding,

@@ -21,7 +21,7 @@ pub(super) fn decode(body: &[u8]) -> Result<ServiceSpec, Error> {
 /// Reads a spec from a body with corrected member names. `name` is used if the body has none.
 ///
 /// # Errors
-/// As [`decode`].
+/// Fails with Docker's error message for an invalid spec, or with the name of a field that this release does not support.
 pub(super) fn read(mut value: Value, name: Option<String>) -> Result<ServiceSpec, Error> {
     if let (Some(name), Some(members)) = (name, value.as_object_mut())
         && members.get("Name").is_none_or(|it| it.is_null() || it == "")

@@ -108,7 +108,7 @@ fn raft(store: &Store) -> Value {
     })
 }
 
-/// Encodes a pending format upgrade, with the managers that block it.
+/// Converts a pending upgrade of the cluster's data format version to JSON, with the managers that block the upgrade.
 fn upgrade(upgrade: &FormatUpgrade) -> Value {
     let FormatUpgrade { used, known, blockers } = upgrade;
     let blocker = |it: &FormatUpgradeBlocker| {

@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes};
 use futures::{Stream, StreamExt as _};
 
-/// Why a stream ends before it is complete.
+/// The error that ends a streamed response before it is complete, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct IncompleteStream(pub(super) &'static str);

@@ -26,8 +26,8 @@ struct TaskFilter {
 }
 
 impl TaskFilter {
-    /// Whether the client asks for a runtime, a task or a service by name; otherwise only tasks
-    /// with containers are listed.
+    /// Whether the request filters by runtime, task ID or service. Without such a filter, only tasks of the container
+    /// runtime are listed.
     fn is_named(&self) -> bool {
         ["id", "runtime"].iter().any(|key| !self.filters.values(key).is_empty())
             || !self.services.is_empty()
@@ -75,7 +75,8 @@ fn service_id(state: &Replicated, text: &str) -> Result<ServiceId, Error> {
     exact.map_or_else(|| Ok(lookup::service(state, text)?.id), Ok)
 }
 
-/// The tasks of the wanted services or nodes by index, or all tasks.
+/// Returns the tasks that may match a filter: those of the filter's services or nodes, looked up by index, or else all
+/// tasks.
 fn candidates<'a>(state: &'a Replicated, wanted: &TaskFilter) -> Vec<&'a Arc<Task>> {
     if !wanted.services.is_empty() {
         return wanted.services.iter().flat_map(|id| state.tasks_of(*id)).collect();

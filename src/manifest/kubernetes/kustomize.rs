@@ -16,7 +16,8 @@ const MAX_DEPTH: usize = 16;
 /// The command that is suggested for a kustomization with unsupported features.
 const KUSTOMIZE_HINT: &str = "kubectl kustomize FOLDER | swarm stack deploy -c - NAME";
 
-/// A file, and the namespace that its objects get.
+/// A manifest file that a kustomization lists, and the namespace that the kustomization assigns to the file's objects, if
+/// any.
 pub(super) type ListedFile = (InputFile, Option<String>);
 
 /// Whether a file is a kustomization.

@@ -1,4 +1,5 @@
-//! The objects in the manifests, and a store of the ConfigMaps, Secrets and claims that workloads reference by name.
+//! The objects in the manifests, and a store of the ConfigMaps, Secrets and PersistentVolumeClaims that workloads
+//! reference by name.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,8 +160,8 @@ fn has_text(node: &TreeNode, predicate: &dyn Fn(&str) -> bool) -> bool {
 /// The content of a ConfigMap or Secret by key.
 pub(super) type DataEntries = BTreeMap<String, Vec<u8>>;
 
-/// The ConfigMaps, Secrets and claims that workloads can reference, and the swarm secrets and configs generated from
-/// them.
+/// The ConfigMaps, Secrets and PersistentVolumeClaims that workloads can reference, and the swarm secrets and configs
+/// generated from them.
 #[derive(Debug)]
 pub(super) struct ObjectStore<'a> {
     pub(super) stack: &'a str,
@@ -168,7 +169,7 @@ pub(super) struct ObjectStore<'a> {
     /// ConfigMaps by namespace and name.
     config_maps: BTreeMap<(String, String), DataEntries>,
     secrets: BTreeMap<(String, String), DataEntries>,
-    /// The claims that are bound to a PersistentVolume in the manifests.
+    /// The PersistentVolumeClaims that are bound to a PersistentVolume in the manifests, by namespace and name.
     pub(super) claims: BTreeMap<(String, String), PodVolume>,
     /// Names that occur in several namespaces. The flag is true for Services, which are counted separately.
     ambiguous: BTreeSet<(bool, String)>,

@@ -1,6 +1,6 @@
 //! Quantities as Kubernetes writes them: `500m`, `1Gi`, `1.5`, `1e3`.
 
-/// One unit, in billionths, which are the finest resolution of a quantity.
+/// The quantity 1 expressed in billionths, the finest resolution of a Kubernetes quantity.
 const ONE: i128 = 1_000_000_000;
 
 /// The factors of the units, in billionths.

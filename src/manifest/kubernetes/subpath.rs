@@ -1,5 +1,6 @@
-//! `subPath` mounts of claims. Each becomes a separate volume, so that the directory need not exist beforehand. If
-//! another mount covers a parent or child directory, it must be a real subpath of the claim's volume instead.
+//! `subPath` mounts of PersistentVolumeClaims. Each such mount becomes a separate volume, so that the directory need not
+//! exist beforehand. If another mount covers a parent or child directory, the mount must instead be a real subpath of the
+//! PersistentVolumeClaim's volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +8,11 @@ use super::object::ObjectStore;
 use super::workload::Workload;
 use crate::domain::container::Mount;
 
-/// The `subPath` mounts that became separate volumes: maps each volume's name to the claim's volume and the path within
-/// it.
+/// The `subPath` mounts that became separate volumes: maps each such volume's name to the volume of its
+/// PersistentVolumeClaim and the path within that volume.
 pub(super) type SubpathVolumes = BTreeMap<String, (String, String)>;
 
-/// Converts `subPath` volumes that overlap with other mounts back to subpaths of the claim's volume.
+/// Converts `subPath` volumes that overlap with other mounts back to subpaths of their PersistentVolumeClaim's volume.
 pub(super) fn resolve_overlaps(workloads: &mut [Workload<'_>], store: &ObjectStore<'_>) {
     let parts = std::mem::take(&mut store.generated.borrow_mut().parts);
     if parts.is_empty() {

@@ -2,7 +2,8 @@
 
 use crate::manifest::fields::Fields;
 
-/// Silently accepts fields whose omission a user would not notice.
+/// Accepts the named manifest fields without a warning, although they are not converted, because users would not notice
+/// that they have no effect.
 pub(super) fn skip(fields: &Fields<'_>, names: &[&'static str]) {
     for name in names {
         fields.get(name);
@@ -18,7 +19,8 @@ pub(super) fn report_ignored(fields: &Fields<'_>, names: &[&'static str]) {
     }
 }
 
-/// Reports fields that Kubernetes does not define either, as `kubectl` does.
+/// Reports an error for each unread field of a manifest, that is, each field that Kubernetes does not define, as
+/// `kubectl` does.
 pub(super) fn reject_unknown(fields: &Fields<'_>) {
     for (key, position, near) in fields.unknown() {
         let near = near.map(|known| format!(": did you mean {known}?")).unwrap_or_default();
