@@ -8,7 +8,7 @@ use nix::net::if_::InterfaceFlags;
 
 use super::settings::NODE_PORT;
 
-/// An address that cannot be used. The message says what to write instead.
+/// An error for an address that cannot be used. The message tells the user what to specify instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct AddressError(String);
@@ -62,18 +62,19 @@ fn is_engine_interface(interface: &str) -> bool {
     ["docker", "br-", "veth", "ov", "vx"].iter().any(|prefix| interface.starts_with(prefix))
 }
 
-/// How long a new address must be stable before the node adopts it: a network restart removes addresses and adds them
-/// again.
+/// How long a new address must be stable before the node adopts it. The delay is needed because a network restart removes
+/// addresses and adds them again.
 const NEW_ADDRESS_DELAY: Duration = Duration::from_secs(2);
 const EXISTING_ADDRESS_DELAY: Duration = Duration::from_secs(60);
 
-/// The interface of the advertised address, and the host's other addresses at that time.
+/// The network interface of this node's advertised address, and the other addresses that the host had when the advertised
+/// address was last seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct AdvertisedInterface {
     /// The interface that held the advertised address; empty if unknown.
     pub(super) interface: String,
-    /// The host's other addresses at that time. They served another purpose, so new addresses are preferred as
-    /// replacements.
+    /// The other addresses that the host had when the advertised address was last seen. They served another purpose, so
+    /// newly added addresses are preferred as replacements.
     others: Vec<IpAddr>,
 }
 
@@ -90,10 +91,10 @@ impl AdvertisedInterface {
         Self { interface: interface.to_owned(), others: Vec::new() }
     }
 
-    /// The address that replaces a lost one, and how long it must last before that: the only new
-    /// address of the same IP version on the interface (on the whole host if the interface is
-    /// gone). If an older address is the only one left, it must last longer: it may serve another
-    /// purpose, and the lost one may return.
+    /// Returns the address that should replace the lost advertised address, and how long it must be stable first. The
+    /// replacement is the only new address of the same IP version on the interface, or on the whole host if the interface
+    /// is gone. If the only address left is an older one, it must be stable for longer, because it may serve another
+    /// purpose and the lost address may return.
     pub(super) fn replacement_address(
         &self,
         lost: IpAddr,
@@ -156,7 +157,8 @@ pub(super) fn advertise(
     of_interface(host_part, host).map(|addr| SocketAddr::new(addr, port))
 }
 
-/// The address where VXLAN tunnels end, as the user wrote it; `None` for the advertised address.
+/// Parses the data path address, which is the endpoint of this node's VXLAN tunnels. Returns `None` if the text is empty,
+/// which means that the advertised address is used.
 ///
 /// # Errors
 /// When the text names no address or interface of this host.
@@ -175,7 +177,7 @@ pub(super) fn data_path(text: &str, host: &[HostAddress]) -> Result<Option<IpAdd
     )))
 }
 
-/// The address to listen on; all addresses and port 2377 if the user wrote nothing.
+/// Parses the listen address. An empty text means all addresses and port 2377.
 ///
 /// # Errors
 /// When the text names no address or interface.
@@ -226,9 +228,9 @@ fn split(text: &str) -> Result<(&str, Option<u16>), AddressError> {
             "write an IPv6 address as 2001:db8::1, or [2001:db8::1]:2377 with a port",
         ));
     }
-    let port = port.parse().map_err(|_| invalid("the port is a number from 1 to 65535"))?;
+    let port = port.parse().map_err(|_| invalid("the port must be a number from 1 to 65535"))?;
     if port == 0 {
-        return Err(invalid("the port is a number from 1 to 65535"));
+        return Err(invalid("the port must be a number from 1 to 65535"));
     }
     Ok((host_part.trim_start_matches('[').trim_end_matches(']'), Some(port)))
 }

@@ -20,11 +20,11 @@ use crate::transport;
 /// The interval of checks of the host's addresses.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// An address that may replace the lost one, and since when the host has it.
+/// An IP address that may replace the lost advertised address, and the time at which it was first seen on the host.
 type AddressCandidate = (IpAddr, Instant);
 
 impl RunningNode {
-    /// The address of a manager in this manager's replicated state.
+    /// Returns the address of a manager as recorded in this node's copy of the cluster state.
     fn recorded_manager_address(&self, node: NodeId) -> Option<SocketAddr> {
         let view = self.manager.as_ref()?.store().view();
         Some(view.node(node)?.manager?.addr)
@@ -55,8 +55,8 @@ impl NodeHandle {
         });
     }
 
-    /// Compares the record with the host's addresses. Returns the address that will replace the lost one if it stays
-    /// stable.
+    /// Checks whether the host still has the advertised address in the membership record, and switches to a replacement
+    /// once that has been stable for long enough. Returns the replacement that is still being observed, if any.
     async fn check_address(
         &self,
         interface: &mut Option<AdvertisedInterface>,
@@ -123,7 +123,8 @@ impl NodeHandle {
         self.publish(running);
     }
 
-    /// Gives this node the new addresses of managers that it can no longer reach. Each manager must prove its identity.
+    /// Gives this node new addresses for managers that it can no longer reach. An address is used only after the manager
+    /// there has authenticated itself.
     pub(super) async fn add_manager_addresses(
         &self,
         managers: &[String],
@@ -168,8 +169,8 @@ impl NodeHandle {
         }
     }
 
-    /// Reports this manager's new address to the Raft group, if the state has another one. Agents send their address with
-    /// each session.
+    /// Reports this manager's new address to the Raft group if the cluster state records a different one. Workers need no
+    /// such report, because agents send their address with each session.
     async fn report_address(&self) -> anyhow::Result<()> {
         let (record, channels) = {
             let Ok(mut slot) = self.inner.running.try_lock() else { return Ok(()) };

@@ -10,7 +10,7 @@ use crate::env::Machine;
 use crate::health::{self, DataDisk, HealthInputs};
 use crate::raft::Store;
 
-/// The time between two checks.
+/// The interval between checks of this node's alarms and disks.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The number of checks after which the texts of unchanged alarms are refreshed. The texts contain numbers, and every
 /// change is a write to the Raft log.
@@ -38,8 +38,8 @@ pub(super) async fn report(node: NodeHandle) {
     }
 }
 
-/// Measures free disk space for as long as the daemon runs. It is separate from the reports, because the engine or a file
-/// system may hang.
+/// Measures free disk space for as long as the daemon runs. This runs separately from the alarm reports, because a call
+/// to the container engine or a file system may hang.
 pub(super) async fn measure_disks(node: NodeHandle) {
     let inner = &node.inner;
     let mut engine_root = None;

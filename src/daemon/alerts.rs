@@ -24,7 +24,8 @@ use crate::raft::Store;
 use crate::state::{Change, Object, Precondition, View};
 use crate::transport::post_json;
 
-/// The interval of measurements; agents measure their machines as often.
+/// The interval at which alert rules are evaluated. Agents measure the resource usage of their machines at the same
+/// interval.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the commit of a change may take.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -90,8 +91,8 @@ async fn measure(store: &Store, dispatcher: &Dispatcher) -> UsageSample {
     measured
 }
 
-/// Stores the firing alerts, if they have changed. Returns whether they are stored: another change
-/// of the cluster object may have come first.
+/// Writes the firing alerts to the cluster state if they have changed. Returns whether they are stored; the write can
+/// fail if the cluster object was changed concurrently.
 async fn write(store: &Store, view: &View, firing: Vec<FiringAlert>) -> bool {
     let Some(cluster) = view.cluster.as_ref().filter(|cluster| cluster.firing != firing) else {
         return true;
@@ -180,8 +181,8 @@ async fn mark_posted(store: &Store, sent: &FiringAlert, now: Timestamp) -> bool 
     write(store, &view, firing).await
 }
 
-/// The body of a webhook request: the format of Prometheus' Alertmanager and Grafana, with a `text`
-/// for chats.
+/// Builds the body of a webhook request in the format of Prometheus Alertmanager and Grafana, with an additional `text`
+/// field for chat services.
 fn body(firing: &FiringAlert) -> Vec<u8> {
     let FiringAlert { cause, name, text, since, ended, .. } = firing;
     let AlertKey { alert, measure, kind, id } = cause;

@@ -20,7 +20,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const BUFFER_BYTES: usize = 64 << 10;
 
 impl NodeHandle {
-    /// Connects to a manager's API, with the role of a service that runs here, or as this node itself.
+    /// Opens a connection to a manager's API. The connection has the given access role of a service that runs on this
+    /// node or, if `role` is `None`, the identity of this node.
     pub(super) async fn connect_to_manager_api(
         &self,
         role: Option<AccessRole>,

@@ -85,7 +85,8 @@ impl NodeHandle {
         tracing::debug!("cannot release network addresses: no manager accepted the request");
     }
 
-    /// Returns the channels and the managers' addresses, starting with the manager of the agent's session.
+    /// Returns this node's gRPC channels and the managers' addresses. The manager that the agent is connected to comes
+    /// first.
     pub(super) async fn manager_endpoints(
         &self,
     ) -> Result<(Channels, Vec<SocketAddr>), ControlError> {

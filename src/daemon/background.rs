@@ -24,16 +24,16 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::settings::Settings;
 use crate::env::{Env, ExponentialBackoff};
 
-/// The interval of checks whether another daemon or supervisor has ended.
+/// The interval between checks of whether another daemon or supervisor has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The backoff between restarts.
+/// The backoff between restarts of a failing daemon.
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(POLL_INTERVAL, Duration::from_secs(10));
 /// The uptime after which the backoff is reset.
 const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(60);
-/// How long a daemon may take to stop before a new one is refused.
+/// How long `--background` waits for a running daemon to stop before it refuses to start a new one.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a supervisor waits for another one, or another daemon, to end.
+/// How long a supervisor waits for another supervisor or daemon to exit.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The path of the log file of a daemon in the background.
@@ -55,7 +55,8 @@ pub(super) async fn detach(settings: &Settings, env: &Env) -> anyhow::Result<()>
         if env.clock.instant().since(started) > STOP_TIMEOUT {
             let (dir, holder) = (&settings.state_dir, super::holder(&settings.state_dir));
             bail!(
-                "a swarm daemon is already running with {}{holder}: stop it first",
+                "a swarm daemon is already running with the state directory {}{holder}: stop it \
+                 first",
                 dir.display()
             );
         }
@@ -147,7 +148,7 @@ async fn restart(settings: &Settings, env: &Env) -> anyhow::Result<()> {
         }
         locked_since = is_state_dir_locked(settings).then(|| locked_since.unwrap_or(now));
         if locked_since.is_some_and(|since| now.since(since) > TAKEOVER_TIMEOUT) {
-            bail!("another swarm daemon uses {}", settings.state_dir.display());
+            bail!("another swarm daemon is using the state directory {}; stop it first", settings.state_dir.display());
         }
         let pause = back_off.advance();
         tracing::error!(%status, pause_ms = pause.as_millis(), "the daemon failed; restarting it");

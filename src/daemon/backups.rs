@@ -27,10 +27,10 @@ use crate::state::View;
 pub(super) use plan::overdue;
 use plan::{BackupStep, BackupTimeSlots};
 
-/// How long a linearizable read of the state may take.
+/// The timeout for the linearizable read of the cluster state that a backup starts with.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The free space that must remain beside a new backup, so that other writers do not fail because
-/// of it.
+/// The disk space that must remain free after a new backup is written, so that the backup does not make other programs'
+/// writes fail.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 
 /// The async task that writes scheduled backups until its scope ends.
@@ -144,7 +144,8 @@ fn write(
     let free_bytes = files::free_space(directory)?;
     ensure!(
         free_bytes >= bytes.saturating_add(MIN_FREE_BYTES),
-        "{backup_dir} has {} MiB free, but {} are needed: free up space, or keep fewer backups",
+        "{backup_dir} has {} MiB free, but the backup needs {} MiB: free up space, or keep \
+         fewer backups",
         free_bytes >> 20,
         (bytes.saturating_add(MIN_FREE_BYTES) >> 20) + 1
     );
@@ -167,8 +168,7 @@ fn write(
     Ok((path, bytes))
 }
 
-/// Reads a backup back from the device and decrypts it: its state must equal the one that was
-/// written.
+/// Reads a backup back from the disk, decrypts it, and checks that it contains the same cluster state that was written.
 fn verify(path: &Path, secret: &[u8], view: &View) -> anyhow::Result<()> {
     let content = files::read_from_device(path)?;
     let (_, state) = archive::read(&content, secret)

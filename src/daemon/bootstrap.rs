@@ -1,5 +1,5 @@
-//! The first changes of a cluster: the cluster object, its default network, its first manager.
-//! Pure.
+//! The initial state changes of a new cluster, which create the cluster object, its default network and its first
+//! manager. This module does no I/O.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -21,7 +21,8 @@ const FIRST_VNI: u32 = 4097;
 const DEFAULT_POOL: (Ipv4Addr, u8) = (Ipv4Addr::new(10, 0, 0, 0), 8);
 /// Docker's default prefix length of a network's subnet.
 const DEFAULT_SUBNET_SIZE: u8 = 24;
-/// The prefix length of the default network: every task of the cluster may be in it.
+/// The prefix length of the default network's subnet. The subnet is large because every task of the cluster may be
+/// attached to it.
 const DEFAULT_NETWORK_SIZE: u8 = 16;
 
 /// The values that a new cluster is created from.
@@ -47,8 +48,8 @@ pub struct Bootstrap {
     pub availability: Availability,
     /// The UDP port of the VXLAN tunnels.
     pub data_path_port: u16,
-    /// The host's addresses, name servers and routes: the default network must not cover any of
-    /// them.
+    /// The host's own addresses, name servers and route destinations. The default network's subnet must not contain any
+    /// of them.
     pub host: Vec<IpAddr>,
 }
 
@@ -104,7 +105,7 @@ fn parse_cidr(text: &str) -> Result<(Ipv4Addr, u8), PoolError> {
     Ok((network.addr(), network.prefix_len()))
 }
 
-/// The first subnet of the pools that covers no address of the host and leaves room for other
+/// Returns the first subnet of the address pools that contains none of the addresses in `host` and leaves room for other
 /// networks.
 fn default_subnet(pools: &[AddressPool], host: &[IpAddr]) -> Result<Subnet, PoolError> {
     let sized = |pool: &AddressPool| {

@@ -27,9 +27,10 @@ use crate::raft::{ProposeError, Store};
 use crate::state::{Change, Event, Object, Precondition, Rejection, View};
 use acme_client::{AcmeClient, remove};
 
-/// The delay after a change in which further changes are collected, for example while a stack is deployed.
+/// How long to wait after a relevant state change, so that further changes, such as those of a stack deployment, are
+/// handled together.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(250);
-/// The delay after a change could not be committed.
+/// The delay before retrying after a certificate change could not be committed to the cluster state.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often the CA is queried for renewal information (ARI, RFC 9773), unless it specifies an interval.
 const RENEWAL_INFO_INTERVAL: Duration = Duration::from_secs(12 * 3600);

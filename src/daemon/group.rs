@@ -41,14 +41,14 @@ impl RaftMembershipClient<'_> {
         let reply = response
             .with_context(|| format!("the manager at {manager} did not respond"))?
             .map_err(|status| anyhow::anyhow!("{}", status.message()))
-            .with_context(|| format!("the manager at {manager} refused"))?;
+            .with_context(|| format!("the manager at {manager} refused to add this node to the Raft group"))?;
         let reply = reply.into_inner();
         let lock = autolock(reply.lock_generation, &reply.unlock_key)?;
         Ok((RaftId(reply.raft_id), lock))
     }
 
-    /// Notifies the other managers that a manager is leaving. This is best effort, since it leaves in any case. All
-    /// managers are called concurrently, so that unreachable ones cause no delay.
+    /// Notifies the other managers that a manager is leaving the Raft group. This is best effort, since the manager
+    /// leaves in any case. All managers are called concurrently, so that unreachable ones cause no delay.
     pub(super) async fn leave(&self, managers: &[SocketAddr], node: NodeId) {
         if managers.is_empty() {
             return;

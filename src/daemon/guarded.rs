@@ -11,8 +11,8 @@ use crate::domain::network::Subnet6;
 use crate::domain::network::rule::{ProtectedDestinations, RulePeer};
 use crate::domain::service::Protocol;
 
-/// The cloud metadata services, which expose the host's credentials: all link-local addresses, those of Alibaba, Azure
-/// and Oracle, and the IPv6 addresses of Amazon and Google.
+/// The addresses of cloud metadata services, which expose the host's credentials: all IPv4 link-local addresses, the
+/// addresses that Alibaba, Azure and Oracle use, and the IPv6 addresses that Amazon and Google use.
 const METADATA_ADDRESSES: [&str; 6] = [
     "169.254.0.0/16",
     "100.100.100.200",
@@ -21,11 +21,12 @@ const METADATA_ADDRESSES: [&str; 6] = [
     "fd00:ec2::254",
     "fd20:ce::254",
 ];
-/// Docker's ports, without and with TLS.
+/// The Docker Engine's API ports, without and with TLS.
 const ENGINE_PORTS: [u16; 2] = [2375, 2376];
 
-/// Returns the guarded destinations: the configured addresses or the defaults, and the ports of the engine and the
-/// cluster, including the remote API port.
+/// Returns the destinations that tasks cannot reach unless a network policy rule allows it: the configured addresses (by
+/// default, the cloud metadata services), and the host ports of the engine and the cluster, including the remote API
+/// port.
 pub(super) fn destinations(
     addresses: Option<&[String]>,
     api_port: u16,

@@ -11,8 +11,8 @@ use nix::sys::prctl;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::stat::{Mode, umask};
 
-/// Forbids core files and restricts the mode of new files. A step that fails is only logged: a
-/// daemon with less protection is better than none.
+/// Disables core dumps and sets a umask that makes new files private. A step that fails is only logged, because a daemon
+/// with less protection is better than no daemon.
 pub(super) fn process() {
     umask(Mode::from_bits_truncate(0o077));
     // A limit of 0 forbids core files. A process that is not dumpable is not piped to a core

@@ -31,7 +31,7 @@ const MAGIC: &[u8; 8] = b"swmkey1\n";
 const PLAIN: u8 = 0;
 const LOCKED: u8 = 1;
 const DIGEST_LEN: usize = 8;
-/// The context that the encryption of the data key is bound to.
+/// The associated data for the authenticated encryption of the data key.
 const PURPOSE: &[u8] = b"swarm data key";
 /// The context for deriving the key that encrypts the node's private key.
 const NODE_KEY: &[u8] = b"swarm node private key";
@@ -45,7 +45,7 @@ pub(super) struct Keyring {
     opened: Arc<Mutex<Option<DecryptedKey>>>,
 }
 
-/// The data key, and the autolock setting that it is stored under.
+/// The decrypted key that encrypts this manager's data, and the autolock setting with which it is stored on disk.
 #[derive(Clone)]
 struct DecryptedKey {
     data_key: [u8; 32],
@@ -58,12 +58,12 @@ impl std::fmt::Debug for DecryptedKey {
     }
 }
 
-/// The state of the data key on the disk.
+/// Whether the key that encrypts this manager's data is missing, stored unencrypted, or locked with the unlock key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StoredKeys {
     /// No data key: this node was never a manager.
     Missing,
-    /// An unencrypted data key, which is loaded now.
+    /// The data key is stored unencrypted and has been loaded.
     Unencrypted,
     /// An encrypted data key that needs the unlock key.
     Locked,
@@ -87,7 +87,7 @@ enum KeyFile {
 }
 
 impl Keyring {
-    /// The keys in a state directory; reads no file yet.
+    /// Creates the keyring for a state directory. No file is read yet.
     pub(super) fn new(state_dir: &Path, env: &Env) -> Self {
         Self {
             path: state_dir.join("raft.key"),
@@ -194,8 +194,8 @@ impl Keyring {
         files::remove(&self.path).with_context(|| self.error_context())
     }
 
-    /// Renames the data key of a former manager before a new one is generated. The old key may still be needed for a log
-    /// that was moved elsewhere.
+    /// Renames the data key file from an earlier time as a manager, before a new key is generated. The old key is kept
+    /// because it may still be needed for a Raft log that was moved elsewhere.
     pub(super) fn set_aside(&self) -> anyhow::Result<()> {
         *self.opened() = None;
         self.certificates.clear_encryption_key();
@@ -266,8 +266,8 @@ impl Keyring {
     }
 }
 
-/// The encryption context with the generation in it, so that the number cannot be changed without
-/// the key.
+/// Returns the associated data for encrypting the data key. It includes the autolock generation number, so that the
+/// number cannot be changed without the unlock key.
 fn purpose(generation: u64) -> Vec<u8> {
     [PURPOSE, &generation.to_le_bytes()].concat()
 }

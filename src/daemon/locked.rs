@@ -1,5 +1,5 @@
-//! A locked manager: its worker runs from the agent's assignment journal (containers, DNS), the API responds with an
-//! explanation, and everything else waits for `swarm unlock`.
+//! A manager that is locked by autolock. Its containers and DNS server keep running from the assignments that the agent
+//! has stored on disk, and the API responds with an explanation. Everything else waits for `swarm unlock`.
 //!
 //! Without its private key such a node has no sessions. After the unlock, the same agent gets its
 //! connection to the managers; running containers are not touched.
@@ -34,19 +34,20 @@ pub(super) struct LockedNode {
     pub(super) scope: Scope,
 }
 
-/// A link to the managers that works only once the node has its private key. Clones share the link.
+/// A connection to the managers that is set later, once the node is unlocked and has its private key. Clones share the
+/// connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeferredManagerLink {
     link: Arc<OnceLock<GrpcLink>>,
 }
 
 impl DeferredManagerLink {
-    /// A link that works at once.
+    /// Creates a link whose connection to the managers is already set.
     pub(super) fn of(link: GrpcLink) -> Self {
         Self { link: Arc::new(OnceLock::from(link)) }
     }
 
-    /// Sets the link; later calls change nothing.
+    /// Sets the connection to the managers. Later calls have no effect.
     pub(super) fn set(&self, link: GrpcLink) {
         self.link.get_or_init(|| link);
     }
@@ -77,7 +78,8 @@ impl ManagerLink for DeferredManagerLink {
 }
 
 impl NodeHandle {
-    /// Starts the worker, which needs no key; `swarm unlock` starts the rest.
+    /// Starts a locked manager node. Only the worker components start, since they need no key; `swarm unlock` starts the
+    /// rest.
     pub(super) async fn start_locked(&self, record: MembershipRecord) -> anyhow::Result<()> {
         tracing::warn!("this manager is locked: run `swarm unlock`; containers keep running");
         self.inner.local.send_modify(|local| {

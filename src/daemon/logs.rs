@@ -91,7 +91,8 @@ fn to_wire(options: ServiceLogOptions) -> wire::LogOptions {
     }
 }
 
-/// Converts a message to a line for the client; `None` for a message that only marks the end.
+/// Converts a log message from an agent to a log line for the client. Returns `None` for a message without data, such as
+/// the one that marks the end of a task's output.
 fn to_line(item: crate::dispatcher::AgentLogItem) -> Option<LogItem> {
     let message = item.message;
     let (stream, data) = if message.error.is_empty() {

@@ -44,7 +44,8 @@ pub(super) struct ManagerDeps {
     pub(super) keyring: Keyring,
     /// The schedule of the backups that this manager writes, if the settings have one.
     pub(super) backup: Option<BackupSchedule>,
-    /// How long all managers must support a newer data format before the leader switches to it.
+    /// How long all managers must have supported a newer data format version before the leader switches the cluster to
+    /// it.
     pub(super) format_hold: Duration,
     /// This node's state as the API shows it; the backup schedule publishes its results here.
     pub(super) local: watch::Sender<LocalState>,
@@ -57,16 +58,18 @@ pub(super) struct RunningManager {
     dispatcher: Dispatcher,
     leases: LeaseTable,
     scope: Scope,
-    /// The loopback address that this node's own agent uses instead of the advertised one.
+    /// Redirects this node's own agent from the node's advertised address to the loopback address.
     loopback_detour: Option<AddressOverride>,
 }
 
-/// The state that a manager starts from.
+/// How a manager gets its initial cluster state: by creating a cluster, by resuming its membership, or from a restore or
+/// recovery.
 #[derive(Debug)]
 pub(super) enum StartMode {
     /// A new cluster, with the changes that create its first objects.
     NewCluster(Vec<Change>),
-    /// The log on this disk or, if there is none, membership in an existing group whose leader sends the state.
+    /// The manager resumes from the Raft log on disk. If there is none, it joins the existing Raft group, whose leader
+    /// sends it the state.
     Resume,
     /// A new single-manager group, with the state of a backup or of a group that lost its quorum.
     Recover(Box<RecoveryInitialState>),
@@ -75,7 +78,7 @@ pub(super) enum StartMode {
 /// The initial state of a manager that starts a new single-member Raft group in a restore or recovery.
 #[derive(Debug)]
 pub(super) struct RecoveryInitialState {
-    /// The new member's raft id, which is also the group's first term.
+    /// The Raft ID of the new member, which is also the first Raft term of the new group.
     pub(super) epoch: RaftId,
     /// The state that was backed up or recovered.
     pub(super) state: State,
@@ -84,7 +87,8 @@ pub(super) struct RecoveryInitialState {
 }
 
 impl RecoveryInitialState {
-    /// The folder of the new log, named after the epoch, so that the old log stays untouched.
+    /// Returns the name of the directory for the new Raft log. The name contains the new Raft ID, so that the old log
+    /// stays untouched.
     pub(super) fn folder(&self) -> String {
         format!("raft-{}", self.epoch)
     }
@@ -108,7 +112,7 @@ impl ManagerDeps {
         })
     }
 
-    /// Writes the log folder of a member that starts a group alone.
+    /// Writes the initial Raft log of a manager that starts a new single-member group in a restore or recovery.
     pub(super) async fn write_seed_log(
         &self,
         record: &MembershipRecord,
@@ -216,7 +220,8 @@ impl RunningManager {
         Ok(Self { raft, dispatcher, leases, scope: scope.clone(), loopback_detour })
     }
 
-    /// Redirects this node's own agent to the loopback address for the node's new advertised address as well.
+    /// Makes this node's own agent connect to the loopback address instead of the node's new advertised address, as it
+    /// did for the old one.
     pub(super) fn on_address_changed(&mut self, channels: &Channels, record: &MembershipRecord) {
         if let Some(inner) = &mut self.loopback_detour {
             *inner = channels.override_address(record.advertise, inner.real());
@@ -233,13 +238,13 @@ impl RunningManager {
         self.raft.clone()
     }
 
-    /// The table of agent leases, as reported to the leader.
+    /// Returns the table of the agents' leases (heartbeats) that are reported to the leader.
     pub(super) fn leases(&self) -> LeaseTable {
         self.leases.clone()
     }
 
-    /// Watches for the reason why this release can no longer read the log, which is set when the other managers write a
-    /// newer format.
+    /// Watches for the error that says why this release can no longer read the Raft log. The error is set when the other
+    /// managers write a newer data format version.
     pub(super) fn unsupported_format(&self) -> watch::Receiver<Option<String>> {
         self.raft.newer_format_error()
     }
@@ -329,7 +334,7 @@ pub(super) fn remove_manager_data(state_dir: &Path, keyring: &Keyring) -> anyhow
 }
 
 /// Returns the loopback address of the management port, which this node's agent can reach even if the advertised address
-/// is lost. Opens a listener there if the others do not cover it.
+/// is lost. Adds a listener on that address if the existing listeners do not cover it.
 async fn loopback_listener(
     record: &MembershipRecord,
     listeners: &mut Vec<TcpListener>,

@@ -1,6 +1,5 @@
-//! The services of a manager on its replica, independent of the transport: agents' sessions,
-//! leases, and the leader's planning. The daemon and the simulation (`tests/sim`) start the same
-//! services.
+//! Starts the services that a manager runs on top of its Raft replica, independently of the transport: agent sessions,
+//! leases, and the leader's control loops. The daemon and the simulation (`tests/sim`) start the same services.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! This node's membership in a cluster, and its changes: init, join, leave, a new role.
 //!
-//! Only one change runs at a time: [`NodeHandle`] points to state behind a lock that is held for the whole change. What the API
-//! must show without waiting (`GET /info`) is published in watch channels.
+//! Only one change runs at a time: [`NodeHandle`] points to state behind a lock that is held for the whole change. Data
+//! that the API must return without waiting for that lock (`GET /info`) is published in watch channels.
 
 mod leave;
 
@@ -32,7 +32,7 @@ use crate::raft::Store;
 use crate::runtime::{Runtime, docker};
 use crate::transport::{AddressOverride, CertificateRenewal, Channels, GrpcLink, RenewalRequest};
 
-/// The delay between attempts of a step that must eventually succeed.
+/// The delay between attempts to start this node or its manager, or to change its role.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The handle to this node's membership. Clones share the same state.
@@ -69,7 +69,8 @@ pub(super) struct RunningNode {
     pub(super) scope: Scope,
     /// The reason why the worker or the manager is not running; empty if both are healthy.
     pub(super) start_error: String,
-    /// The new addresses of managers that a user has supplied, until the replicated state has them.
+    /// The new manager addresses that a user has supplied. Each is kept until the cluster state no longer has the
+    /// manager's old address.
     pub(super) manager_overrides: Vec<(NodeId, AddressOverride)>,
 }
 
@@ -160,8 +161,9 @@ impl NodeHandle {
         Ok((credentials, role))
     }
 
-    /// Starts the components that a record requires. If the manager cannot start, the worker keeps running: containers
-    /// and DNS do not depend on it. `kept` is the worker that ran while the manager was locked.
+    /// Starts the components that the membership record requires. If the manager cannot start, the worker keeps running,
+    /// because containers and DNS do not depend on the manager. `kept` is the worker that was already running while the
+    /// manager was locked.
     pub(super) async fn run(
         &self,
         record: MembershipRecord,
@@ -347,7 +349,8 @@ impl NodeHandle {
         });
     }
 
-    /// Writes credentials and record, and starts the node; removes both if the start fails.
+    /// Writes the node's credentials and membership record to disk, and starts the node. Both are removed again if the
+    /// start fails.
     pub(super) async fn persist_and_start(
         &self,
         record: MembershipRecord,

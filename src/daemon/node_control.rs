@@ -262,8 +262,8 @@ impl ApiControl for NodeHandle {
 }
 
 impl NodeHandle {
-    /// Refuses a node that is in a cluster already, or whose engine is in swarm mode itself. Other
-    /// requests to enter a cluster wait until the returned guard is dropped.
+    /// Takes the lock for creating or joining a cluster; other such requests wait until the returned guard is dropped.
+    /// Fails if the node is already in a cluster, or if its Docker Engine is in swarm mode itself.
     async fn begin_admission(&self) -> Result<MutexGuard<'_, ()>, ControlError> {
         let admission = self.inner.admission.lock().await;
         let is_in = self.lock_running().await.is_some();
@@ -298,8 +298,8 @@ impl NodeHandle {
     }
 }
 
-/// Refuses to enter a swarm over an existing Raft log: that log may be the last copy of another
-/// swarm.
+/// Returns an error if the state directory already contains a Raft log. Creating or joining a swarm could overwrite that
+/// log, which may be the last copy of another swarm's state.
 fn refuse_existing_raft_data(raft_folders: &[PathBuf]) -> Result<(), ControlError> {
     if raft_folders.is_empty() {
         return Ok(());
@@ -328,7 +328,7 @@ fn cannot_leave_error(local: &LocalState) -> ControlError {
     }
 }
 
-/// Returns the error for a graceful leave of a manager node whose manager is not running.
+/// Returns the error for leaving without `--force` on a manager node whose manager components are not running.
 fn stopped_manager_error(running: &RunningNode) -> ControlError {
     let why = match &*running.start_error {
         "" => "the manager is still starting",
@@ -340,7 +340,7 @@ fn stopped_manager_error(running: &RunningNode) -> ControlError {
     ))
 }
 
-/// Refuses a manager: as with Docker, it can leave gracefully only after its demotion.
+/// Checks whether this node may leave the swarm without `--force`. As with Docker, a manager must be demoted first.
 fn may_leave(store: &Store, node: NodeId) -> Result<(), ControlError> {
     let view = store.view();
     let members: Vec<_> = view

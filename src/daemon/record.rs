@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::domain::{ClusterId, NodeId, RaftId};
 use crate::env::files;
 
-/// The version of the file's format; a newer one is refused.
+/// The current format version of `node.json`. A file with a newer version is refused.
 const FORMAT: u32 = 1;
 
-/// The node's record of its membership. The role is not in it: the certificate has that.
+/// This node's record of its cluster membership, stored in `node.json`. It does not contain the node's role, which is in
+/// the node's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct MembershipRecord {
@@ -38,14 +39,14 @@ pub(super) struct MembershipRecord {
     /// The node's raft id while it is a manager.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftId>,
-    /// The folder of the Raft log, below the state directory. Each recovery creates a new folder,
-    /// so that one write of this file switches from the old log to the new one.
+    /// The directory of the Raft log, relative to the state directory. Each recovery creates a new directory, so that one
+    /// atomic write of `node.json` switches from the old log to the new one.
     #[serde(default = "MembershipRecord::first_folder", skip_serializing_if = "is_first_folder")]
     pub raft_folder: String,
     /// The addresses of managers that this node can contact; the agent's assignment journal has newer ones.
     pub managers: Vec<SocketAddr>,
-    /// Whether the files next to this one are leftovers: the daemon died while the node was creating or leaving a swarm.
-    /// The next start removes them.
+    /// Whether the membership files in the state directory are leftovers, because the daemon died while the node was
+    /// creating or leaving a swarm. The next start removes them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_remnant: bool,
 }
@@ -54,7 +55,7 @@ fn is_first_folder(folder: &str) -> bool {
     folder == MembershipRecord::first_folder()
 }
 
-/// Why the record cannot be used.
+/// The reason why the membership record (`node.json`) cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RecordError {
     /// The file cannot be read or written.
@@ -79,8 +80,8 @@ pub(super) enum RecordError {
     },
     /// The file was written by a newer release.
     #[error(
-        "{} has format {format}, but this release supports only {FORMAT}: install the newer \
-         release again",
+        "{} has format version {format}, but this release supports only version {FORMAT}: \
+         install the newer release again",
         path.display()
     )]
     Newer {
@@ -92,7 +93,7 @@ pub(super) enum RecordError {
 }
 
 impl MembershipRecord {
-    /// A record in the current format.
+    /// Creates a membership record with the current format version.
     #[must_use]
     pub(super) fn new(
         cluster: ClusterId,

@@ -1,5 +1,6 @@
-//! Restore and recovery: one manager starts alone, from a backup or from its copy of a group that lost its quorum. Both
-//! begin a new epoch (`raft::epoch`) without the old managers; workers remain members.
+//! Restore and recovery: one manager starts alone, from a backup or from its own copy of the state after the managers
+//! lost their quorum. Both start a new Raft group, called an epoch (`raft::epoch`), without the old managers; workers
+//! remain members of the cluster.
 //!
 //! ```text
 //!   folder raft-<epoch> is written whole ─▶ node.json names it (one atomic write) ─▶ it is started
@@ -29,7 +30,7 @@ use crate::identity::issue_manager_credentials;
 use crate::raft::{self, SalvagedState, archive};
 use crate::state::{Change, Object, ObjectKey, Precondition, State};
 
-/// How long the other managers may take to show that they have a quorum.
+/// How long a recovery waits to find out whether the managers still have a quorum.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The error message for a recovery while the managers have a quorum.
 const HAS_QUORUM: &str = "the managers have a quorum: nothing needs to be recovered; remove the managers that are gone with \
@@ -144,7 +145,8 @@ impl NodeHandle {
         Ok(report)
     }
 
-    /// Restarts the whole node in the new epoch; if that fails, restarts it in the old one.
+    /// Restarts the whole node as the only member of a new Raft group. If that fails, restarts the node with its old Raft
+    /// log.
     async fn restart_in_new_epoch(
         &self,
         running: RunningNode,
@@ -263,8 +265,8 @@ pub fn verify_backup(file: &[u8], passphrase: Option<&[u8]>) -> anyhow::Result<S
     ))
 }
 
-/// The addresses to listen on and to advertise: the user's, else those in the record, else the
-/// defaults of `init`.
+/// Returns the listen address and the advertise address. Each is the address that the user gave, or else the one in the
+/// membership record, or else the default that `swarm init` uses.
 fn resolve_addresses(
     requested: &NodeAddresses,
     record: Option<&MembershipRecord>,
@@ -286,7 +288,8 @@ fn resolve_addresses(
     Ok((listen, advertise))
 }
 
-/// Whether a node is a manager, or still counts as one.
+/// Whether a node is a manager by its spec, its certificate or its Raft membership, which includes a node whose demotion
+/// is not complete.
 fn is_manager(node: &Machine) -> bool {
     node.spec.role == Role::Manager
         || node.certified == Role::Manager
@@ -319,8 +322,8 @@ fn single_manager_changes(
     changes
 }
 
-/// Returns the cluster with the node specs of the removed managers recorded in it. The planner restores a spec when its
-/// host joins again.
+/// Returns the cluster object with the node specs of the managers that a restore or recovery removes. The leader
+/// reapplies such a spec when a node with the same host name joins again.
 fn with_former_managers(
     state: &State,
     cluster: &Cluster,

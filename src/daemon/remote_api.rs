@@ -16,14 +16,17 @@ use crate::raft::Store;
 use crate::state::View;
 use crate::transport::serve_clients;
 
-/// The minimum interval between two checks while the state keeps changing.
+/// The minimum interval between two checks of whether the remote API port must be opened, closed or reconfigured, while
+/// the cluster state keeps changing.
 const MIN_RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
-/// The maximum interval between two checks: credentials expire, and a port in use may become free.
+/// The maximum interval between two checks of the remote API port. Checks are needed even without a state change, because
+/// credentials expire and a port in use may become free.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the port's server certificate is used. It is valid for three times as long.
+/// How long the remote API's server certificate is used before a new one is issued. The certificate is valid for three
+/// times as long.
 const CERTIFICATE_RENEWAL_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The desired configuration of the port: its CA and the names in its certificate.
+/// The desired TLS configuration of the remote API port: its CA, and the names in its server certificate.
 #[derive(Clone, Debug, PartialEq)]
 struct PortSpec {
     root: CertificateAuthority,

@@ -84,7 +84,8 @@ impl NodeHandle {
         });
     }
 
-    /// Starts the components that a record requires; `None` if they wait for the unlock key or the record is a leftover.
+    /// Starts the components that the membership record requires. Returns `None` if the manager is locked, or if the
+    /// record is left over from an interrupted init or leave.
     async fn start_from_record(
         &self,
         record: MembershipRecord,
@@ -146,8 +147,8 @@ impl NodeHandle {
     }
 }
 
-/// Whether a manager that failed to start may succeed later: at boot, its port may be in use, its address missing, all
-/// other managers down, or a disk not ready. Errors in the log itself are permanent.
+/// Whether a manager that failed to start may succeed later. At boot, its port may be in use, its address may be missing,
+/// all other managers may be down, or a disk may not be ready. Errors in the content of the Raft log are permanent.
 pub(super) fn is_transient(error: &anyhow::Error) -> bool {
     let of_log = error.downcast_ref::<raft::Error>();
     of_log.is_none_or(|it| matches!(it, raft::Error::Io { .. } | raft::Error::Locked { .. }))

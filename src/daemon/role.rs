@@ -94,8 +94,8 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Stops the manager, because it cannot read the newer format of the other managers. Its data is kept, and the node's
-    /// agent, DNS server and containers keep running.
+    /// Stops the manager because it cannot read the newer data format version that the other managers write. Its data is
+    /// kept, and the node's agent, DNS server and containers keep running.
     async fn stop_outdated_manager(&self, what: &str) {
         let mut slot = self.inner.running.lock().await;
         let Some(running) = slot.as_mut() else { return };
@@ -115,7 +115,7 @@ impl NodeHandle {
         record: &MembershipRecord,
         channels: &Channels,
     ) -> anyhow::Result<(RaftId, Autolock)> {
-        let mut last = anyhow::anyhow!("no manager is known");
+        let mut last = anyhow::anyhow!("this node has no manager address");
         for addr in &record.managers {
             let group = RaftMembershipClient { channels, env: &self.inner.env };
             match group.join(*addr, record.advertise).await {
@@ -162,8 +162,8 @@ impl NodeHandle {
         }
     }
 
-    /// Removes a former manager's data. The record is changed first: if it still named a raft id
-    /// without a log, the next start would run a manager that is in no group.
+    /// Removes a former manager's data. The membership record is updated first: if it still named a Raft ID whose log is
+    /// gone, the next start would run a manager that belongs to no Raft group.
     pub(super) fn discard_manager_state(
         &self,
         record: &mut MembershipRecord,

@@ -28,8 +28,8 @@ const DNS_PORT: u16 = 10_053;
 
 /// How many scheduled backups are kept by default.
 const DEFAULT_BACKUP_RETENTION: usize = 14;
-/// The shortest interval of scheduled backups: each one reads, encrypts and verifies the whole
-/// state.
+/// The shortest allowed interval between scheduled backups. There is a minimum because each backup reads, encrypts and
+/// verifies the whole cluster state.
 const MIN_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Flags of `swarm daemon`.
@@ -132,8 +132,8 @@ struct SettingsFile {
     backup: Option<BackupFile>,
 }
 
-/// The section `[policy]`: options that this node refuses even if the cluster permits them. A missing key leaves the
-/// decision to the cluster.
+/// The `[policy]` section of the settings file: the privileged container options that this node refuses even if the
+/// cluster permits them. For a missing key, only the cluster's policy applies.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 struct FilePolicy {
@@ -163,7 +163,7 @@ impl FilePolicy {
         if is_left_out && policy.permitted_devices().is_empty() {
             policy.devices = Some(vec!["/".to_owned()]);
         }
-        policy.validate().context("[policy] in the settings file")?;
+        policy.validate().context("invalid [policy] section in the settings file")?;
         Ok(policy)
     }
 }
@@ -261,8 +261,8 @@ pub struct Settings {
     pub log: String,
     /// The privileged options that this node permits services to use.
     pub policy: SpecPolicy,
-    /// How long all managers must support a newer data format before this node, as the leader,
-    /// switches to it.
+    /// How long all managers must have supported a newer data format version before this node, as the leader, switches
+    /// the cluster to it.
     pub format_hold: Duration,
     /// The schedule of the backups that this node writes while it is a manager.
     pub backup: Option<BackupSchedule>,
@@ -276,7 +276,7 @@ impl Settings {
     pub fn load(args: &DaemonArgs) -> anyhow::Result<Self> {
         let file = read_file(args.config.as_deref())?;
         let logs = file.raft_log.as_deref().map(str::parse::<LogStorageFormat>).transpose();
-        let logs = logs.context("settings file: raft-log")?;
+        let logs = logs.context("invalid raft-log in the settings file")?;
         let run_dir = pick(&args.run_dir, file.run_dir, "/run/swarm");
         let socket = args.socket.clone().or(file.socket);
         let api_port = args.api_port.or(file.api_port).unwrap_or(API_PORT);

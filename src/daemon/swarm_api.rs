@@ -43,7 +43,7 @@ fn daemon_socket_path(socket: &Path) -> PathBuf {
 }
 
 impl ContainerSockets {
-    /// Opens the socket of each role as soon as a service needs it.
+    /// Opens the container API socket of each access role as soon as a service needs that role.
     pub(super) async fn run(self) {
         let clock = Arc::clone(&self.node.inner.env.clock);
         let (mut stores, mut dispatchers) = (self.node.store(), self.node.dispatcher());
@@ -92,7 +92,7 @@ impl ContainerSockets {
         }
     }
 
-    /// Listens for connections from the containers of one role.
+    /// Listens for API connections from the containers that have the given access role.
     fn open(&self, role: AccessRole) -> std::io::Result<()> {
         let path = daemon_socket_path(&self.socket(role));
         path.parent().map_or(Ok(()), files::private_dir)?;
@@ -125,7 +125,8 @@ impl ContainerSockets {
         socket(&self.node.inner.settings.run_dir, role)
     }
 
-    /// Starts the relay process that holds a role's socket, unless it is already running.
+    /// Starts the relay process that holds the container API socket of an access role, unless that process is already
+    /// running.
     async fn ensure_relay(&self, role: AccessRole) {
         let path = self.socket(role);
         if UnixStream::connect(&path).await.is_ok() {

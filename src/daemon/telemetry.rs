@@ -4,7 +4,8 @@ use std::io::IsTerminal as _;
 
 use tracing_subscriber::EnvFilter;
 
-/// The log levels of dependencies: most of their lines matter only when something is wrong.
+/// The default log levels of dependencies. They are restrictive because most of their log lines matter only when
+/// something is wrong.
 const DEPENDENCY_LOG_FILTER: &str = "openraft=error,sled=warn,h2=warn,hyper=warn,tonic=warn,tower=warn,rustls=warn,\
                      hickory_server=error,hickory_proto=error,hickory_net=error,netlink_proto=error,netlink_packet_route=error,bollard=warn";
 
@@ -17,13 +18,13 @@ pub(super) enum LogFormat {
     Json,
 }
 
-/// Installs the log. The filter's own directives override the quiet defaults.
+/// Installs the global `tracing` subscriber. Directives in `filter` override the default log levels of dependencies.
 ///
 /// # Errors
 /// When the filter is invalid, or a log is installed already.
 pub(super) fn install(filter: &str, format: LogFormat) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(format!("{DEPENDENCY_LOG_FILTER},{filter}"))
-        .map_err(|error| anyhow::anyhow!("log filter {filter:?}: {error}"))?;
+        .map_err(|error| anyhow::anyhow!("invalid log filter {filter:?}: {error}"))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
@@ -35,7 +36,7 @@ pub(super) fn install(filter: &str, format: LogFormat) -> anyhow::Result<()> {
         LogFormat::Text => builder.with_target(false).try_init(),
         LogFormat::Json => builder.json().try_init(),
     };
-    installed.map_err(|error| anyhow::anyhow!("log: {error}"))
+    installed.map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))
 }
 
 /// Makes a panic abort the process: a partly working manager is worse than none, and the supervisor restarts it. The only

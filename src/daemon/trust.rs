@@ -154,16 +154,16 @@ impl ExpiryHandler {
         let dir = self.dir.clone();
         match scope.blocking(move || dir.save(&credentials)).await {
             Some(saved) => saved?,
-            None => return Err(IdentityError::Key("the task that saves it failed".to_owned())),
+            None => return Err(IdentityError::Key("the background task that saves the new certificate failed".to_owned())),
         }
         self.identity.replace(identity);
         Ok(())
     }
 }
 
-/// Whether other nodes would accept a certificate signed from this replica's state. The replica may
-/// be older than the certificate on the disk: after a change of roots, nodes reject what the old
-/// root signs.
+/// Whether other nodes would accept a certificate signed with the root CA in this manager's copy of the cluster state.
+/// That copy may be older than the certificate on disk, and after a root CA rotation, nodes reject certificates that the
+/// old root signs.
 fn may_sign(cluster: &Cluster, current: &Identity) -> bool {
     let roots = current.roots();
     let (Ok(state), Ok(issuer)) =

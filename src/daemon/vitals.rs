@@ -20,7 +20,7 @@ pub(super) struct HealthSources {
     /// The Raft member, on managers only.
     pub(super) raft: Option<raft::Handle>,
     pub(super) leases: Option<LeaseTable>,
-    /// The last measurement of `alarm_reports`.
+    /// The latest measurement of free space on the fullest data disk (see `alarm_reports`).
     pub(super) data_disk: Option<DataDisk>,
 }
 

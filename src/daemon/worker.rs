@@ -213,8 +213,8 @@ impl RunningWorker {
     }
 }
 
-/// Starts the DNS server as soon as its port is free. Until then the node gets no new tasks, as
-/// they could resolve no names.
+/// Starts the DNS server as soon as its port is free. Until then the node gets no new tasks, because they could not
+/// resolve names.
 async fn start_dns_when_port_is_free(
     settings: dns::Settings,
     env: Env,
@@ -231,7 +231,7 @@ async fn start_dns_when_port_is_free(
     }
 }
 
-/// Starts the reverse proxy, and forwards its progress and metrics to the agent.
+/// Starts the reverse proxy, and passes its request metrics and the Raft log position that it has applied to the agent.
 fn start_reverse_proxy(
     settings: reverse_proxy::Settings,
     env: Env,

@@ -1,4 +1,4 @@
-//! Turns a query into its reply, or into the decision to forward the query; pure.
+//! Turns a DNS query into its reply, or into the decision to forward the query. This module does no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -124,7 +124,7 @@ pub(super) fn failure(request: &[u8], code: ResponseCode) -> QueryDecision {
     encode(reply, usize::from(MAX_UDP_REPLY_BYTES_WITHOUT_EDNS))
 }
 
-/// Adds the cluster's records to a reply. Returns whether the name is the cluster's at all.
+/// Adds the cluster's DNS records for a query to the reply. Returns whether the queried name belongs to the cluster.
 fn add_cluster_records(
     reply: &mut Message,
     zone: &Zone,
@@ -192,8 +192,7 @@ fn parse_reverse_name(name: &Name) -> Option<IpAddr> {
     (net.prefix_len() == net.max_prefix_len()).then(|| net.addr())
 }
 
-/// Shuffles records (Fisher-Yates) with a generator that one number seeds, which is random enough
-/// to spread load.
+/// Shuffles DNS records (Fisher-Yates) with a simple generator seeded by `seed`, which is random enough to spread load.
 fn shuffle(records: &mut [Record], seed: u64) {
     let mut state = seed | 1;
     for last in (1..records.len()).rev() {
@@ -205,8 +204,8 @@ fn shuffle(records: &mut [Record], seed: u64) {
     }
 }
 
-/// Encodes a reply. Records that exceed the limit are left out; if answers are, the TC flag tells
-/// the client.
+/// Encodes a reply of at most `limit` bytes by leaving out records. If answer records are left out, the truncation (TC)
+/// flag is set.
 fn encode(mut reply: Message, limit: usize) -> QueryDecision {
     loop {
         let Ok(bytes) = reply.to_vec() else { return QueryDecision::Ignore };

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use crate::env::Instant;
 
-/// The maximum query rate of one client: more than a busy proxy without a cache sends.
+/// The maximum DNS query rate of one client. It is higher than what a busy proxy without a DNS cache sends.
 const MAX_QUERIES_PER_SECOND: u32 = 2_000;
-/// The queries that one client may send at once.
+/// The number of DNS queries that one client may send in a burst.
 const BURST: u32 = 4_000;
-/// The maximum number of clients whose rate is tracked. A node has fewer tasks, so more addresses must be spoofed; all
-/// rates are then reset.
+/// The maximum number of clients whose query rate is tracked. A node has fewer tasks than this, so reaching the limit
+/// means that addresses are spoofed; all tracked rates are then reset.
 const MAX_TRACKED_CLIENTS: usize = 4_096;
 
 /// Limits one kind of concurrent work, in total and per client.

@@ -38,8 +38,8 @@ use zone::Zone;
 
 pub use zone_client::{Propagation, RecordChange, TxtRecord, ZoneClient};
 
-/// How many ports are tried when any port will do: a port that is free for UDP may be taken for
-/// TCP.
+/// The number of attempts to bind an ephemeral port for both UDP and TCP. Several may be needed, because a port that is
+/// free for UDP may be in use for TCP.
 const BIND_ATTEMPTS: usize = 16;
 
 /// The settings of the DNS server.
@@ -121,7 +121,7 @@ pub async fn start(
     Ok(Handle { port })
 }
 
-/// The addresses of this host's name servers, which no network of tasks may cover.
+/// Returns the addresses of this host's name servers, which the subnets of task networks must not contain.
 #[must_use]
 pub fn host_servers() -> Vec<IpAddr> {
     upstream::host_servers()
@@ -130,7 +130,7 @@ pub fn host_servers() -> Vec<IpAddr> {
 /// Checks that a server could open its sockets now.
 ///
 /// # Errors
-/// When the port is taken, and stays so for the second that a stopping server may need to free it.
+/// When the port is still in use after one second, which is the time that a stopping server may need to release it.
 pub async fn probe(port: u16, env: &Env) -> Result<(), Error> {
     let deadline = env.clock.instant().after(PORT_RELEASE_TIMEOUT);
     loop {

@@ -32,7 +32,7 @@ const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a socket error, which prevents a busy loop.
 const SOCKET_ERROR_DELAY: Duration = Duration::from_millis(50);
 
-/// The state that all tasks of the server share.
+/// The state that all async tasks of the DNS server share.
 #[derive(Debug)]
 pub(super) struct SharedServer {
     pub(super) env: Env,
@@ -96,7 +96,8 @@ impl SharedServer {
         }
     }
 
-    /// The reply to a query that is not forwarded because its client has too many others under way.
+    /// Returns the SERVFAIL reply to a query that is not forwarded because the limit of pending upstream queries is
+    /// reached.
     fn refuse(&self, query: &[u8]) -> Option<Vec<u8>> {
         self.count(DnsResponseSource::Failed, self.env.clock.instant());
         fail(query)

@@ -1,4 +1,4 @@
-//! Dynamic updates (RFC 2136) and their signatures (RFC 8945); pure.
+//! Builds dynamic DNS updates (RFC 2136) and their TSIG signatures (RFC 8945). This module does no I/O.
 
 use hickory_server::proto::ProtoError;
 use hickory_server::proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
@@ -13,10 +13,12 @@ use crate::env::crypto;
 
 /// The TTL of ACME challenge records, in seconds.
 const TTL: u32 = 60;
-/// How much the clocks of the two ends may differ, in seconds (RFC 8945 §10 proposes this).
+/// The allowed clock difference between this node and the name server for a TSIG signature, in seconds. RFC 8945 §10
+/// recommends this value.
 const FUDGE: u16 = 300;
 
-/// The update that adds a record to a zone or removes exactly this one: others of the same name belong to other orders.
+/// Builds the dynamic update that adds a TXT record to a zone or removes exactly that record. Other records with the same
+/// name are kept, because they belong to other ACME orders.
 pub(super) fn update(
     id: u16,
     zone: &Name,
@@ -58,7 +60,7 @@ pub(super) fn sign(mut message: Message, key: &TsigKey, now: u64) -> Result<Vec<
         .map_err(|error| error.to_string())?;
     signed.append(&mut variables);
     let mac = crypto::hmac_named(&key.algorithm, key.secret.expose(), &signed);
-    let mac = mac.ok_or_else(|| format!("keys for {} are not supported", key.algorithm))?;
+    let mac = mac.ok_or_else(|| format!("the TSIG key algorithm {} is not supported", key.algorithm))?;
     message.signature = Some(Box::new(make_tsig_record(name, bare.set_mac(mac))));
     encode(&message)
 }

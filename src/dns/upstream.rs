@@ -15,8 +15,9 @@ use tokio::net::{TcpStream, UdpSocket};
 use super::answer::Transport;
 use crate::env::{Env, Instant, ResolverConfig};
 
-/// How long to wait for one name server before also querying the next. With three unresponsive servers, the fourth is
-/// queried within a second, and a client waits for two (`timeout:2` in the `resolv.conf` that `agent` writes).
+/// How long to wait for one upstream name server before also querying the next. Even with three unresponsive servers, the
+/// fourth is queried within one second, while a client waits for two seconds (`timeout:2` in the `resolv.conf` that
+/// `agent` writes).
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 /// How long to wait for systemd's stub resolver before also querying a server behind it. Only the stub resolves all
@@ -33,8 +34,8 @@ const SERVER_LIST_TTL: Duration = Duration::from_secs(5);
 /// The largest datagram accepted as a reply, in bytes: the most that clients can ask for (EDNS).
 const MAX_REPLY_BYTES: usize = 4096;
 
-/// How many datagrams other than the reply are read before the exchange with a name server fails:
-/// such a number is a flood.
+/// The number of unrelated datagrams after which a query to a name server fails. Receiving so many instead of the reply
+/// indicates a flood.
 const MAX_UNRELATED_DATAGRAMS: usize = 64;
 
 /// The upstream name servers to which this node forwards queries.
@@ -48,7 +49,7 @@ pub(super) struct Upstream {
 
 #[derive(Clone, Debug, Default)]
 struct Servers {
-    /// Servers of equal rank; the one that answered last is asked first.
+    /// The host's configured name servers. The one that responded most recently is queried first.
     primary: Vec<SocketAddr>,
     /// Servers behind systemd's stub, queried only when none of `primary` responds.
     behind_stub: Vec<SocketAddr>,
@@ -184,7 +185,7 @@ pub(super) async fn exchange_udp(server: SocketAddr, sent: &[u8]) -> std::io::Re
             return Ok(buffer);
         }
     }
-    Err(std::io::Error::other("too many datagrams that are not the reply"))
+    Err(std::io::Error::other("received too many datagrams that do not match the DNS query"))
 }
 
 pub(super) async fn exchange_tcp(server: SocketAddr, sent: &[u8]) -> std::io::Result<Vec<u8>> {
@@ -193,7 +194,7 @@ pub(super) async fn exchange_tcp(server: SocketAddr, sent: &[u8]) -> std::io::Re
     stream.write_all(&[&length.to_be_bytes(), sent].concat()).await?;
     let mut buffer = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut buffer).await?;
-    if is_reply_to(sent, &buffer) { Ok(buffer) } else { Err(std::io::Error::other("not a reply")) }
+    if is_reply_to(sent, &buffer) { Ok(buffer) } else { Err(std::io::Error::other("the name server's response does not match the DNS query")) }
 }
 
 /// Whether a message is the reply to a query: same id, same question.

@@ -1,4 +1,4 @@
-//! The names that this node resolves, and which clients may see them; pure.
+//! The DNS names that this node resolves, and which clients may resolve them. This module does no I/O.
 //!
 //! Names are compared without regard to case, and each may be followed by `.<network>`:
 //!
@@ -58,7 +58,7 @@ struct NetworkRecords {
     aliases: Arc<BTreeMap<String, BTreeSet<String>>>,
 }
 
-/// The records of a name. Without addresses and services, the name exists but has no records.
+/// The DNS records of one name. If it has neither addresses nor SRV targets, the name exists but has no records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NameEntry {
     /// The addresses of the service or the tasks.
@@ -355,8 +355,8 @@ impl NetworkRecords {
     }
 }
 
-/// The container that a task attaches to a network, if the task is such an attachment and still
-/// live.
+/// Returns the standalone container that a task attaches to a network, if the task is such a network attachment and has
+/// not ended.
 fn container<'s>(set: &'s AssignmentSet, task: &Task) -> Option<&'s str> {
     let is_live = task.desired <= TaskState::Running && !task.status.state.is_terminal();
     set.spec(task.service, task.spec).filter(|_| is_live)?.spec.attached()
@@ -376,7 +376,7 @@ fn is_part_of_stack(service: &str, name: &str) -> bool {
     })
 }
 
-/// Both names of a task: that of its slot, and the one with its id.
+/// Returns the two DNS names of a task: `service.slot` and `service.slot.task-id`.
 fn names_of(service: &str, endpoint: &Endpoint) -> (String, String) {
     let slot = format!("{service}.{}", endpoint.slot);
     let task = format!("{slot}.{}", endpoint.task);

@@ -19,7 +19,7 @@ const PORT: u16 = 53;
 /// The timeout of one query to a name server; each query is attempted twice.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPTS: usize = 2;
-/// The largest datagram that arrives on every path, in bytes (the DNS flag day's value).
+/// The EDNS UDP payload size in bytes. It avoids IP fragmentation on nearly all paths, as DNS Flag Day 2020 recommends.
 const EDNS_PAYLOAD_BYTES: u16 = 1232;
 /// The maximum number of CNAME records that are followed.
 const MAX_CNAME_DEPTH: usize = 8;
@@ -279,7 +279,7 @@ impl ZoneClient {
                 Err(_) => "no response".clone_into(&mut last),
             }
         }
-        Err(format!("the name server {server}: {last}"))
+        Err(format!("the request to the name server {server} failed: {last}"))
     }
 
     fn id(&self) -> u16 {

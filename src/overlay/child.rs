@@ -17,10 +17,11 @@ use crate::env::{Env, Scope};
 
 /// How long a helper process may take to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The user and the group `nobody`.
+/// The user ID and group ID of `nobody`.
 pub(super) const NOBODY: u32 = 65_534;
 
-/// Starts `swarm COMMAND` with a control socket; as another user, if one is given.
+/// Starts the helper process `swarm COMMAND` with a control socket as its standard input. If `user` is given and the
+/// daemon is root, the process runs as that user.
 pub(super) fn start(
     command: &'static str,
     socket: &Path,

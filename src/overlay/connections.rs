@@ -33,8 +33,8 @@ impl Handle {
         });
     }
 
-    /// Deletes the connections that the changes since the last scan have made stale. Returns whether there were changes.
-    /// After an error, the entries merely expire later.
+    /// Deletes the conntrack entries that have become stale through service changes since the last scan. Returns whether
+    /// there were such changes. If the deletion fails, the entries expire later on their own.
     pub(super) async fn scan_connections(&self) -> bool {
         let Some((delta, local)) = self.pending_scan().take() else { return false };
         let ended =

@@ -32,12 +32,13 @@ pub(super) const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) struct PendingScan {
     changes: ServiceDelta,
     local: LocalAddresses,
-    /// Whether a scan is running, or the interval after one has not elapsed.
+    /// Whether a conntrack scan is running, or `MIN_SCAN_INTERVAL` has not yet elapsed since the last one.
     is_busy: bool,
 }
 
 impl PendingScan {
-    /// Adds a change. Returns whether the caller must scan now; otherwise, a scan follows when the interval has elapsed.
+    /// Queues a service change for a conntrack scan. Returns whether the caller must start the scan now; otherwise, a
+    /// scan follows when the minimum interval has elapsed.
     pub(super) fn add(&mut self, change: ServiceDelta, local: LocalAddresses) -> bool {
         if !concerns_connections(&change) && self.changes == ServiceDelta::default() {
             return false;
@@ -53,7 +54,8 @@ impl PendingScan {
         !std::mem::replace(&mut self.is_busy, true)
     }
 
-    /// Takes the input for the next scan; `None` if there is nothing to scan for, which ends the busy period.
+    /// Takes the queued changes for the next conntrack scan. Returns `None` if no change needs a scan; the next change is
+    /// then scanned immediately.
     pub(super) fn take(&mut self) -> Option<(ServiceDelta, LocalAddresses)> {
         let changes = std::mem::take(&mut self.changes);
         self.is_busy = concerns_connections(&changes);
@@ -102,8 +104,8 @@ fn is_stale(flow: &TrackedFlow, delta: &ServiceDelta, local: &LocalAddresses) ->
     delta.gone.contains(reply_src.ip()) || if is_dnat(flow) { is_idle() } else { was_unrouted() }
 }
 
-/// Whether the client of a stale connection may be waiting for a task that exited without closing it, and this node must
-/// reset it: the node that translated the connection, or the client's own node.
+/// Whether this node must reset a stale connection, because its client may be waiting for a task that exited without
+/// closing it. The reset is sent by the node that applied destination NAT, or by the client's own node.
 fn needs_reset(flow: &TrackedFlow, delta: &ServiceDelta, local: &LocalAddresses) -> bool {
     let client = flow.client.0;
     let is_near = local.tasks.contains(&client) || local.host.contains(&IpAddr::V4(client));

@@ -20,8 +20,8 @@ impl Handle {
         sums
     }
 
-    /// The number of tracked connections to some addresses, by client and server address. Blocks
-    /// while the kernel lists all tracked connections.
+    /// Returns the number of tracked connections to the addresses in `to`, by client and server address. Blocks while the
+    /// kernel lists all tracked connections.
     #[must_use]
     pub fn connections_to(
         &self,

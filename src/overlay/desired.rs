@@ -1,4 +1,4 @@
-//! Computes the desired network state of a node from an assignment set. Pure.
+//! Computes the desired network state of a node from an assignment set. This module does no I/O.
 //!
 //! The new state is built from the previous one: a service is computed again only if its endpoints
 //! have changed, so that a change of one task among ten thousand costs little.
@@ -33,7 +33,7 @@ pub(super) struct NetworkSegment {
     pub(super) vni: u32,
     /// The first address and prefix length of the network.
     pub(super) subnet: (Ipv4Addr, u8),
-    /// Both subnets, if the tasks have IPv6 addresses, too.
+    /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
     pub(super) dual: Option<DualSubnet>,
     /// This node's gateway address in the network.
     pub(super) gateway: Ipv4Addr,
@@ -60,7 +60,7 @@ pub(super) type ServiceKey = (NetworkId, ServiceId);
 /// The services by network and id.
 type Services = Table<ServiceKey, LocalService>;
 
-/// A service that differs between two states.
+/// A service that differs between the previous and the next desired network state, with its value in each.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ServiceChange<'a> {
     pub(super) key: ServiceKey,
@@ -68,7 +68,7 @@ pub(super) struct ServiceChange<'a> {
     pub(super) after: Option<&'a Arc<LocalService>>,
 }
 
-/// The services that differ between two states.
+/// Returns the services that differ between two desired network states.
 pub(super) fn changed<'a>(
     before: &'a Services,
     after: &'a Services,
@@ -78,8 +78,7 @@ pub(super) fn changed<'a>(
 }
 
 impl ServiceChange<'_> {
-    /// The addresses of the tasks that only the earlier state has, and of those that only the later
-    /// one has.
+    /// Returns the addresses of the service's removed tasks, and the addresses of its added tasks.
     fn tasks(&self) -> (Vec<Ipv4Addr>, Vec<Ipv4Addr>) {
         let only = |one: Option<&Arc<LocalService>>, other: Option<&Arc<LocalService>>| {
             let tasks = one.into_iter().flat_map(|one| &one.tasks).copied();
@@ -103,7 +102,7 @@ pub(super) struct DesiredNetwork {
     pub(super) tunnel: Option<Arc<TunnelPlan>>,
     /// The addresses of all nodes that may send tunnel packets, this one included.
     pub(super) members: Arc<BTreeSet<IpAddr>>,
-    /// All host addresses of the nodes in `members`.
+    /// All host IP addresses of this node and of the nodes that share an overlay network with it.
     pub(super) hosts: Arc<BTreeSet<IpAddr>>,
     /// The ports of this host that the engine publishes for its tasks.
     pub(super) host_mode_ports: Arc<BTreeSet<(Protocol, u16)>>,
@@ -125,7 +124,7 @@ pub(super) struct DesiredNetwork {
     locally_unhealthy: Arc<BTreeSet<TaskId>>,
 }
 
-/// The changes of services that affect tracked connections.
+/// The changes of service endpoints that can make conntrack entries stale.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ServiceDelta {
     /// The addresses of tasks that no longer exist.
@@ -223,7 +222,7 @@ impl DesiredNetwork {
         self.segments.get(self.vnis.get(&network)?)
     }
 
-    /// The services of the next state; unchanged ones are taken from this one.
+    /// Returns the services of the next desired network state. Unchanged services are reused from this state.
     fn next_services(&self, next: &Self) -> Services {
         let source = &next.source;
         let touched = source.endpoints.differences(&self.source.endpoints);
@@ -374,7 +373,7 @@ impl DesiredNetwork {
         fragments
     }
 
-    /// Whether the rules of the node itself are the same in another state.
+    /// Whether the node-wide nftables rules would be the same for another desired network state.
     fn has_same_node_rules(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.published, &other.published)
             && (&self.members, &self.hosts, &self.host_mode_ports, &self.tasks)

@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-/// The keys whose values differ, each with the old and the new value. Both maps are read once, in
-/// order: a look-up for each key would take several times as long.
+/// Returns the keys whose values differ between two maps, each with the old and the new value. Both maps are iterated
+/// once, in order, because a lookup for each key would take several times as long.
 pub(super) fn differences<'a, K: Ord, V>(
     old: &'a BTreeMap<K, V>,
     new: &'a BTreeMap<K, V>,

@@ -15,12 +15,13 @@ use super::program::run;
 use super::rules::TABLE;
 use crate::env::Env;
 
-/// The table of an engine that uses nftables.
+/// The nftables table of a Docker Engine that uses nftables.
 const ENGINE_TABLE: &str = "ip docker-bridges";
-/// The prefix of that table's chains for packets to a bridge; the bridge's name follows.
+/// The name prefix of the Docker Engine's nftables chains for packets to a bridge. The bridge's name follows it.
 const BRIDGE_CHAIN_PREFIX: &str = "chain filter-forward-in__";
 
-/// The number of connections to published ports on this host, before and after the filters of other programs.
+/// The number of new connections to published ports on this host, counted before and after the firewall rules of other
+/// programs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ConnectionCounts {
     before_filters: u64,
@@ -51,7 +52,8 @@ impl FirewallCheck {
         &self.text
     }
 
-    /// Whether connections have been dropped since the last check. Cheap.
+    /// Whether client connections have been dropped since the last check, and no warning is shown yet. This only reads
+    /// two counters.
     pub(super) fn has_new_drops(&mut self) -> bool {
         let now = self.count();
         self.text.is_empty() && now.is_ok_and(|now| now.are_dropped_since(self.before))
@@ -167,13 +169,13 @@ fn foreign_firewall_warning(found: &[String]) -> String {
     )
 }
 
-/// A chain through which forwarded packets pass.
+/// Another program's nftables chain that filters forwarded packets.
 #[derive(Debug, PartialEq, Eq)]
 struct FilterChain {
     /// The family and name of its table.
     table: String,
     name: String,
-    /// Whether it drops what none of its rules accepts.
+    /// Whether the chain's default policy is `drop`.
     drops: bool,
 }
 

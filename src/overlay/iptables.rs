@@ -14,10 +14,11 @@ const COMMENT: &str = "swarm-overlay";
 /// The suffix of each of the overlay's rules.
 const ACCEPT_SUFFIX: &str = "-m comment --comment swarm-overlay -j ACCEPT";
 
-/// Accepts the traffic of each bridge. If FORWARD is filtered: forwarded packets within the bridge or with a translated
-/// destination. If INPUT is filtered: DNS queries from containers, and clients of the reverse proxy. Forbidden traffic is
-/// dropped earlier, by the overlay's own table. Removes the rules for other bridges. Returns the number of changed rules;
-/// 0 on a host without `iptables`.
+/// Adds iptables rules that accept the traffic of each overlay bridge, and removes the rules for other bridges. If the
+/// FORWARD chain is filtered, the rules accept packets within a bridge and packets with destination NAT. If the INPUT
+/// chain is filtered, they accept DNS queries from containers and clients of the reverse proxy. Forbidden traffic is
+/// dropped earlier, by the overlay's own nftables table. Returns the number of changed rules, which is 0 on a host
+/// without `iptables`.
 pub(super) async fn open_forward(
     env: &Env,
     bridges: &BTreeSet<String>,
@@ -53,7 +54,8 @@ async fn restore(env: &Env, program: &str, changes: &[Vec<String>]) -> Result<us
     Ok(changes.len())
 }
 
-/// Whether a chain may drop packets: by its policy, as with `ufw`, or by a rule at its end, as in many rule files.
+/// Whether an iptables chain may drop packets: because its policy is DROP, as with `ufw`, or because it has any rule of
+/// another program, since many rule files end with a drop rule.
 fn may_drop(rules: &str, chain: &str) -> bool {
     let (policy, foreign) = (format!("-P {chain} DROP"), format!("-A {chain} "));
     rules

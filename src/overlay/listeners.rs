@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use super::published::HostPort;
 use crate::domain::service::Protocol;
 
-/// The kernel's lists of sockets below `/proc`, each with the state of sockets that accept new
-/// clients. For TCP the kernel lists these first.
+/// The kernel's socket tables below `/proc`, each with its protocol and the state code of listening sockets. For TCP, the
+/// kernel lists listening sockets first.
 const SOCKET_TABLES: [(&str, Protocol, &str); 4] = [
     ("tcp", Protocol::Tcp, "0A"),
     ("tcp6", Protocol::Tcp, "0A"),
@@ -40,7 +40,8 @@ pub(super) fn conflicts_with(listener: HostPort, published: HostPort) -> bool {
     (protocol, port) == (published.1, published.2) && (on.is_none() || at.is_none() || on == at)
 }
 
-/// The sockets of a list that accept new clients, on one address or on all (`None`).
+/// Parses a `/proc` socket table and returns its listening sockets. The address is `None` for a socket that listens on
+/// all addresses.
 fn listening(text: &str, protocol: Protocol, state: &str) -> impl Iterator<Item = HostPort> {
     text.lines().skip(1).filter_map(move |line| {
         let mut words = line.split_whitespace().skip(1);

@@ -86,8 +86,8 @@ pub struct Settings {
 /// The result of applying the desired network to the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApplyReport {
-    /// The number of changes to links, entries, routes and sysctls, and to rules in chains of other
-    /// owners.
+    /// The number of changes to interfaces, neighbour and forwarding entries, routes and sysctls, and to the overlay's
+    /// rules in iptables chains.
     pub operations: usize,
     /// Whether the overlay's own nftables tables were changed.
     pub rules_loaded: bool,
@@ -101,11 +101,13 @@ pub struct ApplyReport {
 /// How much of the actual state [`Handle::apply`] reads before comparing it with the desired network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReconcileDepth {
-    /// Only the result of the last apply; used when no other program is expected to have changed anything.
+    /// Reads nothing and relies on the result of the last apply. This is used when no other program is expected to have
+    /// changed anything.
     Memory,
-    /// Also the interfaces of containers, for when a container has started.
+    /// Reads the interfaces of containers. This is used when a container has started.
     Containers,
-    /// Also the kernel's network state and the ports on which programs of the host listen.
+    /// Reads the interfaces of containers, the kernel's network state, and the ports on which programs of the host
+    /// listen.
     Kernel,
 }
 
@@ -123,8 +125,8 @@ struct Inner {
     kernel: RouteSocket,
     underlay: Underlay,
     port_proxy: PortProxy,
-    /// Only one apply runs at a time, as two would act on the same dump. Held across awaits, hence
-    /// tokio's lock.
+    /// The result of the last apply. The lock ensures that only one apply runs at a time, since two would act on the same
+    /// reading of the kernel's state. It is a Tokio mutex because it is held across awaits.
     state: tokio::sync::Mutex<AppliedState>,
     /// The MTUs of the host's interfaces by address, as last read from the kernel. Never locked for
     /// long.
@@ -135,11 +137,11 @@ struct Inner {
     nets: Mutex<Vec<DualSubnet>>,
     /// The container addresses that the engine reported, for containers whose address this node did not choose.
     mac_table: Mutex<MacTable>,
-    /// The changes after which connections may be stale. Never locked for long.
+    /// The endpoint changes for which stale conntrack entries still have to be deleted. The lock is only held briefly.
     pending_scan: Mutex<PendingScan>,
 }
 
-/// The result of the last apply.
+/// The network state that was last applied to the kernel, and the data that was read from the host for it.
 #[derive(Debug, Default)]
 struct AppliedState {
     desired: DesiredNetwork,
@@ -301,8 +303,8 @@ impl Handle {
         self.inner.outer.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The MTU of containers: that of the interface with the address `local`, less 50 bytes (70 for
-    /// IPv6) of VXLAN overhead; 1500 is assumed if no interface has the address.
+    /// Returns the MTU for containers: the MTU of the interface with the address `local`, minus 50 bytes (70 for IPv6) of
+    /// VXLAN overhead. An interface MTU of 1500 is assumed if no interface has the address.
     #[must_use]
     pub fn mtu(&self, local: IpAddr) -> u32 {
         let mtus = self.inner.mtus.lock().unwrap_or_else(PoisonError::into_inner);
@@ -465,7 +467,8 @@ impl Handle {
     }
 }
 
-/// The first bridge or node address that is missing; the overlay does not create these itself.
+/// Returns an error for the first bridge or node address that is missing from the kernel's state. The overlay does not
+/// create these itself.
 fn missing(desired: &DesiredNetwork, observed: &KernelState) -> Option<Error> {
     desired.segments.values().find_map(|segment| {
         let bridge = bridge_name(segment.vni);

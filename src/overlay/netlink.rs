@@ -46,7 +46,7 @@ impl RouteSocket {
     /// Opens the connection; a background task of the scope serves it.
     pub(super) fn open(scope: &Scope) -> Result<Self, Error> {
         let (connection, handle, _) = rtnetlink::new_connection()
-            .map_err(|error| Error::Kernel { act: "open".to_owned(), reason: error.to_string() })?;
+            .map_err(|error| Error::Kernel { act: "open a netlink socket".to_owned(), reason: error.to_string() })?;
         scope.spawn("netlink", connection);
         Ok(Self { handle })
     }
@@ -130,7 +130,7 @@ impl RouteSocket {
         Ok(())
     }
 
-    /// Performs one step.
+    /// Performs one operation of a network plan through netlink.
     pub(super) async fn perform(&self, op: &LinkOp) -> Result<(), Error> {
         let done = match op {
             LinkOp::SetSysctl { path, value } => {

@@ -12,25 +12,26 @@ use crate::domain::service::Protocol;
 const REQUEST: u16 = 0x1;
 const ACK: u16 = 0x4;
 const DUMP: u16 = 0x300;
-/// Message types below this one are netlink's own.
+/// The lowest message type of netlink subsystems (`NLMSG_MIN_TYPE`). Lower types are netlink's own control messages.
 const OWN_KINDS: u16 = 0x10;
 const ERROR: u16 = 0x2;
 const DONE: u16 = 0x3;
 
-/// `NFNL_SUBSYS_NFTABLES` and `NFT_MSG_GETGEN`, `NFT_MSG_NEWGEN`.
+/// The netlink message type that requests the nftables ruleset generation: `NFT_MSG_GETGEN` in `NFNL_SUBSYS_NFTABLES`.
 const GET_GENERATION: u16 = 10 << 8 | 16;
-/// `NFT_MSG_GETTABLE`.
+/// The netlink message type that requests an nftables table: `NFT_MSG_GETTABLE`.
 const GET_TABLE: u16 = 10 << 8 | 1;
-/// `NFT_MSG_GETOBJ`, and the object type of counters.
+/// The netlink message type that requests nftables objects (`NFT_MSG_GETOBJ`); `COUNTER` is the object type of counters.
 const GET_OBJECTS: u16 = 10 << 8 | 19;
 const COUNTER: u32 = 1;
-/// `NFT_MSG_GETSETELEM`.
+/// The netlink message type that requests the elements of an nftables set: `NFT_MSG_GETSETELEM`.
 const GET_ELEMENTS: u16 = 10 << 8 | 13;
-/// `NFNL_SUBSYS_CTNETLINK` and `IPCTNL_MSG_CT_GET`, `IPCTNL_MSG_CT_DELETE`.
+/// The netlink message types that list and delete conntrack entries: `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE` in
+/// `NFNL_SUBSYS_CTNETLINK`.
 const GET_FLOWS: u16 = 1 << 8 | 1;
 const DELETE_FLOW: u16 = 1 << 8 | 2;
 
-/// Attributes of a generation, a flow, its tuples and their parts.
+/// The netlink attribute types of a ruleset generation, a table, and a conntrack entry with its address tuples.
 const GENERATION_ID: u16 = 1;
 const TABLE_NAME: u16 = 1;
 const TUPLE_ORIG: u16 = 1;
@@ -48,7 +49,7 @@ const PROTO_SRC_PORT: u16 = 2;
 const PROTO_DST_PORT: u16 = 3;
 const TCP_INFO: u16 = 1;
 const TCP_STATE: u16 = 1;
-/// `TCP_CONNTRACK_ESTABLISHED`.
+/// The conntrack state of an established TCP connection: `TCP_CONNTRACK_ESTABLISHED`.
 const ESTABLISHED: u8 = 3;
 /// Families of tables and connections: `NFPROTO_INET`, `NFPROTO_IPV4`.
 const INET: u8 = 1;
@@ -60,11 +61,12 @@ const OBJECT_NAME: u16 = 2;
 const OBJECT_KIND: u16 = 3;
 const OBJECT_DATA: u16 = 4;
 const COUNTED_PACKETS: u16 = 2;
-/// Attributes of the elements of a set: the list, and in an element the key and its counter.
+/// The netlink attribute types for the elements of an nftables set: the element list, an element's key, and an element's
+/// counter.
 const ELEMENTS: u16 = 3;
 const ELEMENT_KEY: u16 = 1;
 const ELEMENT_COUNTER: u16 = 7;
-/// The data of an expression, and the value of data.
+/// The netlink attribute types for the data of an nftables expression, and for the value inside a data attribute.
 const EXPRESSION_DATA: u16 = 2;
 const VALUE: u16 = 1;
 /// The bits of an attribute's type without the flags for nested attributes and network byte order.
@@ -89,7 +91,8 @@ pub(super) struct TrackedFlow {
     name: Vec<u8>,
 }
 
-/// A netlink socket to netfilter that stays open: after a ruleset change, closing one blocks for up to 20 ms.
+/// A netlink socket to netfilter that is kept open between requests, because closing one after a ruleset change blocks
+/// for up to 20 ms.
 #[derive(Debug, Default)]
 pub(super) struct NetfilterSocket(Option<Socket>);
 
@@ -173,7 +176,8 @@ fn read_counter(message: &[u8], table: &str) -> Option<(String, u64)> {
     (is_ours && counts).then(|| text(OBJECT_NAME).map(|name| (name.to_owned(), packets)))?
 }
 
-/// The elements of a set that counts packets, by key: every part takes a multiple of four bytes.
+/// Returns the key and the packet count of each element of an nftables set. Each field of a concatenated key is padded to
+/// a multiple of four bytes.
 pub(super) fn elements(table: &str, set: &str) -> io::Result<Vec<(Vec<u8>, u64)>> {
     let text = |kind, name: &str| encode(kind, &[name.as_bytes(), &[0]].concat());
     let set_name = [text(1, table), text(2, set)].concat();

@@ -17,10 +17,10 @@ use crate::env::Env;
 #[derive(Debug, Default)]
 pub(super) struct LoadedRuleset {
     filter: NetfilterSocket,
-    /// The loaded fragments; `None` while the kernel's rules are unknown.
+    /// The parts of the ruleset that were last loaded; `None` while the kernel's rules are unknown.
     fragments: Option<RulesetFragments>,
-    /// The kernel's count of changes after the load; `None` if another program changed rules at the
-    /// same time.
+    /// The nftables ruleset generation (the kernel's count of ruleset changes) after the last load; `None` if another
+    /// program changed rules at the same time.
     generation: Option<u32>,
 }
 
@@ -109,8 +109,8 @@ impl LoadedRuleset {
         }
     }
 
-    /// Stores the loaded fragments. One transaction counts as one change, so a higher count means a change by another
-    /// program.
+    /// Stores the loaded ruleset fragments and the new ruleset generation. One transaction increases the generation by
+    /// one, so a larger increase means that another program has also changed rules.
     fn remember(&mut self, fragments: &RulesetFragments, before: Option<u32>) {
         let now = self.current_generation();
         let expected = before.map(|before| before.wrapping_add(1));

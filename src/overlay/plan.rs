@@ -1,10 +1,10 @@
 //! Plans the steps from the node's current links, entries, routes and sysctls to the desired ones.
 //!
-//! Pure: [`plan`] compares [`DesiredNetwork`] with [`KernelState`], a dump of the kernel, and returns [`LinkOp`]s in an
-//! order in which they can be performed one by one. Nothing is flushed: a correct entry is not touched. The overlay owns
-//! only VXLANs `vx<VNI>` of the group [`LINK_GROUP`], permanent neighbours on bridges `ov<VNI>`, and routing tables from
-//! [`FIRST_ROUTING_TABLE`] on. The bridges belong to the engine: their hardware address and MTU are set here, but they
-//! are never created or removed.
+//! This module does no I/O. [`plan`] compares [`DesiredNetworkState`] with [`KernelState`], a dump of the kernel, and
+//! returns [`LinkOp`]s in an order in which they can be performed one by one. Nothing is flushed: a correct entry is not
+//! touched. The overlay owns only VXLANs `vx<VNI>` of the group [`LINK_GROUP`], permanent neighbours on bridges
+//! `ov<VNI>`, and routing tables from [`FIRST_ROUTING_TABLE`] on. The bridges belong to the engine: their hardware
+//! address and MTU are set here, but they are never created or removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -32,8 +32,8 @@ pub(super) type Mac = [u8; 6];
 const NODE_SYSCTLS: [(&str, &str); 2] =
     [("net/ipv4/ip_forward", "1"), ("net/ipv4/conf/all/send_redirects", "0")];
 
-/// Minimum limits of the kernel's neighbour table, raised and never lowered, as Docker does for its
-/// overlay: all containers of a host share one table, with an entry for each of their peers.
+/// The minimum size limits of the kernel's neighbour (ARP) table. They are raised but never lowered, as Docker does for
+/// its overlay, because all containers of a host share one table with an entry for each of their peers.
 const NEIGHBOUR_TABLE_MINIMA: [(&str, u64); 3] = [
     ("net/ipv4/neigh/default/gc_thresh1", 8192),
     ("net/ipv4/neigh/default/gc_thresh2", 49152),
@@ -45,13 +45,13 @@ const NEIGHBOUR_TABLE_MINIMA: [(&str, u64); 3] = [
 pub(super) const RETURN_NEXT_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 119, 115);
 /// The IPv6 counterpart of [`RETURN_NEXT_HOP`].
 pub(super) const RETURN_NEXT_HOP6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa9fe, 0x7773);
-/// The number of the overlay's first routing table; the VXLAN identifier is added. Other programs
-/// use small numbers.
+/// The base number of the overlay's routing tables; each network's table is this number plus its VXLAN identifier. The
+/// number is large to avoid the small numbers that other programs use.
 pub(super) const FIRST_ROUTING_TABLE: u32 = 0x7300_0000;
 /// The priority of the overlay's routing rules: before the main table.
 pub(super) const RULE_PRIORITY: u32 = 7377;
-/// The interface group of the overlay's tunnels, by which they are recognised even if their bridge
-/// is gone: other programs may use the same names.
+/// The Linux interface group of the overlay's tunnel interfaces. Other programs may use the same interface names, so the
+/// group identifies the overlay's own interfaces even if their bridge is gone.
 pub(super) const LINK_GROUP: u32 = 7377;
 
 /// A network interface as the kernel has it.
@@ -93,7 +93,7 @@ pub(super) enum LinkKind {
     },
     /// The WireGuard tunnel of encrypted networks, and whether the kernel or a process encrypts.
     Tunnel(WireGuardBackend),
-    /// Anything else.
+    /// Any other kind of interface.
     #[default]
     Other,
 }
@@ -101,7 +101,7 @@ pub(super) enum LinkKind {
 /// The target of an entry of the forwarding database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ForwardingTarget {
-    /// The tunnel sends frames to this node.
+    /// The VXLAN interface sends the frames to the node with this address.
     Tunnel(IpAddr),
     /// The bridge forwards frames to this port.
     Port,
@@ -116,10 +116,10 @@ pub(super) struct KernelState {
     pub(super) addresses: BTreeMap<IpAddr, u32>,
     /// The addresses of the host's external interfaces.
     pub(super) outer: BTreeSet<IpAddr>,
-    /// Forwarding entries of tunnels (their own permanent addresses excepted): interface, address,
-    /// target.
+    /// The forwarding database (FDB) entries of the VXLAN interfaces, as interface name, MAC address and target. The
+    /// interfaces' own permanent addresses are left out.
     pub(super) fdb: BTreeSet<(String, Mac, ForwardingTarget)>,
-    /// Permanent neighbours of bridges: interface and address.
+    /// The MAC addresses of the permanent neighbour entries on the bridges, by interface name and IP address.
     pub(super) neighbours: BTreeMap<(String, IpAddr), Mac>,
     /// The proxy NDP entries: the IPv6 addresses for which the host answers neighbour solicitations on bridges.
     pub(super) ndp_proxies: BTreeSet<(String, Ipv6Addr)>,
@@ -127,7 +127,7 @@ pub(super) struct KernelState {
     pub(super) sysctls: BTreeMap<String, String>,
     /// The routing rules that select the overlay's routing tables.
     pub(super) routing_rules: BTreeSet<RoutingRule>,
-    /// The routes back into networks in the overlay's routing tables.
+    /// The default routes in the overlay's routing tables, which send replies back into an overlay network.
     pub(super) return_routes: BTreeSet<ReturnRoute>,
     /// The routing rules for encrypted traffic, and whether each currently routes into the WireGuard tunnel.
     pub(super) tunnel_rules: BTreeMap<TunnelRule, bool>,
@@ -143,13 +143,13 @@ pub(super) fn vxlan_name(vni: u32) -> String {
     format!("vx{vni}")
 }
 
-/// The VXLAN identifier in an interface name with a prefix.
+/// Parses the VXLAN identifier from an interface name that consists of `prefix` and a number.
 pub(super) fn vni_of(name: &str, prefix: &str) -> Option<u32> {
     let digits = name.strip_prefix(prefix)?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
-/// The MTU inside of a tunnel whose own packets may be `underlay` bytes long.
+/// Returns the MTU inside a VXLAN tunnel, given the MTU `underlay` of the network that carries it.
 #[must_use]
 pub const fn inner_mtu(underlay: u32, local: IpAddr) -> u32 {
     // Ethernet 14, VXLAN 8, UDP 8, and IPv4 20 or IPv6 40.
@@ -195,7 +195,8 @@ fn bridge_sysctls(
     ipv4.into_iter().chain(ipv6::sysctls(bridge, segment))
 }
 
-/// The steps from the kernel's state to the desired one; none if both agree.
+/// Returns the operations that change the kernel's network state to the desired one. The list is empty if the two already
+/// match.
 pub(super) fn plan(desired: &DesiredNetwork, observed: &KernelState) -> Vec<LinkOp> {
     let mut ops = Vec::new();
     let mut present: BTreeMap<&str, &NetworkSegment> = BTreeMap::new();

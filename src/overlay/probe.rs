@@ -19,7 +19,8 @@ pub(super) const PROBE_MARK: u32 = 0x7377_0003;
 const TCP: u8 = 6;
 const ACK: u8 = 0x10;
 
-/// Sends a segment to the client of each connection, with the server address that the client connected to as its source.
+/// Sends an out-of-window TCP segment to the client of each connection, so that the client responds and then gets a
+/// reset. The segment's source is the server address that the client connected to.
 pub(super) fn probe(connections: &[(SocketAddr, SocketAddr)]) -> io::Result<()> {
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         let is_its = |(client, _): &&(SocketAddr, SocketAddr)| {

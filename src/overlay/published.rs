@@ -1,4 +1,4 @@
-//! Computes the host ports that the routing mesh publishes on every node. Pure.
+//! Computes the host ports that the routing mesh publishes on every node. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -36,9 +36,9 @@ pub(super) struct PublishedPorts {
 /// The ports of the host on which the node's reverse proxy listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReverseProxyPorts {
-    /// For requests to port 80.
+    /// The port to which HTTP requests for port 80 are redirected.
     pub http: u16,
-    /// For requests to port 443.
+    /// The port to which HTTPS requests for port 443 are redirected.
     pub https: u16,
 }
 

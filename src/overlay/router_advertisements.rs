@@ -5,7 +5,7 @@ use std::fs;
 
 use super::veth::is_external_interface;
 
-/// The sysctls of all interfaces.
+/// The directory with the IPv6 sysctls of all network interfaces.
 const INTERFACES: &str = "/proc/sys/net/ipv6/conf";
 
 /// Makes interfaces that accept router advertisements keep doing so once the host forwards. A host that already forwards
@@ -25,7 +25,8 @@ pub(super) fn keep_accepting() {
         if is(&path, "1")
             && let Err(error) = fs::write(&path, "2")
         {
-            tracing::warn!(%error, name, "IPv6 routes of this interface may be lost");
+            tracing::warn!(%error, name, "cannot set accept_ra to 2 on this interface; it may lose its IPv6 routes when \
+                 forwarding is enabled");
         }
     }
 }

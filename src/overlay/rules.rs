@@ -1,4 +1,4 @@
-//! The nftables rules for the networks of a node, as text; pure.
+//! Generates the nftables rules for the networks of a node, as text. This module does no I/O.
 //!
 //! The overlay owns two tables: `inet swarm` and `bridge swarm`. Their main chains are fixed (`base`); only the elements
 //! of sets and maps change, and the small chains that maps jump to. Elements and chains that change together form a
@@ -34,19 +34,19 @@ pub(super) const TABLE: &str = "swarm";
 /// Identifies a fragment of the nftables ruleset by the object that it describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FragmentKey {
-    /// The node: its peers, tasks and open ports.
+    /// The node-wide rules, for the node's peers, tasks and open ports.
     Node,
-    /// A network.
+    /// The rules of the overlay network with this VXLAN identifier.
     Network(u32),
-    /// A service on a network.
+    /// The load balancing rules of a service on a network.
     Service(NetworkId, ServiceId),
-    /// The interfaces of this node's containers.
+    /// The anti-spoofing rules for the interfaces of this node's containers.
     VethPorts,
-    /// The address of a removed task.
+    /// The rule that rejects traffic to the address of a removed task.
     RemovedTask(Ipv4Addr),
     /// The network policy of a service on a network.
     Policy(NetworkId, ServiceId),
-    /// The default egress rules, which block the guarded destinations.
+    /// The default egress rules, which block protected destinations such as cloud metadata services.
     DefaultEgress,
     /// The entry chains of the network policy, which are empty while there are no rules.
     PolicyChains,
@@ -111,7 +111,7 @@ pub(super) fn transaction(old: &RulesetFragments, new: &RulesetFragments) -> Str
     steps(old, new).text()
 }
 
-/// Returns the steps that turn one set of fragments into another.
+/// Returns the nftables transaction that turns one set of ruleset fragments into another.
 pub(super) fn steps<'a>(old: &'a RulesetFragments, new: &'a RulesetFragments) -> RulesetSteps<'a> {
     let mut steps = RulesetSteps::default();
     for key in new.differences(old) {
@@ -120,8 +120,8 @@ pub(super) fn steps<'a>(old: &'a RulesetFragments, new: &'a RulesetFragments) ->
     steps
 }
 
-/// The steps of a transaction in a valid order: references to a chain are added after the chain and
-/// removed before it.
+/// The changes of one nftables transaction, in a valid order: references to a chain are added after the chain and removed
+/// before it.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct RulesetSteps<'a> {
     removed: BTreeMap<&'static str, Vec<&'a str>>,
@@ -170,7 +170,7 @@ impl<'a> RulesetSteps<'a> {
         *self == Self::default()
     }
 
-    /// The commands for `nft`.
+    /// Renders the transaction as commands for `nft`.
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
         let mut line = |line: std::fmt::Arguments<'_>| {

@@ -1,4 +1,4 @@
-//! One node's view of a service on an overlay network. Pure.
+//! The data that one node needs about a service on an overlay network. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
@@ -12,7 +12,7 @@ use crate::domain::TaskId;
 use crate::domain::network::DualSubnet;
 use crate::domain::network::endpoint::EndpointSet;
 
-/// A service on a network, as seen from this node.
+/// A service on one overlay network, with the task addresses and neighbour entries that this node needs for it.
 #[derive(Debug)]
 pub(super) struct LocalService {
     pub(super) source: Arc<EndpointSet>,
@@ -31,8 +31,8 @@ pub(super) struct LocalService {
 }
 
 impl LocalService {
-    /// Builds the view of a service on one of this node's networks. The tasks in `locally_unhealthy` do not count as
-    /// serving.
+    /// Builds this node's data for a service on one of its networks. The tasks in `locally_unhealthy` receive no new
+    /// connections.
     pub(super) fn of(
         source: &Arc<EndpointSet>,
         segment: &NetworkSegment,

@@ -24,8 +24,8 @@ const MAGIC: &[u8; 8] = b"swmbak1\n";
 const FORMAT: u32 = 1;
 const CHUNK_SIZE: usize = 1 << 20;
 const DIGEST_LEN: usize = 32;
-/// Rounds of PBKDF2-HMAC-SHA-256 (OWASP's figure of 2023): each guess of a passphrase costs a tenth
-/// of a second.
+/// The number of PBKDF2-HMAC-SHA-256 rounds for deriving a backup's key, as OWASP recommended in 2023. Each guess of a
+/// passphrase then costs a tenth of a second.
 const PBKDF2_ROUNDS: u32 = 600_000;
 /// The maximum number of PBKDF2 rounds that the header of a backup may specify.
 const MAX_PBKDF2_ROUNDS: u32 = 10_000_000;
@@ -36,16 +36,16 @@ pub const MIN_PASSPHRASE_LEN: usize = 12;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupSummary {
-    /// The format number of the backup.
+    /// The version of the backup file format.
     pub format: u32,
     /// The id of the cluster.
     #[serde(rename = "ClusterID")]
     pub cluster: ClusterId,
     /// The time at which the backup was made.
     pub created: Timestamp,
-    /// The index of the last entry in the backup.
+    /// The index of the last Raft log entry that the backup includes.
     pub index: u64,
-    /// The term of the last entry in the backup.
+    /// The term of the last Raft log entry that the backup includes.
     pub term: u64,
     /// The number of nodes, managers included.
     pub nodes: usize,
@@ -68,8 +68,8 @@ pub struct BackupSummary {
 pub enum ArchiveError {
     /// The passphrase is too short.
     #[error(
-        "the passphrase is too short: it needs at least {MIN_PASSPHRASE_LEN} characters, since it \
-         protects every secret in the swarm"
+        "the passphrase is too short: it must have at least {MIN_PASSPHRASE_LEN} characters, \
+         since it protects every secret in the swarm"
     )]
     PassphraseTooShort,
     /// This manager has no state of a cluster yet.
@@ -209,8 +209,8 @@ fn open(content: &[u8]) -> Result<(BackupSummary, &[u8], &[u8]), ArchiveError> {
     Ok((summary, header, chunks))
 }
 
-/// The metadata of the backup's snapshot: the state's position in the log, and no members, because
-/// a restored manager begins alone.
+/// Returns the Raft metadata of the backup's snapshot. It has the state's Raft log position but no members, because a
+/// restored manager starts alone.
 fn meta(state: &State) -> SnapshotMeta {
     let at = state.position;
     let id = LogId::from(EntryId { term: at.term, leader: 0, index: at.index });

@@ -29,10 +29,10 @@ use crate::env::crypto;
 use crate::state::{Change, Command, Object, State};
 use crate::wire::types;
 
-/// The format of Raft's messages, and of the data that only one manager's own disk holds.
+/// The format version of Raft messages, and of data that is stored only on one manager's own disk.
 pub(super) const FORMAT: u8 = 1;
-/// The newest format of entries and snapshots that this release reads; they are written in the
-/// cluster's format.
+/// The newest data format version of log entries and snapshots that this release can read. They are written in the
+/// version that the cluster currently uses.
 pub(super) const NEWEST_FORMAT: u8 = 5;
 
 const DECODE_LIMIT: usize = 64 << 20;
@@ -51,7 +51,7 @@ pub(super) enum CodecError {
          wrote it; upgrade this manager"
     )]
     Format {
-        /// The format number that was found.
+        /// The data format version that was found.
         found: u8,
     },
     /// The bytes are truncated or damaged.
@@ -84,7 +84,7 @@ impl From<EntryId> for LogId {
     }
 }
 
-/// The position of an entry in the order of all applied entries.
+/// Converts openraft's ID of a log entry to a Raft log position (term and index).
 pub(super) fn position(id: &LogId) -> Position {
     Position { term: id.leader_id.term, index: id.index }
 }
@@ -132,7 +132,7 @@ pub(super) fn encode_entry(entry: &Entry) -> Result<Vec<u8>, CodecError> {
     Ok(out)
 }
 
-/// The format of an encoded entry, if it is newer than the formats that this release reads.
+/// Returns the data format version of an encoded log entry, if it is newer than this release can read.
 pub(super) fn newer_format(bytes: &[u8]) -> Option<u8> {
     bytes.first().copied().filter(|format| *format > NEWEST_FORMAT)
 }
@@ -356,19 +356,19 @@ fn get<'a, T: DeserializeOwned>(
     Ok((value, bytes.get(used..).unwrap_or_default()))
 }
 
-/// The format number as the first byte of the encoded data.
+/// Returns a data format version as the byte that encoded data starts with.
 fn byte(format: Format) -> u8 {
     u8::try_from(format.0).unwrap_or(u8::MAX)
 }
 
-/// Checks the format number in the first byte; returns the format and the bytes after it.
+/// Checks the data format version in the first byte. Returns the version and the bytes after it.
 fn open_format<'a>(
     bytes: &'a [u8],
     newest: u8,
     what: &'static str,
 ) -> Result<(Format, &'a [u8]), CodecError> {
     match bytes.split_first() {
-        Some((0, _)) => Err(damaged(what, "it has no format")),
+        Some((0, _)) => Err(damaged(what, "its data format version is 0, which is invalid")),
         Some((&found, rest)) if found <= newest => Ok((Format(u32::from(found)), rest)),
         Some((&found, _)) => Err(CodecError::Format { found }),
         None => Err(damaged(what, "it is empty")),

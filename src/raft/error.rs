@@ -8,8 +8,8 @@ use super::store::ProposeError;
 /// An error in starting a Raft member, or in changing the Raft group.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The data on the disk is not the data that was written: this member could vote against
-    /// entries that it acknowledged before, so it must not take part any more.
+    /// The Raft data on disk is not the data that was written. This member must stop participating, because it could vote
+    /// in a way that loses entries that it acknowledged before.
     #[error(
         "the raft data in {} is damaged: {what}; to protect the swarm this manager takes no part in \
          it any more. On another manager run `swarm node replace` for this node, then here \

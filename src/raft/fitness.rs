@@ -1,41 +1,43 @@
-//! Decides whether this member is healthy enough to be the leader. Pure: observations go in, a decision comes out.
+//! Decides from health samples whether this Raft member is healthy enough to be the leader. This module does no I/O.
 //!
-//! A leader whose disk hangs or is full, that applies no entries or cannot plan, still sends heartbeats and blocks the
-//! whole swarm. Such a leader transfers leadership. It campaigns again only when it has been fit for a while, or when
-//! there is no other leader: a degraded leader is better than none.
+//! A leader whose disk hangs or is full, or that cannot apply entries or schedule tasks, still sends heartbeats and so
+//! blocks the whole swarm. Such a leader transfers leadership. It runs for election again only when it has been healthy
+//! for a while, or when there is no other leader, since a degraded leader is better than none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::env::{Faults, InjectedBug, Instant};
 
-/// The longest that a write to the log may take; disks that are merely slow take a second.
+/// How long a write to the Raft log may take before the member counts as too unhealthy to lead. Disks that are merely
+/// slow take about a second.
 const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest that committed entries may stay unapplied.
+/// How long committed Raft entries may stay unapplied before the member counts as too unhealthy to lead.
 const APPLY_STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest that a planning pass, or a series of rejected plans, may last.
+/// How long one run of the leader's planner, or a series of rejected plans, may last before the member counts as too
+/// unhealthy to lead.
 const PLAN_STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the disk may be full before the member counts as unfit, as space may be freed
-/// meanwhile.
+/// How long the disk may be full before the member counts as too unhealthy to lead. The delay allows for space being
+/// freed.
 const DISK_FULL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a member counts as unfit after the last observation of a fault.
+/// How long a member still counts as too unhealthy to lead after a fault was last observed.
 const RECOVERY_DELAY: Duration = Duration::from_secs(20);
-/// How long a group may have no leader before unfit members campaign, too.
+/// How long the Raft group may have no leader before unhealthy members also run for election.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a member that was elected while unfit keeps leadership: the other members may be no
-/// better.
+/// How long a member that was elected while unhealthy keeps the leadership. It does not resign at once, because the other
+/// members may be no healthier.
 const UNFIT_LEADER_GRACE_PERIOD: Duration = Duration::from_secs(120);
 /// The delay between two attempts to transfer leadership.
 const RESIGN_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The reason why a member is not fit to lead.
+/// The reason why a Raft member is too unhealthy to be the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum UnfitReason {
     /// The disk of the log does not complete writes.
     Disk,
     /// Committed entries are not applied.
     Apply,
-    /// Planning passes do not finish, or their plans are always rejected.
+    /// Runs of the leader's planner do not finish, or their plans are always rejected.
     Plan,
     /// The disk of the log is full.
     DiskFull,
@@ -66,7 +68,7 @@ pub(super) enum RaftRole {
     Leaderless,
 }
 
-/// A sample of this member's health indicators, from which its fitness to lead is decided.
+/// A sample of this Raft member's health indicators, which decide whether it may be the leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HealthSample {
     pub(super) now: Instant,
@@ -78,22 +80,23 @@ pub(super) struct HealthSample {
     pub(super) writing: Duration,
     /// How long committed entries have waited without any being applied.
     pub(super) behind: Duration,
-    /// How long a planning pass, or a series of rejected plans, has lasted.
+    /// How long the current run of the leader's planner, or a series of rejected plans, has lasted.
     pub(super) planning: Duration,
     pub(super) is_disk_full: bool,
 }
 
-/// The decision on whether this member may campaign and whether it should resign as leader.
+/// The decision on whether this Raft member may run for election, and whether it should resign as leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FitnessDecision {
     /// Whether this member may campaign for leadership.
     pub(super) may_campaign: bool,
-    /// Whether this member should transfer leadership now: it is the leader, is unfit, and another member can take over.
+    /// Whether this member should transfer leadership now, because it is an unhealthy leader and another member can take
+    /// over.
     pub(super) resigns: bool,
     pub(super) unfit_reasons: BTreeSet<UnfitReason>,
 }
 
-/// Tracks this member's fitness to lead across health samples.
+/// Tracks, across health samples, whether this Raft member is healthy enough to be the leader.
 #[derive(Debug, Default)]
 pub(super) struct FitnessTracker {
     faults: Faults,
@@ -102,7 +105,7 @@ pub(super) struct FitnessTracker {
     lacking_since: Option<Instant>,
     leaderless_since: Option<Instant>,
     led: bool,
-    /// The time at which this member was elected while unfit.
+    /// The time at which this member was elected although it was unhealthy.
     elected_while_unfit_at: Option<Instant>,
     resigned_at: Option<Instant>,
 }

@@ -1,10 +1,10 @@
-//! The floor: the last entry and the last vote that the log must contain, kept in a file beside the
-//! log.
+//! The durability watermark of the Raft log: the last entry and the last vote that the log must contain. It is kept in a
+//! file named `floor` beside the log.
 //!
-//! sled may open a damaged database without an error, but with entries missing. A member that
-//! forgets its vote or acknowledged entries can make the whole group lose data. So the floor is
-//! written after the log's barrier and before any acknowledgement, and lowered before the log is
-//! truncated. It is never ahead of an intact log; a log below its floor is damaged.
+//! sled may open a damaged database without an error, but with entries missing. A member that forgets its vote or
+//! acknowledged entries can make the whole group lose data. So the watermark is written after the log is synced to disk
+//! and before any acknowledgement, and it is lowered before the log is truncated. It is never ahead of an intact log; a
+//! log that ends before its watermark is damaged.
 //!
 //! Writes alternate between two slots of 4 KiB, so that a torn write leaves the other slot intact.
 
@@ -24,7 +24,8 @@ const SLOT_SIZE: usize = 4_096;
 /// The durability watermark of the Raft log: the last entry and vote that an intact log must contain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DurabilityWatermark {
-    /// The number of writes so far; the valid slot with the higher number is current.
+    /// The number of times that the watermark has been written. Of the two copies in the file, the valid one with the
+    /// higher number is current.
     pub(super) sequence: u64,
     /// The raft id of the member that owns the log.
     pub(super) raft_id: u64,
@@ -38,14 +39,15 @@ pub(super) struct DurabilityWatermark {
     pub(super) chain: ChainHash,
 }
 
-/// The file that stores the log's floor, in two alternating slots.
+/// The file that stores the Raft log's durability watermark (the last entry and vote that the log must contain). Writes
+/// alternate between two slots, so that one copy survives a torn write.
 #[derive(Debug)]
 pub(super) struct WatermarkFile {
     file: Box<dyn OverwritableFile>,
 }
 
 impl WatermarkFile {
-    /// Creates the file with a first floor.
+    /// Creates the file with an initial durability watermark.
     pub(super) fn create(
         device: &dyn StorageDevice,
         path: &Path,
@@ -59,8 +61,8 @@ impl WatermarkFile {
 
     /// Opens the file; `None` if it does not exist.
     ///
-    /// Fails with `InvalidData` if neither slot is valid, and with `Unsupported` if a newer release
-    /// wrote a slot: the other slot then holds an older floor, which must not count.
+    /// Fails with `InvalidData` if neither slot is valid. Fails with `Unsupported` if a newer release wrote a slot,
+    /// because the other slot then holds an outdated watermark that must not be used.
     pub(super) fn open(
         device: &dyn StorageDevice,
         path: &Path,
@@ -76,7 +78,7 @@ impl WatermarkFile {
         Ok(Some((Self { file: device.open_slots(path)? }, newest)))
     }
 
-    /// Writes a floor durably, over the older of the two slots.
+    /// Writes a durability watermark to disk and syncs it, overwriting the older of the file's two copies.
     pub(super) fn write(&self, floor: &mut DurabilityWatermark) -> io::Result<()> {
         floor.sequence += 1;
         let at = if floor.sequence.is_multiple_of(2) { 0 } else { SLOT_SIZE as u64 };
@@ -84,15 +86,16 @@ impl WatermarkFile {
     }
 }
 
-/// The raft id of the member whose log is in a directory; `None` if the directory has no floor file.
+/// Returns the Raft ID of the member whose log is in a directory; `None` if the directory has no durability watermark
+/// file (`floor`).
 ///
 /// # Errors
-/// When the disk fails, or no slot of the floor file is valid.
+/// When the disk fails, or the watermark file has no valid copy.
 pub fn owner(device: &dyn StorageDevice, dir: &Path) -> io::Result<Option<RaftId>> {
     Ok(WatermarkFile::open(device, &dir.join("floor"))?.map(|(_, floor)| RaftId(floor.raft_id)))
 }
 
-/// Encodes a slot: `[magic][length: 2][CRC-32: 4][bincode of the floor]`, padded with zeros.
+/// Encodes one slot of the watermark file: `[magic][length: 2][CRC-32: 4][bincode of the watermark]`, padded with zeros.
 fn slot(floor: &DurabilityWatermark) -> io::Result<Vec<u8>> {
     let body = codec::encode_message(floor).map_err(io::Error::other)?;
     let length = u16::try_from(body.len()).map_err(io::Error::other)?;
@@ -105,7 +108,7 @@ fn slot(floor: &DurabilityWatermark) -> io::Result<Vec<u8>> {
     Ok(out)
 }
 
-/// Decodes the floor in a slot; `None` if the slot is empty or damaged.
+/// Decodes the durability watermark in one slot of the file; `None` if the slot is empty or damaged.
 fn parse(slot: &[u8]) -> Option<Result<DurabilityWatermark, CodecError>> {
     let rest = slot.strip_prefix(MAGIC)?;
     let (length, rest) = rest.split_at_checked(2)?;

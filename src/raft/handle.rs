@@ -59,18 +59,19 @@ pub struct Settings {
 pub struct CompactionPolicy {
     /// The number of entries since the last snapshot that causes the next one.
     pub entries: u64,
-    /// The number of entries kept in the log behind a snapshot, for members that lag a little.
+    /// The number of entries that stay in the log although a snapshot covers them, so that slightly lagging members need
+    /// no snapshot.
     pub kept: u64,
-    /// The bytes of entries in the log that cause a snapshot.
+    /// The total size of the log's entries, in bytes, at which a snapshot is taken.
     pub bytes: usize,
 }
 
 impl CompactionPolicy {
-    /// The limits that keep the database under 50 MB, sled's overhead included.
+    /// The default compaction limits, which keep the Raft log's database under 50 MB including sled's overhead.
     pub const DEFAULT: Self = Self { entries: 5_000, kept: 500, bytes: 16 << 20 };
 }
 
-/// The positions that a Raft member has reached in its log.
+/// A Raft member's current term, and the indexes of its last, applied, snapshotted and purged log entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationProgress {
     /// The member's current term.
@@ -88,7 +89,7 @@ pub struct ReplicationProgress {
 /// The status of a Raft member, for health reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberHealth {
-    /// The positions that the member has reached in its log.
+    /// The member's current term and Raft log indexes.
     pub progress: ReplicationProgress,
     /// The bytes of entries in the member's log.
     pub log_bytes: usize,
@@ -96,9 +97,10 @@ pub struct MemberHealth {
     pub free: u64,
     /// The reason why nothing can be written; `None` while there is enough disk space.
     pub space_error: Option<String>,
-    /// Whether the wall clock has jumped by a larger step than cluster time follows.
+    /// Whether this machine's wall clock has jumped so far that the timestamps of log entries (cluster time) ignore the
+    /// jump.
     pub clock_stepped: bool,
-    /// The reasons why the member is not fit to lead; empty if it is fit.
+    /// The reasons why the member is too unhealthy to be the leader; empty if it is healthy.
     pub unfit_reasons: BTreeSet<UnfitReason>,
 }
 
@@ -167,7 +169,7 @@ impl Handle {
         self.member.members.clone()
     }
 
-    /// The positions that this member has reached in its log.
+    /// Returns this member's current term and Raft log indexes.
     #[must_use]
     pub fn progress(&self) -> ReplicationProgress {
         let metrics = self.member.raft.metrics();
@@ -182,8 +184,8 @@ impl Handle {
         }
     }
 
-    /// The directory and the key of the audit log. The audit log outlives this member's Raft log, which restoring a
-    /// backup replaces, and is deleted with it when the node leaves.
+    /// Returns the directory and the encryption key of the audit log. The audit log is kept when a restore replaces this
+    /// member's Raft log, and is deleted together with the Raft log when the node leaves.
     #[must_use]
     pub fn audit_log_location(&self) -> (PathBuf, EncryptionKey) {
         let Settings { dir, key, .. } = &self.member.settings;
@@ -205,17 +207,18 @@ impl Handle {
         }
     }
 
-    /// Records that the leader starts a planning pass.
+    /// Records that the leader's planner starts a run, so that a stalled run can be detected.
     pub fn pass_started(&self) {
         self.member.stalls.pass_started();
     }
 
-    /// Records that the planning pass has finished.
+    /// Records that the run of the leader's planner has finished.
     pub fn pass_finished(&self) {
         self.member.stalls.pass_finished();
     }
 
-    /// Records that the leader's plan was rejected; a long series of rejections makes this member unfit to lead.
+    /// Records that the leader's plan was rejected. After a long series of rejections, this member counts as too
+    /// unhealthy to lead.
     pub fn plan_rejected(&self) {
         self.member.stalls.plan_rejected();
     }
@@ -260,7 +263,7 @@ impl Handle {
         let elected = leadership.wait_for(|now| now.is_self);
         let elected = env.clock.timeout(Duration::from_secs(10), elected).await;
         if !elected.is_ok_and(|elected| elected.is_ok()) {
-            return Err(Error::Stopped("it could not elect itself".to_owned()));
+            return Err(Error::Stopped("the first manager could not elect itself as the leader".to_owned()));
         }
         store.propose(None, first, Duration::from_secs(10)).await?;
         Ok(())

@@ -12,8 +12,8 @@ use super::types::Raft;
 use crate::domain::RaftId;
 use crate::env::Env;
 
-/// Sends heartbeats while this member leads others, and lets openraft's timers run while it does
-/// not lead.
+/// The async task that sends Raft heartbeats while this member is the leader of a group with other members. It also
+/// enables openraft's election timers while this member is not the leader.
 pub(super) struct Heartbeater {
     pub(super) me: RaftId,
     pub(super) raft: Raft,

@@ -40,7 +40,8 @@ impl std::fmt::Debug for InboundRpcHandler {
     }
 }
 
-/// The time of the leader's last message, and the error of the first message in a newer format.
+/// The time of the leader's last message, and the error for the first message whose data format version is too new for
+/// this release.
 #[derive(Debug)]
 pub(super) struct LeaderContact {
     micros: AtomicU64,
@@ -186,7 +187,7 @@ impl InboundRpcHandler {
         })
     }
 
-    /// The index that a linearizable read must have applied.
+    /// Returns the Raft log index that a manager must have applied before it serves a linearizable read.
     ///
     /// # Errors
     /// [`PeerError::Refused`] where this member does not lead or has no quorum.

@@ -25,7 +25,8 @@ use crate::wire::manager::{
 const CHUNK_SIZE: usize = 1 << 20;
 /// The delay between two attempts to connect to the leader.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
-/// How long the pool may take to find out that the address of a closed connection refuses new ones.
+/// How long to wait, after a connection to a member has closed, for the probe that shows whether its address refuses new
+/// connections.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Creates the transport to other members over the pool of gRPC channels.

@@ -1,9 +1,8 @@
 //! Raft's log behind openraft's storage traits, on a [`LogDisk`].
 //!
-//! The newest entries stay in memory, decoded, because the leader reads each of them once per peer;
-//! older entries are read from the disk. An entry leaves the memory only once it is durable, so
-//! reading never waits for writing. `record`, `floor` and `log_writer` define and check the data on
-//! the disk.
+//! The newest entries stay in memory, decoded, because the leader reads each of them once per peer; older entries are
+//! read from the disk. An entry leaves the memory only once it is durable, so reading never waits for writing. The
+//! modules `record`, `floor` (the durability watermark) and `log_writer` define and check the data on the disk.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -42,7 +41,7 @@ pub(super) struct Log {
 
 /// The directory, the encryption key and the owner of a Raft log.
 pub(super) struct LogLocation<'a> {
-    /// The directory of the log's floor file.
+    /// The directory of the log's durability watermark file (`floor`).
     pub(super) dir: &'a Path,
     /// The key that encrypts the log on the disk.
     pub(super) key: &'a [u8; 32],
@@ -74,8 +73,8 @@ struct CachedLog {
 }
 
 impl Log {
-    /// Opens the log on a disk, or creates it, and checks it against its floor. The receiver
-    /// completes when the writer thread has closed the disk.
+    /// Opens the Raft log on a disk, or creates it, and checks that it still contains the last entry and vote that were
+    /// made durable. The returned receiver completes when the writer thread has closed the disk.
     pub(super) fn open(
         env: &Env,
         scope: &Scope,
@@ -109,7 +108,7 @@ impl Log {
             stalls.written(jobs);
         };
         let (writer, ended) = WriterThread::start(scope, "raft-log", QUEUE_CAPACITY, work)
-            .map_err(|error| Error::io("the thread of the raft log", error))?;
+            .map_err(|error| Error::io("the writer thread of the raft log", error))?;
         Ok((Self { shared, writer }, ended))
     }
 

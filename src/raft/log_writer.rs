@@ -1,9 +1,9 @@
 //! The writing side of the log: the jobs of its writer thread, and the checks when the log is
 //! opened.
 //!
-//! Durability depends on the order within a group of jobs: (1) the disk's writes, in the order of the jobs; the floor is
-//! lowered before the log is truncated, and a purge waits for a barrier on the purge point; (2) one barrier; (3) the
-//! floor; (4) the acknowledgements.
+//! Durability depends on the order within a group of jobs: (1) the writes to the disk, in the order of the jobs; the
+//! durability watermark is lowered before the log is truncated, and a purge first syncs its purge point; (2) one sync to
+//! disk (barrier); (3) the durability watermark; (4) the acknowledgements.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -55,9 +55,10 @@ pub(super) struct RecoveredLog {
     /// The encoded sizes of the entries, by index.
     pub(super) sizes: BTreeMap<u64, usize>,
     chain: ChainHash,
-    /// The chain hash at the floor's last entry, if that entry is still in the log.
+    /// The chain hash at the last entry that the durability watermark records, if that entry is still in the log.
     at_floor: Option<ChainHash>,
-    /// The first torn entry above the floor. It and all later entries are not part of the log.
+    /// The first partially written entry after the durability watermark. It was never acknowledged, so it and all later
+    /// entries are not part of the log.
     torn: Option<UnreadableEntry>,
 }
 
@@ -97,7 +98,7 @@ impl LogWriter {
         Self { disk, cipher, floor, file, chain, purged, shared, env: env.clone() }
     }
 
-    /// Writes a group of jobs with one barrier. A disk error ends the process.
+    /// Writes a group of jobs and syncs them to disk once. A disk error ends the process.
     pub(super) fn work(&mut self, group: Vec<WriteJob>) {
         let mut responses = Vec::with_capacity(group.len());
         for job in group {
@@ -227,7 +228,7 @@ impl LogWriter {
     }
 }
 
-/// A log that was opened and checked against its floor.
+/// A Raft log that was opened and verified to contain the last entry and vote that were made durable.
 #[derive(Debug)]
 pub(super) struct OpenedLog {
     pub(super) disk: Arc<dyn LogDisk>,
@@ -241,7 +242,7 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 
-/// Opens a log and checks it against its floor, or creates an empty one.
+/// Opens a Raft log and checks it against its durability watermark, or creates an empty log.
 pub(super) fn open(
     env: &Env,
     disk: Arc<dyn LogDisk>,
@@ -254,21 +255,21 @@ pub(super) fn open(
     let floor = match WatermarkFile::open(device, &floor_path) {
         Ok(floor) => floor,
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            return Err(corrupt(dir, format!("its floor file: {error}")));
+            return Err(corrupt(dir, format!("its durability watermark file (`floor`): {error}")));
         }
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            return Err(newer(dir, format!("its floor file: {error}")));
+            return Err(newer(dir, format!("its durability watermark file (`floor`): {error}")));
         }
-        Err(error) => return Err(Error::io("the floor of the raft log", error)),
+        Err(error) => return Err(Error::io("the durability watermark file (`floor`) of the raft log", error)),
     };
     let Some((file, mut floor)) = floor else {
         let found = read(&*disk, dir)?;
         if found.last.is_some() || found.vote.is_some() {
-            return Err(corrupt(dir, "its floor file is missing".to_owned()));
+            return Err(corrupt(dir, "its durability watermark file (`floor`) is missing".to_owned()));
         }
         let floor = DurabilityWatermark { raft_id, key_check, ..DurabilityWatermark::default() };
         let file = WatermarkFile::create(device, &floor_path, &floor)
-            .map_err(|error| Error::io("the floor of the raft log", error))?;
+            .map_err(|error| Error::io("the durability watermark file (`floor`) of the raft log", error))?;
         return Ok(OpenedLog { disk, cipher, found, floor, file });
     };
     if floor.key_check != key_check {
@@ -283,7 +284,8 @@ pub(super) fn open(
     Ok(OpenedLog { disk, cipher, found, floor, file })
 }
 
-/// Whether a copy of the log in a directory is one that [`open`] would accept. Without a floor every copy is accepted.
+/// Whether a copy of the Raft log in a directory is one that [`open`] would accept. If the directory has no readable
+/// durability watermark, every copy is accepted.
 pub(super) fn is_intact(env: &Env, copy: &dyn LogDisk, dir: &Path) -> bool {
     match WatermarkFile::open(&*env.device, &dir.join("floor")) {
         Ok(Some((_, floor))) => recover(env, copy, dir, &floor).is_ok(),
@@ -313,8 +315,8 @@ fn sync_recovered(
     file.write(floor)
 }
 
-/// Reads the log up to its end, or to damaged entries that were never acknowledged, and checks it
-/// against its floor.
+/// Reads the Raft log up to its end, or up to damaged entries that were never acknowledged, and checks it against its
+/// durability watermark.
 fn recover(
     env: &Env,
     disk: &dyn LogDisk,
@@ -391,7 +393,7 @@ fn verify_chain(
 fn check_against_floor(found: &RecoveredLog, floor: &DurabilityWatermark) -> Result<(), String> {
     let vote = found.vote.as_ref().map(parts);
     if vote < floor.vote {
-        return Err("it has lost a vote".to_owned());
+        return Err("the log has lost a vote that this manager had stored".to_owned());
     }
     let Some(least) = floor.last else { return Ok(()) };
     let last = found.last.map(EntryId::from);

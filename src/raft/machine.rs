@@ -1,4 +1,4 @@
-//! The state machine that openraft drives: it applies entries, publishes views, and writes and
+//! The state machine that openraft drives: it applies log entries, publishes the resulting cluster state, and writes and
 //! installs snapshots.
 //!
 //! The state lives in memory; a restart rebuilds it from the newest snapshot and the log.
@@ -74,12 +74,12 @@ impl StateMachine {
         self.inner.events.subscribe()
     }
 
-    /// Cluster time of the last command applied.
+    /// Returns the timestamp (cluster time) of the last applied command.
     pub(super) fn clock(&self) -> Timestamp {
         self.applied().state.clock
     }
 
-    /// The format that is in force.
+    /// Returns the data format version that the cluster currently uses.
     pub(super) fn format(&self) -> Format {
         self.applied().state.format()
     }
@@ -132,8 +132,8 @@ impl StateMachine {
         Cow::Borrowed(command)
     }
 
-    /// Publishes the view before the events, so that a reader of an event finds the change in the
-    /// view.
+    /// Publishes the new cluster state and then its events. In this order, a subscriber that receives an event always
+    /// finds the change in the state.
     fn publish(&self, view: View, events: Vec<Event>) {
         let index = view.position.index;
         self.inner.views.send_replace(view);

@@ -1,5 +1,5 @@
-//! A state machine without log, disk or peers behind the store's handle. Tests of the parts above
-//! consensus use it; a manager never does.
+//! An in-memory implementation of the replicated store, without a log, a disk or peers. Only tests of the code above Raft
+//! use it; a real manager never does.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -29,8 +29,8 @@ use crate::domain::RaftId;
 use crate::env::ExponentialBackoff;
 use crate::wire::manager::{ProposeReply, ProposeRequest};
 
-/// How long a member may take to write entries. openraft gives an append only the time of a
-/// heartbeat, which a slow disk would always miss; the kernel detects a host that is gone.
+/// How long another member may take to write appended entries. It replaces openraft's timeout of one heartbeat interval,
+/// which a slow disk would always exceed. A host that is gone is detected earlier by the kernel.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// The initial delay between two attempts to reach a member.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
@@ -94,7 +94,8 @@ pub trait PeerTransport: Send + Sync + Debug {
         limit: Duration,
     ) -> Result<Bytes, PeerError>;
 
-    /// A stream for the heartbeats of one client; `None` if heartbeats go through [`Self::append`].
+    /// Returns a long-lived stream for sending heartbeats to one member; `None` if heartbeats go through
+    /// [`Self::append`].
     fn heartbeats(&self, _to: RaftPeer) -> Option<Box<dyn HeartbeatSender>> {
         None
     }
@@ -139,8 +140,8 @@ pub trait PeerTransport: Send + Sync + Debug {
     /// [`PeerError`].
     async fn read_index(&self, to: RaftPeer, limit: Duration) -> Result<u64, PeerError>;
 
-    /// Completes when a member's process has evidently ended: an open connection was closed, *and* a new connection is
-    /// refused. A timeout is no such evidence.
+    /// Completes when a member's process has certainly ended: an open connection was closed, *and* a new connection is
+    /// refused. A timeout alone does not count.
     async fn closed(&self, to: RaftPeer);
 }
 
@@ -300,8 +301,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     }
 }
 
-/// openraft retries at once after a network error, and after a pause if a member is unreachable. A
-/// pause is right for every [`PeerError`].
+/// Converts a [`PeerError`] to openraft's `Unreachable` error, so that openraft pauses before it retries. After a network
+/// error, openraft would retry at once.
 fn rpc_error(error: &PeerError) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&AnyError::new(error)))
 }

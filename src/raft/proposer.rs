@@ -23,18 +23,19 @@ use crate::env::{Env, Failpoint, Instant, ProposalOutcome};
 use crate::state::{Change, Command, Object, Rejection};
 use crate::wire::types;
 
-/// The maximum number of proposals that may wait for the entry before them.
+/// The maximum number of proposals that may be queued while the previous log entry is being replicated.
 pub(super) const QUEUE_CAPACITY: usize = 4_096;
-/// An entry of at least this many bytes takes no further command.
+/// The size in bytes at which no further command is added to a log entry.
 const ENTRY_SOFT_LIMIT: usize = 100 << 10;
 /// The maximum number of commands in one entry.
 const MAX_COMMANDS_PER_ENTRY: usize = 512;
 /// The maximum size of one command, chosen so that a secret or config of 1 MB fits.
 pub(super) const MAX_COMMAND_SIZE: usize = 2 << 20;
-/// The largest step of the wall clock that cluster time follows at once.
+/// The largest jump of the wall clock that the timestamps of log entries (cluster time) follow immediately.
 const MAX_CLOCK_STEP: Duration = Duration::from_secs(1);
-/// How long the wall clock must run steadily after a larger step until cluster time follows it again: a machine that
-/// slept, or whose time synchronisation began late, has the right time.
+/// How long the wall clock must run steadily after a large jump before the timestamps of log entries (cluster time)
+/// follow it again. The jump may be correct, for example if the machine was suspended or its time synchronisation started
+/// late.
 const CLOCK_STABILIZATION_DELAY: Duration = Duration::from_secs(600);
 /// How often a wall clock that has jumped is checked while there are no proposals.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -50,7 +51,7 @@ pub(super) struct Proposal {
     pub(super) size: usize,
     /// The only term in which the command may be proposed; `None` for any term.
     pub(super) term: Option<u64>,
-    /// The earliest time that the entry may have.
+    /// The earliest timestamp that the log entry with this proposal may get.
     pub(super) at: Timestamp,
     /// The sender for the outcome of the command.
     pub(super) reply: oneshot::Sender<Result<Revision, ProposeError>>,
@@ -135,8 +136,8 @@ impl Proposer {
         }
     }
 
-    /// The proposals of the next entry. A proposal that does not fit is held for the entry after
-    /// it.
+    /// Collects the queued proposals for the next log entry. A proposal that does not fit is stored in `held` for the
+    /// entry after it.
     fn gather(&mut self, first: Proposal, held: &mut Option<Proposal>) -> Vec<Proposal> {
         let mut size = first.size;
         let mut is_full = needs_own_entry(&first);
@@ -206,7 +207,7 @@ impl Proposer {
         }
     }
 
-    /// The format in force once the commands are applied.
+    /// Returns the data format version that the cluster uses once these commands are applied.
     fn format(&self, commands: &[Command]) -> Format {
         let changes = commands.iter().flat_map(|command| &command.changes);
         let raised = changes.filter_map(|change| match change {
@@ -229,8 +230,8 @@ impl Proposer {
     }
 }
 
-/// A joining manager's raft id is the index of its entry, so each joining manager needs an entry of
-/// its own.
+/// Whether a proposal needs a log entry of its own. That is the case when a manager joins, because its Raft ID is the
+/// index of that entry.
 fn needs_own_entry(proposal: &Proposal) -> bool {
     proposal.changes.iter().any(|change| matches!(change, Change::JoinManager { .. }))
 }
@@ -260,22 +261,22 @@ fn propose_error(error: &ClientWriteError<TypeConfig>) -> ProposeError {
     }
 }
 
-/// The clock by which one leader timestamps entries. Cluster time never goes back or stands still, and runs ahead of the
-/// time that really passed only if the wall clock has run steadily since it was set ahead.
+/// The clock with which a leader timestamps log entries (cluster time). It never goes back or stands still. It follows a
+/// forward jump of the wall clock only after the wall clock has run steadily for a while.
 #[derive(Debug, Default)]
 pub(super) struct ClusterClock {
     term: u64,
     wall: Timestamp,
     at: Instant,
-    /// The wall clock and the monotonic clock when the last step was found, until cluster time
+    /// The readings of the wall clock and the monotonic clock when the last jump was detected; `None` once cluster time
     /// follows the wall clock again.
     stepped: Option<(Timestamp, Instant)>,
     is_alarmed: bool,
 }
 
 impl ClusterClock {
-    /// The time of the next entry in a term, not before `applied`: the time of the newest applied
-    /// entry, or of a plan.
+    /// Returns the timestamp of the next log entry in a term. It is never earlier than `applied`, which is the time of
+    /// the newest applied entry or of the leader's plan.
     pub(super) fn stamp(&mut self, env: &Env, term: u64, applied: Timestamp) -> Timestamp {
         let (wall, at) = (env.clock.now(), env.clock.instant());
         if self.term != term {

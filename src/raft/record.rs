@@ -6,9 +6,8 @@
 //!   chain       SHA-256(chain before, term, leader, index, encrypted entry)
 //! ```
 //!
-//! The checksum detects a damaged record; the chain detects entries that are missing, changed or
-//! reordered; the encryption keeps the content secret. Only the floor detects that the log's *end*
-//! is missing.
+//! The checksum detects a damaged record; the chain detects entries that are missing, changed or reordered; the
+//! encryption keeps the content secret. Only the durability watermark (`floor`) detects that the log's *end* is missing.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -116,7 +115,7 @@ impl EntryCipher {
         (split_into_records(stamp.index, &raw), chain_of(before, stamp, &ciphertext))
     }
 
-    /// The format of an entry, if it is newer than the formats that this release reads.
+    /// Returns the data format version of a stored entry, if it is newer than this release can read.
     pub(super) fn newer_format(&self, raw: &RawEntry) -> Option<u8> {
         let encoded = self.key.decrypt(&associated_data(raw.stamp), &raw.ciphertext).ok()?;
         codec::newer_format(&encoded)
@@ -209,7 +208,7 @@ impl PartialEntry {
     }
 
     fn incomplete(&self) -> UnreadableEntry {
-        UnreadableEntry::damaged(self.index, "lacks a part")
+        UnreadableEntry::damaged(self.index, "is incomplete: one of its records is missing")
     }
 
     fn parse(self) -> Result<RawEntry, UnreadableEntry> {
@@ -217,7 +216,7 @@ impl PartialEntry {
         let cut_off = || UnreadableEntry::damaged(index, "is truncated");
         match *self.raw.first().ok_or_else(cut_off)? {
             FORMAT => {}
-            0 => return Err(UnreadableEntry::damaged(index, "has no format")),
+            0 => return Err(UnreadableEntry::damaged(index, "has format version 0, which is invalid")),
             newer => return Err(UnreadableEntry { index, flaw: UnreadableReason::Newer(newer) }),
         }
         let (head, ciphertext) = self.raw.split_at_checked(RAW_HEADER_LEN).ok_or_else(cut_off)?;
@@ -251,8 +250,8 @@ fn split_into_records(index: u64, raw: &[u8]) -> Vec<LogRecord> {
         .collect()
 }
 
-/// The checksum covers index and part too, so that a record stored under another key counts as
-/// damaged.
+/// Computes the CRC-32 of a record. It also covers the entry's index and the part number, so that a record stored under
+/// the wrong database key counts as damaged.
 fn checksum(index: u64, part: u16, bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&index.to_le_bytes());

@@ -25,10 +25,11 @@ use crate::wire::types;
 const RETRY_DELAY: Duration = Duration::from_millis(25);
 /// How long a leader may take to confirm its leadership before a reader looks for another leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of reads that may wait for the next round of confirmation.
+/// The maximum number of linearizable reads that may be queued until the leader next confirms its leadership with a
+/// quorum.
 pub(super) const READ_QUEUE_CAPACITY: usize = 4_096;
 
-/// The sender that gives a waiting linearizable read the index that must be applied first.
+/// The channel on which a waiting linearizable read receives the Raft log index that must be applied before it is served.
 pub(super) type ReadWaiter = oneshot::Sender<Result<u64, ReadError>>;
 
 /// This manager's replica of the state, which forwards proposals and reads to the leader.
@@ -220,12 +221,13 @@ impl Replica for LocalReplica {
     }
 }
 
-/// Serves linearizable reads in rounds: all reads that queued before a round began share its index.
+/// Serves linearizable reads in batches: all reads that are queued when a batch starts share one request for the leader's
+/// read index.
 pub(super) struct ReadBatcher {
     pub(super) local: Arc<LocalReplica>,
     pub(super) raft: Raft,
     pub(super) queue: mpsc::Receiver<ReadWaiter>,
-    /// How long a round may look for a leader.
+    /// How long one batch of reads may wait for a leader.
     pub(super) timeout: Duration,
 }
 

@@ -27,11 +27,11 @@ use crate::domain::{Position, Timestamp};
 use crate::env::{Env, Scope};
 use crate::state::{self, Change, Command, State, View};
 
-/// The distance between epochs, about a million terms, so that no group reaches the next epoch by
-/// elections.
+/// The distance between two epochs, in Raft terms. An epoch is the first term of a group that a restore or recovery
+/// creates; the distance is so large that no group reaches the next epoch through elections.
 const EPOCH_STEP: u64 = 1 << 20;
-/// The number of log indexes that are skipped, so that revisions and raft ids of lost entries are
-/// not reused.
+/// The number of Raft log indexes that a restore or recovery skips, so that the revisions and Raft IDs of lost entries
+/// are not reused.
 const INDEX_GAP: u64 = 1 << 16;
 /// The maximum number of entries that are read from the log at once.
 const REPLAY_BATCH_SIZE: u64 = 256;
@@ -46,13 +46,14 @@ pub struct SalvagedState {
     /// The index up to which this member had recorded entries as committed; later entries may or may not exist on other
     /// members.
     pub committed: u64,
-    /// The position of the last entry.
+    /// The Raft log position of the last entry.
     pub last: Position,
     /// The highest term that this member has seen.
     pub term: u64,
 }
 
-/// The epoch of a group that begins at `now`, after a group that had reached `term`.
+/// Returns the epoch of a new Raft group, which is its first term and its first member's Raft ID. The epoch is derived
+/// from the time `now`, and is always greater than `term`, the old group's highest term.
 #[must_use]
 pub fn epoch(now: Timestamp, term: u64) -> u64 {
     let by_clock = (now.0 / 1_000_000_000).saturating_mul(EPOCH_STEP);
@@ -107,8 +108,9 @@ async fn replay(
     Ok(SalvagedState { view, committed: committed.min(last.index), last, term })
 }
 
-/// Creates the directory of a member that begins alone, with a state and changes to that state. The member's raft id must
-/// be an [`epoch`]. Anything in the directory, such as the remains of an interrupted attempt, is removed.
+/// Creates the Raft directory of the only member of a new group, from a cluster state and changes to that state. The
+/// member's Raft ID must be an [`epoch`]. Anything in the directory, such as the remains of an interrupted attempt, is
+/// removed.
 ///
 /// # Errors
 /// When the changes do not fit the state, or the disk fails.

@@ -1,9 +1,9 @@
 //! Checks the free space on the disk before writes are accepted, because sled cannot stop in the
 //! middle of a write.
 //!
-//! Below [`MIN_FREE_BYTES`], or the space that a larger snapshot needs, proposals are refused with a reason. Below
-//! [`RELEASE_BALLAST_BELOW`] the ballast file is removed, so that votes, purges and an operator have space; it is created
-//! again above [`RESTORE_BALLAST_ABOVE`].
+//! Below [`MIN_FREE_BYTES`], or the space that a larger snapshot needs, proposals are refused with a reason. A ballast
+//! file reserves disk space for emergencies. It is removed below [`RELEASE_BALLAST_BELOW`], so that votes, purges and an
+//! operator have space, and is created again above [`RESTORE_BALLAST_ABOVE`].
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,8 +13,8 @@ use std::time::Duration;
 use super::snapshots::RETAINED_SNAPSHOTS;
 use crate::env::{Env, Scope, StorageDevice};
 
-/// The free bytes below which no write is accepted: two entries of the largest size, a snapshot of
-/// an ordinary swarm, and the space in which sled moves segments.
+/// The free disk space, in bytes, below which no write to the Raft log is accepted. It leaves room for two entries of the
+/// maximum size, a snapshot of an ordinary swarm, and sled's own compaction.
 const MIN_FREE_BYTES: u64 = 64 << 20;
 /// The free bytes that are needed in addition to the size of a large snapshot.
 const SNAPSHOT_HEADROOM: u64 = 32 << 20;
@@ -106,7 +106,8 @@ impl DiskSpaceMonitor {
             _ => Ok(()),
         };
         if let Err(error) = changed {
-            tracing::warn!(%error, "the ballast of the raft log could not be changed");
+            tracing::warn!(%error, "cannot create or remove the ballast file that reserves disk space for the raft \
+                 log");
         }
         let space_error = (free < needed).then(|| {
             format!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::fitness::UnfitReason;
 use crate::env::{Clock, Instant};
 
-/// Tracks the duration of one member's log writes, planning passes and rejected plans, to detect stalls.
+/// Tracks how long a Raft member's log writes, planner runs and series of rejected plans last, to detect stalls.
 #[derive(Debug)]
 pub(super) struct StallMonitor {
     clock: Arc<dyn Clock>,
@@ -59,13 +59,13 @@ impl StallMonitor {
         self.state().writing_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// Records that a planning pass starts.
+    /// Records that the leader's planner starts a run.
     pub(super) fn pass_started(&self) {
         let now = self.clock.instant();
         self.state().pass_since = Some(now);
     }
 
-    /// Records that the planning pass has finished.
+    /// Records that the run of the leader's planner has finished.
     pub(super) fn pass_finished(&self) {
         self.state().pass_since = None;
     }
@@ -83,7 +83,7 @@ impl StallMonitor {
         self.state().refused = None;
     }
 
-    /// The duration of the current planning pass or of the series of rejected plans, whichever is longer.
+    /// Returns the duration of the planner's current run or of the current series of rejected plans, whichever is longer.
     pub(super) fn planning(&self) -> Duration {
         let now = self.clock.instant();
         let state = self.state();
@@ -92,7 +92,7 @@ impl StallMonitor {
         pass.max(row)
     }
 
-    /// Records that the wall clock has jumped by a step that cluster time does not follow.
+    /// Records that the wall clock has jumped so far that the timestamps of log entries (cluster time) ignore the jump.
     pub(super) fn set_clock_stepped(&self) {
         self.state().has_stepped = true;
     }
@@ -102,17 +102,17 @@ impl StallMonitor {
         self.state().has_stepped = false;
     }
 
-    /// Whether the wall clock has jumped by a step that cluster time does not follow.
+    /// Whether the wall clock has jumped so far that the timestamps of log entries (cluster time) ignore the jump.
     pub(super) fn has_stepped(&self) -> bool {
         self.state().has_stepped
     }
 
-    /// Stores the reasons why this member is not fit to lead, for health reports.
+    /// Stores the reasons why this member is too unhealthy to be the leader, for health reports.
     pub(super) fn set_unfit_reasons(&self, unfit_reasons: &BTreeSet<UnfitReason>) {
         self.state().unfit_reasons.clone_from(unfit_reasons);
     }
 
-    /// The reasons why this member is not fit to lead; empty if it is fit.
+    /// Returns the reasons why this member is too unhealthy to be the leader; empty if it is healthy.
     pub(super) fn unfit_reasons(&self) -> BTreeSet<UnfitReason> {
         self.state().unfit_reasons.clone()
     }

@@ -28,8 +28,8 @@ use crate::domain::RaftId;
 use crate::env::disk::{LogDisk, OpenError};
 use crate::env::{Env, Scope};
 
-/// Heartbeat intervals per interval of openraft's timers, which openraft checks about five times in
-/// each. Elections are all that its timers still serve, and those are due after more than a second.
+/// The interval of openraft's timers, as a multiple of the heartbeat interval. The timers can be this slow because they
+/// only trigger elections, which are due after more than a second; openraft checks them about five times per interval.
 const HEARTBEATS_PER_TICK: u32 = 2;
 /// How long the start waits for another process to close the log.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -216,8 +216,8 @@ pub(super) async fn open_log(
     }
 }
 
-/// Makes a snapshot and purges the log when its entries take too many bytes; openraft only counts
-/// entries.
+/// Takes a snapshot and purges the Raft log whenever its entries exceed `limit` bytes. openraft's own compaction only
+/// counts entries.
 async fn compact(raft: Raft, log: Log, env: Env, limit: usize) {
     let mut requested_at = 0;
     loop {

@@ -18,8 +18,8 @@ pub struct Leadership {
     pub term: u64,
     /// The leader and its address; `None` while no leader is known.
     pub leader: Option<(RaftId, SocketAddr)>,
-    /// Whether this manager leads *and* has applied the first entry of its own term, so that its
-    /// view is complete.
+    /// Whether this manager is the leader *and* has applied the first entry of its own term, so that its copy of the
+    /// cluster state is complete.
     pub is_self: bool,
 }
 
@@ -57,7 +57,7 @@ pub enum ReadError {
     )]
     NoLeader,
     /// The deadline passed before the read completed.
-    #[error("the deadline passed")]
+    #[error("timed out reading the current cluster state")]
     Timeout,
 }
 
@@ -112,7 +112,7 @@ impl Store {
         self.replica.views().borrow().clone()
     }
 
-    /// Returns a watch channel with the newest view, which is updated after each applied entry.
+    /// Returns a watch channel with the newest cluster state, which is updated after each applied entry.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<View> {
         self.replica.views()
@@ -161,7 +161,8 @@ impl Store {
             .await
     }
 
-    /// A view that contains every entry committed before the call (Raft §6.4).
+    /// Performs a linearizable read: returns a cluster state that includes every entry committed before the call (Raft
+    /// §6.4).
     ///
     /// # Errors
     /// Fails if no quorum responds within the deadline.

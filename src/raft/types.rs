@@ -36,7 +36,8 @@ pub(super) type Snapshot = SnapshotOf<TypeConfig, bytes::Bytes>;
 /// The commands of one log entry: the proposals that queued while the previous entry was replicated.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
-    /// The format in force once the commands are applied; a manager that does not support it refuses the batch.
+    /// The data format version that the cluster uses once the commands are applied. A manager that does not support it
+    /// refuses the batch.
     pub(super) format: Format,
     pub(super) commands: Arc<Vec<Command>>,
 }

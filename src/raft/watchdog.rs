@@ -1,4 +1,5 @@
-//! Acts on the decisions of `fitness`: transfers leadership, and keeps an unfit member from campaigning.
+//! Acts on this Raft member's health (see `fitness`): an unhealthy leader transfers leadership, and an unhealthy member
+//! does not run for election.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +20,7 @@ use crate::env::{Env, Instant, LeadershipChange};
 /// hangs.
 const TRANSFER_START_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Monitors whether this member is fit to lead, and transfers leadership if it is not.
+/// Monitors whether this Raft member is healthy enough to be the leader, and transfers leadership if it is not.
 pub(super) struct Watchdog {
     raft: Raft,
     env: Env,
@@ -49,7 +50,7 @@ impl Watchdog {
         Arc::clone(&self.may_campaign)
     }
 
-    /// Samples this member's health, and transfers leadership if it is unfit.
+    /// Samples this member's health, and transfers leadership if it is an unhealthy leader.
     pub(super) async fn check(
         &mut self,
         metrics: &RaftMetrics<TypeConfig>,

@@ -30,21 +30,24 @@ use crate::domain::cluster::timing::Timing;
 use crate::domain::{NodeId, RaftId};
 use crate::env::{Env, InjectedBug, Instant, LeadershipChange};
 
-/// The maximum interval between two checks while the group is unsettled.
+/// The maximum interval between two checks of the Raft group while it has no established leader or a learner is catching
+/// up.
 const UNSETTLED_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval between two checks of a settled group: other faults show only after seconds (`fitness`), and the leader's
-/// silence has a timeout of its own.
+/// The interval between two checks of the Raft group while it has an established leader and no learners. It can be long
+/// because health faults take seconds to show (`fitness`), and an unresponsive leader is detected by a separate timeout.
 const SETTLED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The margin added to a timeout, so that the next check finds it expired.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(1);
-/// The delay between the campaigns of two members, so that the first can win before the next one tries.
+/// The delay between the election attempts of two members after the leader has died, so that the first can win before the
+/// next one tries.
 const CAMPAIGN_STAGGER_DELAY: Duration = Duration::from_millis(150);
 /// The delay between two campaigns of one member.
 const CAMPAIGN_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The maximum number of campaigns after one leader failure; then openraft's election timeout takes over.
 const MAX_CAMPAIGNS: usize = 4;
 
-/// The Raft group as the leader sees it. Followers have the same data, except for lag and unresponsive voters.
+/// The members of the Raft group. Only the leader has the learners' lag and the unresponsive voters; all other data is
+/// the same on followers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftGroup {
     /// The raft id of this manager.
@@ -301,10 +304,9 @@ impl FastFailover {
     }
 }
 
-/// Whether only a change of roles, or silence, can alter the published values: a leader is known,
-/// has applied an entry of its own term if it is this member, and no learner has to catch up.
-/// openraft publishes the metrics after the roles, so a difference between the two means that they
-/// are about to change.
+/// Whether the Raft group is stable, so that only a role change or an unresponsive member can change the published leader
+/// and members. That requires a known leader, which must be ready if it is this member, and no learners. openraft
+/// publishes the metrics after the roles, so a difference between the two means that they are about to change.
 fn is_settled(
     roles: &ServerMetrics,
     metrics: &Metrics,

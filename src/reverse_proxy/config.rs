@@ -1,4 +1,4 @@
-//! Derives the reverse proxy's configuration from a node's assignments. Pure.
+//! Derives the reverse proxy's configuration from a node's assignments. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +29,8 @@ pub(super) struct ProxyConfig {
 type LabelsAndPorts = (crate::domain::Labels, Vec<u16>);
 
 impl ProxyConfig {
-    /// Returns the configuration for a newer assignment set, without the tasks that are unhealthy (`false`) in `local`.
+    /// Returns the configuration for a newer assignment set. `local` holds the health of this node's tasks; tasks that
+    /// are unhealthy (`false`) there are left out.
     pub(super) fn next(
         &self,
         set: &AssignmentSet,
@@ -71,8 +72,8 @@ impl ProxyConfig {
         next
     }
 
-    /// Returns the custom error pages that routes and settings refer to. For a name without its stack prefix, all
-    /// candidates are included.
+    /// Returns the custom error pages that routes and settings refer to, by config name. If a page is named without its
+    /// stack prefix, every config that the name could mean is included.
     fn pages(&self, set: &AssignmentSet) -> BTreeMap<String, String> {
         let of_routes =
             self.routes.routes.iter().filter_map(|it| Some((&*it.service, it.page.as_deref()?)));
@@ -110,8 +111,8 @@ impl ProxyConfig {
         !self.routes.routes.is_empty()
     }
 
-    /// Returns the commands that take a proxy from the configuration `before` to this one. Tasks come before the routes
-    /// that refer to them.
+    /// Returns the commands that change the proxy's configuration from `before` to this one. The commands that set tasks
+    /// come before the routes that refer to those tasks.
     pub(super) fn commands_since(&self, before: &Self) -> Vec<ProxyCommand> {
         let mut commands = Vec::new();
         for (service, tasks) in &self.tasks {

@@ -95,7 +95,7 @@ pub struct Settings {
 pub struct Sources {
     /// The node's assignments from the managers.
     pub assignments: watch::Receiver<Arc<AssignmentSet>>,
-    /// The health of local tasks, which is available on this node before it reaches the managers.
+    /// The health of this node's tasks. The proxy uses it directly, without waiting for the managers to receive it.
     pub local: watch::Receiver<Arc<BTreeMap<TaskId, bool>>>,
     /// Whether nftables already redirects ports 80 and 443 to these listeners.
     pub is_open: watch::Receiver<bool>,
@@ -109,8 +109,8 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// The position of the latest assignments that are fully applied: no task that they removed still has requests in
-    /// flight. `None` while there are no routes.
+    /// Returns the Raft log position of the latest assignments that the proxy has fully applied, which means that no task
+    /// that they removed still has requests in flight. The value is `None` while there are no routes.
     #[must_use]
     pub fn applied_position(&self) -> watch::Receiver<Option<Position>> {
         self.applied_position.clone()

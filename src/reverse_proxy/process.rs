@@ -28,7 +28,7 @@ use crate::env::{Env, ExponentialBackoff};
 /// The backoff between restarts of a failing proxy process.
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(30));
-/// The user and the group `nobody`.
+/// The user ID and group ID of `nobody`, as which the proxy process runs if the daemon is root.
 const NOBODY: u32 = 65_534;
 /// The name of the proxy's PID file.
 const PID_FILE: &str = "front.pid";
@@ -49,11 +49,12 @@ struct ProxyProcess {
     commands: OwnedWriteHalf,
     reports: Lines<BufReader<OwnedReadHalf>>,
     sent_config: ProxyConfig,
-    /// The positions of the assignments that were sent but are not yet acknowledged, by their number in
-    /// [`ProxyCommand::Reach`].
+    /// The Raft log positions of the assignments that were sent to the proxy but are not yet acknowledged, keyed by the
+    /// sequence number in [`ProxyCommand::Reach`].
     pending_barriers: BTreeMap<u64, Position>,
     reached: Option<Position>,
-    /// The tasks with requests in flight, each with the position of the assignments that removed it from load balancing.
+    /// The tasks with requests in flight, each with the Raft log position of the assignments that removed it from load
+    /// balancing.
     busy: BTreeMap<String, Option<Position>>,
     next: u64,
 }
@@ -245,7 +246,8 @@ impl ProxyProcess {
         self.commands.write_all(&line).await
     }
 
-    /// Sends the configuration changes, followed by a barrier for their position.
+    /// Sends the configuration changes to the proxy process, followed by a request to acknowledge them. `at` is the Raft
+    /// log position of the assignments that they come from.
     async fn send_config(&mut self, config: &ProxyConfig, at: Position) -> io::Result<()> {
         for command in config.commands_since(&self.sent_config) {
             self.send(&command).await?;
@@ -282,8 +284,8 @@ impl ProxyProcess {
         }
     }
 
-    /// Returns the position up to which the proxy has applied the assignments. It stays before any assignments that
-    /// removed a task that still has requests in flight.
+    /// Returns the Raft log position up to which the proxy has applied the assignments. While a removed task still has
+    /// requests in flight, the result stays below the position of the assignments that removed the task.
     fn applied_position(&self) -> Option<Position> {
         let reached = self.reached.unwrap_or_default();
         let held = self.busy.values().flatten().min();

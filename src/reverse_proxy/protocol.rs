@@ -31,7 +31,8 @@ pub(super) enum ProxyCommand {
     Settings(ProxySettings),
     /// The initial configuration is complete: the proxy replies with [`ProxyReport::Ready`] and starts serving.
     Begin,
-    /// A barrier: the proxy replies with [`ProxyReport::Reached`] and this number once all earlier commands are applied.
+    /// Requests an acknowledgement: the proxy replies with [`ProxyReport::Reached`] and this sequence number once it has
+    /// applied all earlier commands.
     Reach(u64),
 }
 
@@ -67,7 +68,7 @@ pub(super) struct ProxySettings {
     pub proxy_protocol: Vec<String>,
     /// Whether each request is reported ([`ProxyReport::Access`]).
     pub access_log: bool,
-    /// The config with the error page for routes that have none of their own; empty for the built-in pages.
+    /// The name of the config that holds the error page for routes without their own; empty to use the built-in pages.
     pub page: String,
 }
 
@@ -76,8 +77,8 @@ pub(super) struct ProxySettings {
 pub(super) enum ProxyReport {
     /// The proxy is serving requests.
     Ready,
-    /// All commands before the [`ProxyCommand::Reach`] with this number are applied. Any [`Self::Busy`] that they caused
-    /// was sent first.
+    /// The proxy has applied all commands before the [`ProxyCommand::Reach`] with this sequence number. Any
+    /// [`Self::Busy`] report that those commands caused was sent before this one.
     Reached(u64),
     /// The request metrics since the last report. Sent once per second while there is traffic.
     Usage(Vec<RouteUsage>),
@@ -101,7 +102,7 @@ pub(super) struct RouteUsage {
     pub statuses: [u64; 5],
     /// A histogram of the time to the response head: up to 1, 4, 16, 64, 256, 1024, 4096 ms, and longer.
     pub times: [u64; 8],
-    /// The sum of these times in microseconds.
+    /// The sum of the times to the response head of all counted requests, in microseconds.
     pub total_us: u64,
     /// The body bytes received from clients and sent to clients.
     pub bytes: (u64, u64),

@@ -59,7 +59,7 @@ use crate::reverse_proxy::protocol::ProxyReport;
 
 /// How long requests in flight may take during a graceful shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a draining worker checks for remaining requests, and how often idle backend connections are closed.
+/// How often a worker thread that is shutting down checks whether requests are still in flight.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of reports that are queued for the agent.

@@ -47,13 +47,13 @@ const STREAM_WINDOW: u32 = 1024 * 1024;
 /// malicious node could fill over all its connections ([`ConnectionLimits::per_node`]).
 const CONNECTION_WINDOW: u32 = 8 * STREAM_WINDOW;
 
-/// Concurrent calls over one connection of a manager.
+/// The maximum number of concurrent gRPC calls on one connection from a manager.
 const MAX_MANAGER_STREAMS: u32 = 1024;
-/// Concurrent calls over one connection of an agent: its session, and one per task output that is
-/// read.
+/// The maximum number of concurrent gRPC calls on one connection from an agent. An agent needs one for its session, and
+/// one for each task whose logs are being read.
 const MAX_AGENT_STREAMS: u32 = 320;
-/// Concurrent calls over a connection without a certificate, which only asks for one. Each call can
-/// hold a request's size in memory.
+/// The maximum number of concurrent gRPC calls on a connection without a certificate, which is only used to request one.
+/// The limit is low because each call can hold a whole request in memory.
 const MAX_ANONYMOUS_STREAMS: u32 = 4;
 
 /// The limits on peers' connections, during and after the TLS handshake.
@@ -225,7 +225,8 @@ impl ServerQueues {
     }
 }
 
-/// The limits and checks between a TCP connection and the services.
+/// Performs the TLS handshake of new connections to the management port, enforces the connection limits, and passes the
+/// connections to the gRPC servers.
 struct ConnectionLimiter {
     server_config: ServerConfig,
     scope: Scope,
@@ -286,7 +287,8 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Takes a slot for a connection, according to its certificate.
+    /// Counts a connection against the limit for cluster members or, if it has no certificate, against the limit for
+    /// anonymous peers.
     fn slot_for(&self, tls: TlsStream<TcpStream>, addr: SocketAddr) -> Option<Connection> {
         let first = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let Some(der) = first else {
@@ -391,13 +393,15 @@ impl ConnectionLimiter {
     }
 }
 
-/// The slot of a connection, held while the connection lives.
+/// A connection's entry in the connection limit for anonymous peers or for cluster members. It is held while the
+/// connection is open.
 enum HeldConnectionSlot {
     Anonymous { _slot: ConnectionSlot<IpAddr> },
     Member { _slot: ConnectionSlot<NodeIdentity> },
 }
 
-/// A connection after its handshake; reads and writes fail once its slot is lost.
+/// An inbound connection after its TLS handshake. Reads and writes fail once the connection is evicted, for example by a
+/// connection limit.
 pub(super) struct Connection {
     tls: TlsStream<TcpStream>,
     peer_identity: PeerIdentity,

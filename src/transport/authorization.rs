@@ -16,7 +16,8 @@ use tower::{Layer, Service};
 use crate::env::{Clock, Instant};
 use crate::identity::{CallerRequirement, NodeIdentity, SharedIdentity, permitted};
 
-/// The peer of a connection; an extension of every request.
+/// The address and, if it presented a certificate, the node identity of a connection's peer. It is attached to every
+/// request as an extension.
 #[derive(Clone, Debug)]
 pub struct PeerIdentity {
     /// The peer's network address.
@@ -35,7 +36,8 @@ pub struct CertifiedPeer {
     pub expires: Instant,
 }
 
-/// The node that sent a request. Calls that require a member always have one.
+/// Returns the identity of the node that sent a request. It is always present for calls that only cluster members may
+/// make.
 ///
 /// # Errors
 /// `Unauthenticated` when the connection has no certificate.
@@ -179,7 +181,7 @@ where
                         path,
                         ?peer_identity,
                         reason = status.message(),
-                        "call refused"
+                        "refused an unauthorized gRPC call"
                     );
                     Ok(status.into_http())
                 }

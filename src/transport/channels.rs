@@ -46,7 +46,7 @@ pub enum ConnectionState {
     },
 }
 
-/// The pool of channels. Clones share the same pool.
+/// The pool of gRPC channels to managers. Clones share the same pool.
 #[derive(Clone)]
 pub struct Channels {
     pool: Arc<Pool>,
@@ -69,7 +69,7 @@ pub struct AddressOverride {
 }
 
 impl AddressOverride {
-    /// The address that the cluster's state has.
+    /// Returns the manager's address as recorded in the cluster state.
     #[must_use]
     pub const fn known(&self) -> SocketAddr {
         self.known

@@ -30,13 +30,14 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The interval of TCP keep-alive probes on an idle connection, in seconds: the shortest that Linux
 /// has.
 const KEEP_ALIVE_SECONDS: u32 = 1;
-/// How many times the address of a closed connection is probed for a refusal, and the delay before the second probe,
-/// which doubles each time: a dying process may close its connections before its port.
+/// How many times a manager's port is probed after its connection closed, to find out whether it now refuses connections.
+/// Several probes are needed because a dying process may close its connections before its port. The delay between probes
+/// doubles each time.
 const PROBES: u32 = 5;
 const PROBE_INITIAL_DELAY: Duration = Duration::from_millis(10);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
-/// The largest TCP segment between nodes: with its headers, it fits the 1,280 bytes that every path
-/// of IPv6 and all usual tunnels carry.
+/// The maximum TCP segment size between nodes. With its headers, a segment fits into the 1,280 bytes that every IPv6 path
+/// and all common tunnels can carry.
 const MAX_SEGMENT_SIZE: u32 = 1_220;
 
 /// Opens connections to one manager address and tracks their state. Only the newest connection counts.
@@ -146,8 +147,8 @@ impl Dialer {
     }
 }
 
-/// Opens a TCP connection to another node. Both sides send small segments: a path that silently drops large ones would
-/// let heartbeats pass, and nothing else.
+/// Opens a TCP connection to another node with a small maximum segment size. Otherwise, a network path that silently
+/// drops large packets would let heartbeats pass but nothing else.
 pub(super) async fn connect_tcp(addr: SocketAddr) -> io::Result<TcpStream> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     setsockopt(&socket, sockopt::TcpMaxSeg, &MAX_SEGMENT_SIZE)?;

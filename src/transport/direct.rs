@@ -223,7 +223,7 @@ where
 {
     let length = usize::try_from(from.read_u32().await?).map_err(io::Error::other)?;
     if length > MAX_MESSAGE {
-        return Err(io::Error::other("a frame is too long"));
+        return Err(io::Error::other("a tunnel frame exceeds the maximum message size"));
     }
     let frame = if length < POOLED_FRAME_MIN_BYTES {
         let mut frame = BytesMut::zeroed(length);

@@ -191,7 +191,7 @@ pub async fn enroll(
 }
 
 enum EnrollFailure {
-    /// Every manager would answer the same, so the join fails at once.
+    /// An error that every manager would return, so the join fails at once.
     Final(EnrollError),
     /// A manager answered that it is busy.
     Busy(String),
@@ -199,7 +199,7 @@ enum EnrollFailure {
     NoHandshake(String),
     /// No manager answers at the address.
     Unreachable(String),
-    /// The manager's clock differs from this machine's; another manager's may not.
+    /// The manager's clock differs from this machine's. Joining through another manager may still work.
     ClockSkew(EnrollError),
 }
 
@@ -275,8 +275,8 @@ impl EnrollAttempt<'_> {
             .map_err(|error| EnrollFailure::Unreachable(super::root_cause(&error)))
     }
 
-    /// Checks the manager's reply, as the manager may be broken. The token proves the manager's
-    /// root; for further roots the node relies on the manager.
+    /// Validates the certificate in a manager's response, since the manager may be faulty. The join token authenticates
+    /// the manager's root CA; any further root CAs in the response are trusted because that manager sent them.
     fn accepted(
         &self,
         addr: SocketAddr,

@@ -24,8 +24,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_millis(3_500);
 /// How many messages may wait in each direction.
 const QUEUE_CAPACITY: usize = 64;
 
-/// The link that runs sessions as calls of `Dispatcher.Session`, and log output as calls of
-/// `Logs.Publish`.
+/// An agent's gRPC connection to the managers. It runs sessions as calls of `Dispatcher.Session`, and sends task logs as
+/// calls of `Logs.Publish`.
 #[derive(Clone, Debug)]
 pub struct GrpcLink {
     channels: Channels,
@@ -150,7 +150,7 @@ impl ManagerLink for GrpcLink {
         self.channels.ensure_connected(addr, TrafficClass::Bulk).await?;
         self.scope.spawn("log output", async move {
             if let Err(status) = client.publish(ReceiverStream::new(messages)).await {
-                tracing::debug!(%addr, reason = status.message(), "log output ended");
+                tracing::debug!(%addr, reason = status.message(), "the stream of task logs to a manager ended");
             }
         });
         Ok(sender)

@@ -38,12 +38,12 @@ type ConnectionDriver = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The response of an external HTTP server, with a streaming body.
 pub struct HttpResponse {
-    /// The status.
+    /// The HTTP status code.
     pub status: StatusCode,
-    /// The headers.
+    /// The response headers.
     pub headers: http::HeaderMap,
     body: Incoming,
-    /// `None` once the connection has ended.
+    /// The future that drives the connection; `None` once the connection has ended.
     connection: Option<ConnectionDriver>,
 }
 

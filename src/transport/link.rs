@@ -14,10 +14,10 @@ use crate::wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
 /// or with the first error in `incoming`; the agent then opens another session, to any manager.
 #[derive(Debug)]
 pub struct AgentSessionStreams {
-    /// The messages to the manager, `Hello` first. Bounded.
+    /// The bounded queue of messages to the manager. The first message must be `Hello`.
     pub outgoing: mpsc::Sender<AgentMessage>,
-    /// The messages from the manager. An error is the last item. Bounded: a slow reader slows the
-    /// manager's sends.
+    /// The bounded queue of messages from the manager, so a slow reader slows down the manager's sends. An error is
+    /// always the last item.
     pub incoming: mpsc::Receiver<Result<ManagerMessage, LinkError>>,
 }
 
@@ -50,7 +50,7 @@ pub trait ManagerLink: Send + Sync + Debug {
     }
 }
 
-/// Why a session could not be opened, or has ended.
+/// The reason why an agent's session with a manager could not be opened, or has ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// The connection failed. Another manager may be reachable.

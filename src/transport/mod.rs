@@ -56,8 +56,7 @@ pub use webhook::post_json;
 /// The default port of managers.
 pub const DEFAULT_PORT: u16 = 2377;
 
-/// The largest message in either direction, in bytes; must be set on every generated client and
-/// server.
+/// The maximum size of a gRPC message in either direction, in bytes. It must be set on every generated client and server.
 pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
 
 /// The innermost cause of an error: the system's or the peer's message, without the layers around

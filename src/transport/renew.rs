@@ -28,7 +28,7 @@ const BACK_OFF: ExponentialBackoff =
 #[derive(Clone, Copy, Debug)]
 pub struct RenewalRequest;
 
-/// Why a renewal failed.
+/// The reason why the renewal of this node's certificate failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RenewError {
     /// No manager issued a certificate.
@@ -39,7 +39,7 @@ pub enum RenewError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The node has no manager address.
-    #[error("no manager is known that could renew the certificate")]
+    #[error("cannot renew this node's certificate: the node has no manager address")]
     NoManager,
 }
 
@@ -72,7 +72,7 @@ impl CertificateRenewal {
         }
     }
 
-    /// A random time between 50 % and 80 % of the certificate's validity.
+    /// Returns when the certificate is due for renewal: a random time between 50 % and 80 % of its validity period.
     fn due(&self) -> Timestamp {
         let current = self.identity.current();
         let life = current.certificate.not_after.since(current.certificate.not_before);
@@ -90,8 +90,8 @@ impl CertificateRenewal {
         }
     }
 
-    /// Tries to renew until that succeeds. The managers decide about the role; if it changes
-    /// meanwhile, another request follows.
+    /// Retries the certificate renewal until it succeeds. The managers decide which role the new certificate has; if the
+    /// role changes meanwhile, another renewal request follows.
     async fn renew_with_retries(&self, scope: &Scope) {
         let (mut back_off, mut failures) = (BACK_OFF, LogThrottle::default());
         loop {
@@ -174,7 +174,7 @@ impl CertificateRenewal {
         match scope.blocking(move || dir.save(&credentials)).await {
             Some(outcome) => outcome?,
             None => {
-                return Err(IdentityError::Key("the task that saves it failed".to_owned()).into());
+                return Err(IdentityError::Key("the background task that saves the new certificate failed".to_owned()).into());
             }
         }
         self.identity.replace(identity);

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures::task::AtomicWaker;
 
-/// How often a task is polled before it yields.
+/// How many times in a row an async task that wakes itself is polled before it yields.
 const MAX_POLLS_BEFORE_YIELD: usize = 2;
 
 /// Spawns tasks on the current tokio runtime, and polls a task again at once if it wakes itself.
@@ -30,12 +30,13 @@ where
     }
 }
 
-/// The flag of a task that is being polled: its wake-ups need not wake a thread.
+/// The state flag that is set while the async task is being polled. Wake-ups during that time need not wake a thread.
 const POLLED: u8 = 1;
-/// The flag of a task that was woken.
+/// The state flag that is set when the async task was woken.
 const WOKEN: u8 = 2;
 
-/// The waker of the inner task.
+/// The waker of the wrapped async task. It records wake-ups during a poll, and passes all other wake-ups on to the
+/// runtime.
 #[derive(Debug, Default)]
 struct RepollWaker {
     outer: AtomicWaker,

@@ -28,8 +28,8 @@ use tonic::{Code, Response, Status, Streaming};
 
 use crate::env::{Clock, Instant};
 
-/// How long a stream is served. The authorization at its start may be outdated by then: the certificate may have expired,
-/// or the manager been demoted.
+/// How long the server keeps a request stream open. The limit forces a new authorization, because the client's
+/// certificate may have expired or its manager may have been demoted since the stream was opened.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(60);
 /// How long unary calls are used for a node that lacks the stream, before the stream is tried again: the node may have
 /// been upgraded.
@@ -130,8 +130,8 @@ impl<W: StreamOrUnaryCalls> RequestStream<W> {
 }
 
 impl<W: StreamOrUnaryCalls> OpenStream<W> {
-    /// Returns `None` if the stream has ended or broken; opening the next stream will show the
-    /// reason.
+    /// Sends a request on the open stream and returns the response. Returns `None` if the stream has ended or broken;
+    /// opening the next stream will show the reason.
     async fn send(&mut self, request: W::Request) -> Option<W::Reply> {
         self.requests.send(request).await.ok()?;
         self.responses.message().await.ok()?

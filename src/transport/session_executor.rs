@@ -10,7 +10,7 @@ use std::io;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// The threads for all connections of workers and of peers without a certificate.
+/// A separate Tokio runtime that serves all connections of workers and of peers without a certificate.
 #[derive(Debug)]
 pub(super) struct SessionExecutor(Option<Runtime>);
 

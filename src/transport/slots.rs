@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio_util::sync::CancellationToken;
 
-/// A bounded set of slots.
+/// A limit on the number of open connections, in total and per key (such as an IP address). Each connection holds one
+/// slot.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots<K: Ord + Copy> {
     taken: Arc<Mutex<ConnectionSlotTable<K>>>,
@@ -23,7 +24,7 @@ struct ConnectionSlotTable<K: Ord + Copy> {
     keys: BTreeMap<K, BTreeSet<u64>>,
 }
 
-/// A slot, which is freed on drop.
+/// One connection's slot in a connection limit. The slot is freed when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot<K: Ord + Copy> {
     taken: Arc<Mutex<ConnectionSlotTable<K>>>,
@@ -32,8 +33,8 @@ pub(crate) struct ConnectionSlot<K: Ord + Copy> {
 }
 
 impl<K: Ord + Copy> ConnectionSlots<K> {
-    /// At most `total` slots, and at most `per_key` for one key; cancelling `parent` cancels all of
-    /// them.
+    /// Creates a limit of `total` connections, and of `per_key` connections for one key. Cancelling `parent` cancels all
+    /// connections.
     pub(crate) fn new(total: usize, per_key: usize, parent: &CancellationToken) -> Self {
         let taken = ConnectionSlotTable { next: 0, tokens: BTreeMap::new(), keys: BTreeMap::new() };
         let taken = Arc::new(Mutex::new(taken));
@@ -78,7 +79,7 @@ impl<K: Ord + Copy> ConnectionSlots<K> {
 }
 
 impl<K: Ord + Copy> ConnectionSlot<K> {
-    /// The token that is cancelled when the slot is lost.
+    /// Returns the token that is cancelled when the connection is evicted or its slot is dropped.
     pub(crate) const fn token(&self) -> &CancellationToken {
         &self.token
     }

@@ -14,7 +14,8 @@ use tonic::Status;
 
 use crate::wire::node::LineFrame;
 
-/// The number of messages that are queued in each direction. They may be large, and flow control adds its own window.
+/// The number of messages that are queued in each direction of a tunnel. It is small because messages may be large, and
+/// HTTP/2 flow control buffers more.
 pub const TUNNEL_QUEUE_CAPACITY: usize = 4;
 /// The maximum number of bytes of a byte stream in one message.
 const MAX_CHUNK_BYTES: usize = 64 << 10;
@@ -113,7 +114,7 @@ impl TunnelReceiver {
             Some(Ok(frame)) if frame.end => Ok(None),
             Some(Ok(frame)) => Ok(Some(frame.data)),
             Some(Err(status)) => Err(TunnelError::Broken(status.message().to_owned())),
-            None => Err(TunnelError::Broken("the other side stopped".to_owned())),
+            None => Err(TunnelError::Broken("the other side closed the tunnel unexpectedly".to_owned())),
         }
     }
 }

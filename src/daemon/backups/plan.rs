@@ -1,5 +1,5 @@
-//! The plan of scheduled backups: when one is due, its file name, and which old files to remove.
-//! Pure.
+//! The logic of scheduled backups: when one is due, its file name, and which old files to remove. This module does no
+//! I/O.
 //!
 //! Time is divided into slots of the schedule's interval, shifted by an offset per manager, so that the managers' backups
 //! are staggered. A backup is due if the last one was made in a slot other than the current one. So a restart causes no
@@ -18,16 +18,17 @@ const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(30);
 const MIN_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
-/// The next step of the backup async task.
+/// The next action of the backup scheduler: write a backup now, or wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackupStep {
     /// A backup is due now.
     Now,
-    /// Check again after this duration; the next backup is due at this time.
+    /// No backup is due. The scheduler checks again after the `Duration`; the `Timestamp` is when the next backup is due.
     Wait(Duration, Timestamp),
 }
 
-/// The slots in which one manager writes its backups.
+/// The recurring time intervals in each of which one manager writes one backup. Each manager's intervals have their own
+/// offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BackupTimeSlots {
     every: u64,
@@ -35,7 +36,8 @@ pub(super) struct BackupTimeSlots {
 }
 
 impl BackupTimeSlots {
-    /// The slots of one manager: their length is `every`, and the node's id decides their offset.
+    /// Creates the backup intervals of one manager. Their length is `every`, and their offset is derived from the node
+    /// ID.
     pub(super) fn new(every: Duration, node: NodeId) -> Self {
         let every = u64::try_from(every.as_nanos()).unwrap_or(u64::MAX).max(1);
         let mut number = [0; 8];
@@ -48,7 +50,7 @@ impl BackupTimeSlots {
         (at.0.saturating_add(self.every) - self.offset) / self.every
     }
 
-    /// The next step, given the time of the last backup.
+    /// Returns whether to write a backup now or how long to wait, given the time of the last backup.
     pub(super) fn next(self, now: Timestamp, last: Option<Timestamp>) -> BackupStep {
         let slot = self.slot_of(now);
         if last.is_none_or(|last| self.slot_of(last) != slot) {
@@ -58,7 +60,7 @@ impl BackupTimeSlots {
         BackupStep::Wait(end.since(now).clamp(Duration::from_millis(1), CLOCK_POLL_INTERVAL), end)
     }
 
-    /// The wait after a number of consecutive failures.
+    /// Returns the delay before the next backup attempt, after a number of consecutive failures.
     pub(super) fn retry_delay(self, failures: u32) -> Duration {
         let wait = MIN_BACKOFF * 2_u32.saturating_pow(failures.saturating_sub(1).min(16));
         wait.min(MAX_BACKOFF).min(Duration::from_nanos(self.every)).max(Duration::from_secs(1))
@@ -107,7 +109,8 @@ pub(super) fn verified(files: Vec<PathBuf>) -> Vec<PathBuf> {
     files.into_iter().filter(|path| path.to_string_lossy().ends_with(SUFFIX)).collect()
 }
 
-/// The backups beyond the number to keep: the oldest by name, never the one just made.
+/// Returns the backups to delete so that only `keep` remain. These are the oldest by name, and never the new backup
+/// `made`.
 pub(super) fn expired(verified: &[PathBuf], keep: usize, made: &Path) -> Vec<PathBuf> {
     let others = verified.iter().filter(|path| *path != made);
     let count = verified.len().saturating_sub(keep.max(1));

@@ -55,7 +55,7 @@ pub(super) struct AcmeClient {
     pub(super) root: Option<&'static str>,
     /// The recursive DNS resolvers to use; `None` for those of the host.
     pub(super) resolvers: Option<Vec<SocketAddr>>,
-    /// Returns the revision up to which all responsive nodes have applied their assignments.
+    /// Returns the cluster state revision up to which all responsive nodes have applied their assignments.
     pub(super) applied_revision: Arc<dyn Fn() -> Revision + Send + Sync>,
 }
 
@@ -198,7 +198,8 @@ impl AcmeClient {
         Ok(site.until)
     }
 
-    /// Checks that a new certificate is usable. Otherwise, storing it would trigger another order at once.
+    /// Checks that a new certificate covers all requested names and is not already due for renewal. Storing a certificate
+    /// that fails this check would trigger another order at once.
     fn validate_certificate(&self, site: &SiteCertificate, names: &[String]) -> Result<(), String> {
         if let Some(name) = names.iter().find(|name| !site.covers(name)) {
             return Err(format!("the certificate from the CA does not cover {name}"));
@@ -261,7 +262,8 @@ impl AcmeClient {
         let view = self.store.view();
         let secret = view.secrets_named(eab_secret);
         let flag = "(swarm update --acme-eab-secret)";
-        let secret = secret.ok_or_else(|| format!("there is no secret {eab_secret} {flag}"))?;
+        let secret = secret.ok_or_else(|| format!("there is no secret {eab_secret} with the key for ACME external account binding \
+             {flag}"))?;
         let key = parse_eab_key(secret.data.expose());
         let key = key.map_err(|reason| format!("secret {eab_secret}: {reason}"))?;
         Ok(Some(ExternalAccountKey::new(eab_kid.clone(), &key)))

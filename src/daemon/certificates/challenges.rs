@@ -48,7 +48,8 @@ impl AcmeClient {
         Ok(dns_error)
     }
 
-    /// Publishes the DNS-01 records. Returns the names that this covers, and the reason why it failed for any others.
+    /// Publishes the DNS-01 records and asks the CA to validate them. Returns the names for which this succeeded and, if
+    /// it failed for any name, the reason.
     async fn solve_dns01(
         &self,
         order: &mut Order,
@@ -149,7 +150,8 @@ impl AcmeClient {
         request_validation(order, ChallengeType::Http01, |name| !done.contains(name)).await
     }
 
-    /// Stores which records are about to be written, so that any later leader can remove them.
+    /// Stores the DNS challenge records in the order's secret before they are written to DNS, so that any later leader
+    /// can remove them.
     async fn store_pending_records(
         &self,
         order_secret: SecretId,

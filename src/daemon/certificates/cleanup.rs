@@ -13,7 +13,8 @@ use crate::raft::ProposeError;
 
 /// The interval between attempts to remove leftover records.
 const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
-/// How long removal is retried. Leftover records are harmless, and the zone may have a new owner by then.
+/// How long the removal of leftover DNS challenge records is retried. It is then given up, because the records are
+/// harmless and the zone may have a new owner.
 const LEFTOVER_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Formats a record as it is stored in a secret's label.
@@ -85,7 +86,8 @@ impl AcmeClient {
         Ok(())
     }
 
-    /// Removes the listed records. The error contains those that remain, and the reason.
+    /// Removes the listed DNS challenge records. The error contains the records that could not be removed, and the
+    /// reason.
     async fn remove_records(&self, stored_records: &str) -> Result<(), (String, String)> {
         let writer = self.writer().await.map_err(|reason| (stored_records.to_owned(), reason))?;
         let (mut left, mut why) = (Vec::new(), None);

@@ -53,7 +53,8 @@ impl DnsRecordWriter {
         let secret = match view.secrets_named(name) {
             _ if name.is_empty() => None,
             None => {
-                return Err(format!("there is no secret {name} (swarm update --acme-dns-secret)"));
+                return Err(format!("there is no secret {name} with the DNS provider's credentials (swarm \
+                     update --acme-dns-secret)"));
             }
             found => found,
         };
@@ -75,8 +76,8 @@ impl DnsRecordWriter {
         Ok(Self { env: env.clone(), client, provider })
     }
 
-    /// Whether the provider may support only one record per name at a time, like programs that overwrite the previous
-    /// one.
+    /// Whether the DNS provider may support only one TXT record per name at a time. This is assumed of external programs,
+    /// which may overwrite the previous record.
     pub(super) const fn is_one_record_per_name(&self) -> bool {
         matches!(self.provider, DnsProvider::Program(..))
     }
@@ -144,7 +145,8 @@ impl DnsRecordWriter {
     }
 }
 
-/// Calls a program as lego's provider `exec` does: `present NAME. VALUE`, later `cleanup NAME. VALUE`.
+/// Runs the DNS provider program with the arguments that the `exec` provider of the ACME client lego uses: `present NAME.
+/// VALUE` to add a record, and `cleanup NAME. VALUE` to remove it.
 async fn run(
     program: &str,
     variables: &[(String, String)],

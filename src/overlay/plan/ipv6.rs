@@ -1,5 +1,5 @@
-//! The additional steps for dual-stack networks. Proxy ARP covers a whole network, but proxy NDP needs one entry per
-//! address. Pure.
+//! Plans the additional operations for dual-stack networks. Proxy ARP covers a whole network, but proxy NDP needs one
+//! entry per address. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
@@ -57,8 +57,8 @@ pub(super) fn plan(
     }
 }
 
-/// Returns the removals and the additions between two states of a service. The removals of all services must be applied
-/// first.
+/// Returns the proxy NDP entries to remove and to add between two states of a service. The removals of all services must
+/// be applied before any additions.
 pub(super) fn plan_incremental(
     before: Option<&LocalService>,
     next: Option<&LocalService>,

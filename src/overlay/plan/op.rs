@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use super::wireguard::TunnelRule;
 use super::{ForwardingTarget, LINK_GROUP, Mac, ReturnRoute, RoutingRule};
 
-/// One change of the kernel's network. Interfaces are given by name, so that a change does not
-/// depend on earlier ones.
+/// One change to the kernel's network configuration. Interfaces are identified by name rather than index, so that a
+/// change can be planned before its interface exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::overlay) enum LinkOp {
     /// Remove an interface.
@@ -15,10 +15,10 @@ pub(in crate::overlay) enum LinkOp {
     SetMac { name: String, mac: Mac },
     /// Set the MTU of an interface.
     SetMtu { name: String, mtu: u32 },
-    /// Create a tunnel of the overlay's group, down and without a bridge, so that it learns nothing
-    /// before learning is off.
+    /// Create a VXLAN interface in the overlay's interface group. It is created down and without a bridge, so that it
+    /// learns no MAC addresses before learning is disabled.
     AddVxlan { name: String, vni: u32, local: IpAddr, port: u16, mtu: u32 },
-    /// Put a tunnel into the overlay's group.
+    /// Put a tunnel interface into the overlay's interface group.
     SetGroup { name: String },
     /// Make an interface a port of a bridge.
     Enslave { name: String, bridge: String },
@@ -44,7 +44,7 @@ pub(in crate::overlay) enum LinkOp {
     DeleteRule { rule: RoutingRule },
     /// Add a routing rule that selects one of the overlay's tables.
     AddRule { rule: RoutingRule },
-    /// Add the default route of a table, back into a network.
+    /// Add a routing table's default route, which sends replies back into an overlay network.
     AddReturnRoute { route: ReturnRoute },
     /// Remove the default route of a table.
     DeleteReturnRoute { route: ReturnRoute },
@@ -65,7 +65,7 @@ pub(in crate::overlay) fn describe(op: &LinkOp) -> String {
         LinkOp::AddVxlan { name, vni, local, .. } => {
             format!("create VXLAN {name} with VNI {vni} from {local}")
         }
-        LinkOp::SetGroup { name } => format!("put {name} into the group {LINK_GROUP}"),
+        LinkOp::SetGroup { name } => format!("put {name} into the interface group {LINK_GROUP}"),
         LinkOp::Enslave { name, bridge } => format!("make {name} a port of {bridge}"),
         LinkOp::DisableFlooding { name } => format!("disable flooding on {name}"),
         LinkOp::Up { name } => format!("bring {name} up"),

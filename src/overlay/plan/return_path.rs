@@ -1,4 +1,4 @@
-//! Plans the return path of replies to clients that came through another node. Pure.
+//! Plans the routes and routing rules for replies to clients that came through another node. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use super::{FIRST_ROUTING_TABLE, KernelState, LinkOp};
 pub(in crate::overlay) struct RoutingRule {
     /// The number of the routing table.
     pub(in crate::overlay) table: u32,
-    /// The mark: the network's first address as a number. The marks of packets are gateway
-    /// addresses.
+    /// The firewall mark to match, which is the network's base address as a number. A reply is marked with the gateway
+    /// address of the node that the client came through.
     pub(in crate::overlay) mark: u32,
     /// The bits of the mark that are compared: the network's prefix.
     pub(in crate::overlay) mask: u32,
@@ -19,7 +19,8 @@ pub(in crate::overlay) struct RoutingRule {
     pub(in crate::overlay) is_ipv6: bool,
 }
 
-/// The default route of a routing table, back into a network.
+/// The default route of a routing table, which sends replies into an overlay network towards the node that the client
+/// came through.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::overlay) struct ReturnRoute {
     /// The number of the routing table.

@@ -1,4 +1,5 @@
-//! Plans the WireGuard tunnel that carries encrypted networks, and all networks of nodes behind NAT. Pure.
+//! Plans the WireGuard tunnel that carries encrypted networks, and all networks of nodes behind NAT. This module does no
+//! I/O.
 //!
 //! ```text
 //!   ov<VNI> ─ vx<VNI> ─ UDP to the inner VXLAN port ─ routing rule ─▶ swarm-wg ══ WireGuard ══ the other nodes
@@ -23,7 +24,8 @@ use crate::domain::{AssignmentSet, NodeId};
 pub(in crate::overlay) const WIREGUARD_INTERFACE: &str = "swarm-wg";
 /// The offset of the WireGuard port from the VXLAN port.
 const WIREGUARD_PORT_OFFSET: u16 = 1;
-/// The offset of the VXLAN port that is used inside the tunnel. Offset 2 is skipped, because RoCE uses that port.
+/// The offset of the VXLAN port inside the WireGuard tunnel from the cluster's normal VXLAN port. Offset 2 is skipped,
+/// because RoCE (RDMA over Converged Ethernet) uses that port.
 const INNER_VXLAN_PORT_OFFSET: u16 = 3;
 /// The offset of the port on which relays receive the packets of nodes behind NAT.
 const RELAY_PORT_OFFSET: u16 = 4;

@@ -97,7 +97,7 @@ impl AddressFilter {
         filter
     }
 
-    /// Returns the filter that treats every packet as if it were addressed to the given port.
+    /// Returns a filter that gives every packet, whatever its port, the verdict that this filter gives for `port`.
     pub(super) fn for_port(&self, port: RulePort) -> Self {
         let mut filter = Self::new(self.field, self.rest.for_port(port));
         self.spans.iter().for_each(|(span, it)| filter.add(*span, it.for_port(port)));

@@ -1,4 +1,5 @@
-//! Compiles the network policy into nftables sets and verdict maps, using the verdicts of [`decide`]. Pure.
+//! Compiles the network policy into nftables sets and verdict maps, using the verdicts of [`decide`]. This module does no
+//! I/O.
 //!
 //! ```text
 //!   task ─▶ chain `judge`: the destination service's rules, or the caller's egress rules ─▶ other filters
@@ -31,7 +32,8 @@ use crate::domain::node::assignment::OverlayPeer;
 use crate::domain::service::Protocol;
 use crate::domain::{AssignmentSet, NetworkId, ServiceId};
 
-/// The fixed part of the policy. The chains `judge` and `guard` get their rules from fragments.
+/// The nftables sets, maps and chains of the network policy that never change. The rules of the chains `judge` and
+/// `guard` are added separately, as ruleset fragments.
 ///
 /// `own_host` is a separate chain, because a base chain would accept packets that return from one of its verdicts. A TCP
 /// reset is let through, so that the server sees the connection end. A caller of a virtual IP is rejected with ICMP: a
@@ -77,7 +79,8 @@ pub(super) const FIXED: &str = "	set machines { type ipv4_addr; }
 	}
 ";
 
-/// The rules of `judge`, while any service has rules.
+/// The rules of the nftables chain `judge`, which enforces the network policy for IPv4. They are loaded only while at
+/// least one service has policy rules.
 const POLICY_CHAIN_RULES: &str = "ct direction reply return
 ct state related return
 iifname @bridges ip saddr @here ip daddr vmap @called
@@ -86,7 +89,9 @@ iifname @bridges ip saddr @here ip daddr @machines meta l4proto . th dport vmap 
 iifname @bridges oifname != @bridges ip saddr vmap @leaving
 ";
 
-/// The rules of `judge6`, while any service has rules. No rule names an IPv6 address, and no task reaches hosts by these.
+/// The rules of the nftables chain `judge6`, which enforces the network policy for IPv6. They are loaded only while at
+/// least one service has policy rules. They have no case for hosts, because policy rules cannot name IPv6 addresses and
+/// tasks cannot reach hosts over IPv6.
 const POLICY_CHAIN_RULES6: &str = "ct direction reply return
 ct state related return
 iifname @bridges ip6 saddr @here6 ip6 daddr vmap @called6
@@ -94,7 +99,8 @@ iifname != @bridges ip6 saddr != @hosts6 ip6 daddr vmap @visited6
 iifname @bridges oifname != @bridges ip6 saddr vmap @leaving6
 ";
 
-/// The inputs of the network policy, apart from the services: local tasks, node addresses and guarded destinations.
+/// The inputs of the network policy, apart from the services: this node's tasks, the addresses of all nodes, and the
+/// destinations that are blocked by default.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PolicyContext {
     /// The addresses of this node's tasks, with the names of their services.
@@ -194,8 +200,9 @@ impl PolicyContext {
         })
     }
 
-    /// Builds the IPv6 egress filter, which does not cover the known addresses of hosts. Since hosts change their IPv6
-    /// addresses, traffic must be allowed both to hosts and to the outside.
+    /// Builds a service's IPv6 egress filter for destinations other than the known addresses of nodes. An unknown IPv6
+    /// address may still belong to a node, since those addresses change, so traffic passes only if the policy allows it
+    /// both to hosts and to external destinations.
     fn egress_filter_ipv6(&self, rules: &[NetworkRule], name: &str) -> AddressFilter {
         let (from, unknown) = (ConnectionPeer::Service(name), Ipv4Addr::UNSPECIFIED);
         let ends = [ConnectionPeer::Host(unknown), ConnectionPeer::Outside(unknown)];
@@ -205,7 +212,8 @@ impl PolicyContext {
         AddressFilter::new("ip6 daddr", PortPolicy::new(permits, ports))
     }
 
-    /// Builds the rules for traffic from a service's tasks to their own host, which is blocked without rules.
+    /// Builds the nftables rules for traffic from a service's tasks to the host that they run on. That traffic is blocked
+    /// unless a policy rule allows it.
     fn own_host_rules(&self, rules: &[NetworkRule], name: &str) -> Option<String> {
         let ends = (ConnectionPeer::Service(name), ConnectionPeer::Host(self.own?));
         let verdict = |port| match decide(rules, ends, port, &self.guarded) {
@@ -306,7 +314,8 @@ impl PolicyContext {
         fragment
     }
 
-    /// Builds the fragment for all services that have no rules about hosts and the outside.
+    /// Builds the default egress rules, which apply to all services that have no policy rules for traffic to hosts or
+    /// external destinations.
     fn default_egress_fragment(&self) -> RulesetFragment {
         let mut fragment = RulesetFragment::default();
         fragment.chain("guard".to_owned(), self.egress_filter(&[], "").text());
@@ -384,13 +393,13 @@ pub struct RejectedFlow {
     pub port: Option<RulePort>,
 }
 
-/// Reads a key of the set `refused`.
+/// Parses an element of the nftables set `refused`, which records the IPv4 flows that the network policy rejected.
 pub(super) fn refused(key: &[u8]) -> Option<RejectedFlow> {
     let addr = |at: usize| key.get(at..)?.first_chunk::<4>().copied().map(IpAddr::from);
     refused_at((addr(0)?, addr(4)?), key.get(8..)?)
 }
 
-/// Reads a key of the set `refused6`.
+/// Parses an element of the nftables set `refused6`, which records the IPv6 flows that the network policy rejected.
 pub(super) fn refused_by_ipv6(key: &[u8], nets: &[DualSubnet]) -> Option<RejectedFlow> {
     let addr = |at: usize| {
         let addr = Ipv6Addr::from(*key.get(at..)?.first_chunk::<16>()?);
@@ -400,7 +409,7 @@ pub(super) fn refused_by_ipv6(key: &[u8], nets: &[DualSubnet]) -> Option<Rejecte
     refused_at((addr(0)?, addr(16)?), key.get(32..)?)
 }
 
-/// Reads the protocol and the port of a key.
+/// Builds a rejected flow from its addresses and the rest of its nftables set key, which holds the protocol and the port.
 fn refused_at((from, to): (IpAddr, IpAddr), key: &[u8]) -> Option<RejectedFlow> {
     let protocol = match key.first()? {
         6 => Some(Protocol::Tcp),

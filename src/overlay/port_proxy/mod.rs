@@ -33,7 +33,7 @@ const SOCKET: &str = "port-proxy.sock";
 
 /// A published port.
 pub(super) type ProxiedPort = (Protocol, u16);
-/// The ports on which the process listens, by published port.
+/// The ports on which the IPv6 port proxy process listens, by published port.
 pub(super) type ProxyPorts = BTreeMap<ProxiedPort, u16>;
 
 /// The daemon's handle to the port proxy process.
@@ -47,8 +47,8 @@ pub(super) struct PortProxy {
 /// The configuration that the daemon sends to the port proxy process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct PortProxyCommand {
-    /// Identifies the daemon's executable. A process that was started by another executable drains its clients and makes
-    /// way for a new one.
+    /// Identifies the daemon's executable. A port proxy process that was started from a different executable finishes
+    /// serving its clients and exits, and a new one replaces it.
     program: String,
     ports: BTreeSet<ProxiedPort>,
 }
@@ -116,7 +116,7 @@ impl PortProxy {
         serde_json::from_str(&response).map_err(|_| response)
     }
 
-    /// Whether the process has exited although it is needed. Cheap.
+    /// Whether the port proxy process has exited although it is still needed. This check is cheap.
     pub(super) fn has_exited(&self) -> bool {
         let process = self.process.load(Ordering::Relaxed);
         process != 0 && !Path::new("/proc").join(process.to_string()).exists()

@@ -24,7 +24,7 @@ use crate::overlay::child::{control_socket, receive_command, send_reply};
 const MAX_CLIENTS: usize = 16_384;
 /// The maximum number of connections that wait to be accepted.
 const BACKLOG: i32 = 4096;
-/// How often a process without ports checks whether its last client has left.
+/// How often a port proxy process that has no more published ports checks whether its last client has disconnected.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state that all listeners of the process share.
@@ -113,7 +113,8 @@ impl SharedState {
         is_free(&self.streams) && is_free(&self.datagrams)
     }
 
-    /// Opens and closes ports. On an error, those that were opened stay.
+    /// Opens and closes listeners to match the published ports in the command. On an error, the listeners that were
+    /// already opened stay open.
     fn apply_command(
         self: &Arc<Self>,
         listeners: &mut BTreeMap<ProxiedPort, PortListener>,

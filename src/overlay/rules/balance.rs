@@ -1,4 +1,4 @@
-//! The nftables rules that load-balance a service's connections across its tasks. Pure.
+//! The nftables rules that load-balance a service's connections across its tasks. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -17,10 +17,10 @@ const HASH_BUCKETS: u32 = 256;
 /// client.
 pub(super) const SEED: u32 = 0x7377;
 
-/// The prefix of the counters' names.
+/// The name prefix of the nftables counters that count each service's connections.
 const COUNTER_PREFIX: &str = "opened_";
 
-/// A service on a network, as the rules need it.
+/// The data about a service on one network that its nftables load balancing rules are generated from.
 #[derive(Clone, Debug)]
 pub(in crate::overlay) struct BalancedService {
     pub(in crate::overlay) vni: u32,
@@ -140,7 +140,7 @@ pub(in crate::overlay) fn by_ipv6(chain: &str) -> String {
     format!("ipv6_{chain}")
 }
 
-/// The service whose connections a counter counts.
+/// Parses the service ID from the name of an nftables connection counter.
 pub(in crate::overlay) fn counted(counter: &str) -> Option<ServiceId> {
     counter.strip_prefix(COUNTER_PREFIX)?.split_once('_')?.1.parse().ok()
 }

@@ -1,5 +1,5 @@
-//! The rules that every node has: isolation between networks, and the path of clients to published
-//! ports. Pure.
+//! The nftables rules that every node has: isolation between networks, and the forwarding of clients to published ports.
+//! This module does no I/O.
 //!
 //! ```text
 //!   client ─▶ node M: published port ─ dnat ─▶ tunnel ─▶ node N ─▶ task: sees the client's own address
@@ -21,13 +21,14 @@ use super::dual_stack::{self, ARRIVAL, BRIDGE_SETS, GUARD};
 use super::{ChainRules, RulesetFragment, ipv6};
 use crate::domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
-/// The mark of packets that arrived through a tunnel. No gateway has this number as its address.
+/// The firewall mark of packets that arrived through a VXLAN tunnel. Other marks are gateway addresses, and no gateway
+/// has this number as its address.
 const FROM_TUNNEL_MARK: &str = "0x73770001";
-/// The mark of packets with a translated destination: where bridged packets pass iptables
-/// (`br_netfilter`), the bridge switches them.
+/// The firewall mark of packets that had destination NAT applied. The overlay's bridge rules accept these packets,
+/// because the bridge switches them instead of the host routing them when `br_netfilter` is loaded.
 const DNAT_MARK: &str = "0x73770002";
 
-/// The fixed part of the tables.
+/// Returns the part of the overlay's nftables tables that does not depend on networks, services or tasks.
 pub(in crate::overlay) fn fixed(dns_port: u16) -> String {
     format!(
         "table inet swarm {{\n{SETS}{POLICY}{}{}{}{}}}\ntable bridge swarm {{\n{}}}\n",

@@ -1,4 +1,4 @@
-//! Small transactions as messages to the kernel; pure.
+//! Encodes small nftables transactions as netlink messages to the kernel. This module does no I/O.
 //!
 //! The program `nft` reads all chains and sets before each transaction, which costs a node with 1,000 services 20 ms of
 //! processor time. So the parts that change all the time are encoded here instead: the load balancing rules, and the
@@ -12,21 +12,22 @@ use super::{ChainRules, RulesetSteps, TABLE};
 use crate::domain::network::endpoint::BalanceAlgorithm;
 use crate::domain::service::Protocol;
 
-/// The length below which a batch fits the kernel's buffers, and all its attributes their lengths.
+/// The size limit of a netlink batch. A smaller batch fits into the kernel's buffers, and the length of each attribute
+/// fits into its 16-bit field.
 const MAX_BATCH_BYTES: usize = 1 << 16;
 
-/// The types of the first and the last message, and the subsystem that a batch is for.
+/// The netlink message types that begin and end a batch, and the ID of the nftables subsystem.
 const BEGIN: u16 = 0x10;
 const END: u16 = 0x11;
 const SUBSYSTEM: u8 = 10;
-/// The types of the other messages.
+/// The netlink message types that change nftables chains, rules, sets and set elements.
 const ADD_CHAIN: u16 = 10 << 8 | 3;
 const ADD_RULE: u16 = 10 << 8 | 6;
 const DELETE_RULES: u16 = 10 << 8 | 8;
 const ADD_SET: u16 = 10 << 8 | 9;
 const ADD_ELEMENTS: u16 = 10 << 8 | 12;
 const DELETE_ELEMENTS: u16 = 10 << 8 | 14;
-/// The flags of messages.
+/// The flags in the header of a netlink message.
 const REQUEST: u16 = 0x1;
 const ACK: u16 = 0x4;
 const CREATE: u16 = 0x400;
@@ -37,9 +38,10 @@ const IPV4: u8 = 2;
 const IPV6: u8 = 10;
 const NESTED: u16 = 0x8000;
 
-/// `NFT_SET_MAP`, `NFT_SET_CONSTANT` and `NFT_SET_ANONYMOUS`.
+/// The nftables flags of a rule's anonymous map: `NFT_SET_MAP`, `NFT_SET_CONSTANT` and `NFT_SET_ANONYMOUS`.
 const MAP_FLAGS: u32 = 0x8 | 0x2 | 0x1;
-/// The types of keys and values, for `nft list` only: a number; an address; an address and a port.
+/// The nftables data types of map keys and values: integer, IPv4 address, IPv6 address and port. Only `nft list` uses
+/// them, for display.
 const INTEGER: u32 = 4;
 const ADDRESS: u32 = 7;
 const ADDRESS6: u32 = 8;
@@ -47,15 +49,16 @@ const PORT: u32 = 13;
 /// The keys of the `meta` expression for a packet's address family and transport protocol.
 const FAMILY: u32 = 15;
 const TRANSPORT: u32 = 16;
-/// The registers of a rule: two of 16 bytes, and the words that follow an address in the first one.
+/// The nftables registers that a rule uses: the first two 16-byte registers, and the 4-byte registers that follow an IPv4
+/// or an IPv6 address stored in the first one.
 const FIRST: u32 = 1;
 const SECOND: u32 = 2;
 const AFTER_IPV4: u32 = 9;
 const AFTER_IPV6: u32 = 12;
 
 impl RulesetSteps<'_> {
-    /// The steps as a batch of messages, of which the kernel takes all or none and acknowledges the
-    /// last; `None` if only `nft` can make the steps.
+    /// Encodes the transaction as a netlink batch. The kernel applies all of its messages or none, and acknowledges the
+    /// last one. Returns `None` if the transaction can only be applied with the `nft` program.
     pub(in crate::overlay) fn batch(&self) -> Option<Vec<u8>> {
         let Self { removed, written, added, dropped, counters: (new, old) } = self;
         if self.is_empty() || !(dropped.is_empty() && new.is_empty() && old.is_empty()) {
@@ -84,7 +87,8 @@ struct RuleMap<'n> {
     id: u32,
 }
 
-/// The messages between the first and the last: type and flags, attributes.
+/// The netlink messages of one nftables batch, without the begin and end messages. Each entry holds a message's type and
+/// flags, and its attributes.
 #[derive(Default)]
 struct RulesetBatch(Vec<((u16, u16), Vec<u8>)>);
 
@@ -171,7 +175,8 @@ impl RulesetBatch {
     }
 }
 
-/// The expressions of a rule, as `nft` makes them of [`BalanceRule::text`].
+/// Returns the netlink expressions of a load balancing rule, the same that `nft` would compile from
+/// [`LoadBalancingRule::text`].
 fn expressions(rule: &BalanceRule, map: RuleMap<'_>) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     if let Some(protocol) = rule.protocol {

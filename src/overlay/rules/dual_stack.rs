@@ -1,6 +1,6 @@
 //! The IPv6 counterparts of the rules in `base`, for dual-stack networks. Over IPv6, tasks can reach each other, their
 //! services and the outside, and can ping their gateway; they reach hosts only over IPv4. External clients of published
-//! ports are forwarded as with IPv4; clients on the host itself go through the port proxy. Pure.
+//! ports are forwarded as with IPv4; clients on the host itself go through the port proxy. This module does no I/O.
 
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, Ipv6Addr};

@@ -1,5 +1,5 @@
 //! The rules for IPv6 clients of published ports: nftables redirects them to the reverse proxy or the port proxy, which
-//! listen on this host. Pure.
+//! listen on this host. This module does no I/O.
 
 use super::super::desired::ServiceKey;
 use super::super::port_proxy::ProxiedPort;
@@ -7,7 +7,8 @@ use super::super::published::{PortDestination, PublishedPorts};
 use super::balance::by_ipv6;
 use super::{ChainRules, RulesetFragment};
 
-/// The mark of these connections, by which `ip6tables` accepts them: `INPUT` sees other ports than the published ones.
+/// The connection mark of IPv6 clients of published ports. `ip6tables` accepts them by this mark, because its `INPUT`
+/// chain sees the redirected port rather than the published one.
 pub(in crate::overlay) const IPV6_CLIENT_MARK: &str = "0x73770003";
 
 /// The fixed part of the table `inet swarm`. `proxies` holds the listening ports, which must not be reached directly.

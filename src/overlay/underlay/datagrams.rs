@@ -20,7 +20,7 @@ const SOCKET_BUFFER_BYTES: usize = 8 << 20;
 /// Opens a UDP socket for high throughput.
 pub(super) fn open(at: SocketAddr) -> io::Result<UdpSocket> {
     let socket = std::net::UdpSocket::bind(at)
-        .map_err(|error| io::Error::other(format!("UDP {at}: {error}")))?;
+        .map_err(|error| io::Error::other(format!("cannot bind the UDP socket {at}: {error}")))?;
     socket.set_nonblocking(true)?;
     // Without privileges, the buffers are capped by the host's limits.
     if setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BUFFER_BYTES).is_err() {
@@ -34,7 +34,8 @@ pub(super) fn open(at: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket)
 }
 
-/// Receives one datagram, or several of one size from one node: their bytes, the size of each, and the sender.
+/// Receives one datagram, or several equally sized datagrams from one sender. Returns the total number of bytes, the size
+/// of each datagram, and the sender's address.
 pub(super) fn receive(
     socket: &UdpSocket,
     buffer: &mut [u8],
@@ -59,7 +60,7 @@ pub(super) fn receive(
     Ok((got.bytes, size.unwrap_or(got.bytes), from))
 }
 
-/// Packets to one node, all of one size but for the last, which may be shorter.
+/// A batch of UDP packets for one node. All packets have the same size, except that the last one may be shorter.
 #[derive(Default)]
 pub(super) struct PacketBatch {
     to: Option<SocketAddr>,
@@ -68,7 +69,8 @@ pub(super) struct PacketBatch {
 }
 
 impl PacketBatch {
-    /// Adds a packet, after sending the others if it cannot go with them.
+    /// Adds a packet to the batch. If its destination or size does not fit the batch, or the batch is full, the batch is
+    /// sent first.
     pub(super) async fn push(&mut self, socket: &UdpSocket, to: SocketAddr, packet: &[u8]) {
         if !self.can_append(to, packet.len()) {
             self.send(socket).await;

@@ -35,10 +35,12 @@ use crate::env::{Env, Scope};
 pub(super) const PACKET_BUFFER_BYTES: usize = 65_536 + 256;
 /// How often WireGuard's timers are updated.
 const TIMER_INTERVAL: Duration = Duration::from_millis(250);
-/// One thread encrypts, one decrypts, one does the rest.
+/// The number of threads of the userspace WireGuard process: one encrypts, one decrypts, and one handles commands and
+/// timers.
 const THREADS: usize = 3;
 
-/// A removed interface signals an error instead of becoming readable.
+/// The readiness events to wait for on the TUN interface. Errors are included, because a removed interface signals an
+/// error instead of becoming readable.
 const READ: Interest = Interest::READABLE.add(Interest::ERROR);
 
 /// The TUN interface, the UDP socket and the peers of the userspace tunnel.
@@ -111,7 +113,7 @@ impl TunnelDevice {
     fn open(at: SocketAddr) -> io::Result<Self> {
         let interface = TunSocket::new(WIREGUARD_INTERFACE).and_then(TunSocket::set_non_blocking);
         let interface = interface.map_err(|error| {
-            io::Error::other(format!("interface {WIREGUARD_INTERFACE}: {error}"))
+            io::Error::other(format!("cannot open the TUN interface {WIREGUARD_INTERFACE}: {error}"))
         })?;
         Ok(Self {
             env: Env::system(),
@@ -146,7 +148,7 @@ impl TunnelDevice {
         peers.peer_stats()
     }
 
-    /// Encrypts what the interface sends.
+    /// Reads packets from the TUN interface, encrypts them and sends them to their peers.
     async fn encrypt_loop(&self) -> io::Result<()> {
         let (mut packet, mut ciphertext) =
             (vec![0; PACKET_BUFFER_BYTES], vec![0; PACKET_BUFFER_BYTES]);
@@ -177,7 +179,7 @@ impl TunnelDevice {
         }
     }
 
-    /// Decrypts what the other nodes send.
+    /// Receives datagrams from other nodes, decrypts them and writes the packets to the TUN interface.
     async fn decrypt_loop(&self) {
         let (mut received, mut plaintext) =
             (vec![0; PACKET_BUFFER_BYTES], vec![0; PACKET_BUFFER_BYTES]);

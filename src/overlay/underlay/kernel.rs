@@ -26,7 +26,7 @@ use crate::domain::network::nat::{KEEPALIVE_SECONDS, PeerStats};
 use crate::domain::network::tunnel::TunnelKey;
 
 const EOPNOTSUPP: i32 = 95;
-/// How many nodes fit into one message.
+/// The maximum number of WireGuard peers in one netlink message.
 const PEERS_PER_MESSAGE: usize = 200;
 
 /// Creates the interface. Returns whether the kernel supports WireGuard.

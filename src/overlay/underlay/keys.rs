@@ -10,11 +10,11 @@ use crate::domain::Timestamp;
 use crate::domain::network::tunnel::TunnelKey;
 use crate::env::{Env, files};
 
-/// How long the managers must have announced a key before it is used. A node that is disconnected meanwhile receives it
-/// with its next session.
+/// How long the managers must have announced this node's next WireGuard key before the node uses it. A node that is
+/// disconnected during that time receives the key when it reconnects.
 const KEY_ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(10);
-/// How far the clock may go back. Peers accept a handshake only if its timestamp is the newest for that key, so a node
-/// whose clock went back needs a new key.
+/// How far the wall clock may go back before this node generates a new WireGuard key. Peers accept a handshake only if
+/// its timestamp is the newest for that key, so they would reject the old key.
 const MAX_CLOCK_ROLLBACK_NANOS: u64 = 1_000_000_000;
 
 /// The private WireGuard key of a node.

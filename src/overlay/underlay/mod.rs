@@ -66,11 +66,12 @@ pub(super) struct Underlay {
     is_key_old: AtomicBool,
     /// Whether the tunnel's status has changed since it was last queried.
     has_changed: AtomicBool,
-    /// Held while the tunnel is changed, hence tokio's lock.
+    /// The applied state of the tunnel. It is a Tokio mutex because it is held across awaits while the tunnel is changed.
     applied: tokio::sync::Mutex<AppliedPlan>,
 }
 
-/// The plan that is applied to the tunnel, and the state of the endpoint search for each peer.
+/// The WireGuard tunnel configuration that is currently applied, this node's keys, and the state of the search for a
+/// working endpoint of each peer.
 #[derive(Debug)]
 struct AppliedPlan {
     keys: TunnelKeys,
@@ -294,7 +295,8 @@ impl Underlay {
         Ok((WireGuardBackend::Kernel, kernel::reconcile(command)?))
     }
 
-    /// Whether a working tunnel has disappeared. A tunnel that cannot be opened is retried less often.
+    /// Whether the WireGuard interface has disappeared although the tunnel was working. This is false for a tunnel that
+    /// could not be opened, so that it is retried less often.
     pub(super) fn has_disappeared(&self) -> bool {
         self.status().problem.is_empty() && !interface_exists()
     }
@@ -314,7 +316,7 @@ fn interface_exists() -> bool {
     if_nametoindex(WIREGUARD_INTERFACE).is_ok()
 }
 
-/// The error of a step that failed.
+/// Builds the error for a failed operation on the tunnel. `act` describes the operation.
 fn failed(act: &str, reason: &dyn std::fmt::Display) -> Error {
     Error::Kernel { act: act.to_owned(), reason: reason.to_string() }
 }

@@ -26,7 +26,7 @@ pub(super) struct TunnelPeers {
     own: Option<OwnKey>,
     by_key: BTreeMap<TunnelKey, Arc<TunnelPeer>>,
     by_number: BTreeMap<u32, Arc<TunnelPeer>>,
-    /// A node that is rotating its key has two entries for a while.
+    /// The peers by tunnel address. A node that is rotating its key has two entries for a while.
     by_addr: BTreeMap<IpAddr, Vec<Arc<TunnelPeer>>>,
     /// The sessions with this node's previous key, and the time until which they are valid.
     former: Option<(Duration, Vec<Arc<TunnelPeer>>)>,
@@ -82,8 +82,8 @@ impl OwnKey {
         Tunn::new(self.secret.clone(), PublicKey::from(key.0), None, keepalive, number, None)
     }
 
-    /// Creates a relay's session state for a registering node. Its timers are never updated, so it has no handshake rate
-    /// limit, which would never be reset.
+    /// Creates a relay's WireGuard session state for a node that registers with it. The session has no handshake rate
+    /// limit, because the relay never updates the timers that would reset that limit.
     pub(super) fn registration(&self, key: TunnelKey, number: u32) -> Tunn {
         let mac_verifier = Some(Arc::clone(&self.mac_verifier));
         Tunn::new(self.secret.clone(), PublicKey::from(key.0), None, None, number, mac_verifier)
@@ -167,8 +167,8 @@ impl TunnelPeers {
         next
     }
 
-    /// Returns an unused peer index. A relay distinguishes nodes by index, so two nodes should not choose the same one
-    /// for a third.
+    /// Returns an unused WireGuard peer index. It is derived from both public keys, because a relay distinguishes
+    /// sessions by index, so two nodes should not choose the same index for a third node.
     fn number(&self, (own, key): (&OwnKey, TunnelKey), next: &Self) -> u32 {
         let first = |key: &[u8; 32]| u32::from_le_bytes([key[0], key[1], key[2], key[3]]);
         let mut number = (first(own.public.as_bytes()) ^ first(&key.0)) & PEER_INDEX_MASK;

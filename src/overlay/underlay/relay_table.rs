@@ -33,7 +33,7 @@ pub(super) enum RelayAction {
     Discard,
 }
 
-/// The nodes, and the sessions between them.
+/// The forwarding table of the NAT relay: the known nodes, and the WireGuard sessions between them.
 pub(super) struct RelayTable {
     own: OwnKey,
     nodes: BTreeMap<TunnelKey, RelayedNode>,

@@ -117,7 +117,8 @@ fn outbound_rule(tunnel_rule: TunnelRule) -> RuleMessage {
     message
 }
 
-/// The kernel accepts a packet from the tunnel only if a reply to it would leave through the tunnel (`rp_filter`).
+/// Builds the routing rule for the reverse path. It is needed because the kernel accepts a packet from the tunnel only if
+/// a reply to it would leave through the tunnel (`rp_filter`).
 fn reverse_path_rule(tunnel_rule: TunnelRule) -> RuleMessage {
     let mut message = rule(tunnel_rule, TUNNEL_RULE_PRIORITY, RuleAttribute::SourcePortRange);
     message.header.action = RuleAction::ToTable;

@@ -19,7 +19,7 @@ use crate::reverse_proxy::protocol::{ProxyCommand, ProxyReport};
 /// How often request metrics are reported to the agent.
 const METRICS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The size of the send buffer above which metrics and log lines are held back.
+/// The size of the send buffer above which no more metrics and log lines are added to it, until the agent has read some.
 const MAX_SEND_BUFFER_BYTES: usize = 1 << 20;
 /// How long sending the last reports may take when the process exits.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,9 +34,9 @@ pub(super) struct AgentConnection {
     pub(super) reports: mpsc::Receiver<ProxyReport>,
     /// Notified when a removed task has no more requests in flight.
     pub(super) released: Arc<Notify>,
-    /// Cancelled when the proxy may start accepting connections.
+    /// A start signal: this token is cancelled when the proxy may start accepting connections.
     pub(super) begin: CancellationToken,
-    /// The tasks that were last reported as busy.
+    /// The IDs of the removed tasks that were last reported to the agent as still having requests in flight.
     pub(super) busy: Vec<String>,
 }
 
@@ -114,7 +114,8 @@ impl AgentConnection {
         errors.into_iter().map(ProxyReport::Problem).chain(self.report_busy_tasks()).collect()
     }
 
-    /// Reports which tasks must not be stopped yet, if the list has changed.
+    /// Reports the removed tasks that still have requests in flight and so must not be stopped yet. Returns no report if
+    /// the list is unchanged.
     fn report_busy_tasks(&mut self) -> Vec<ProxyReport> {
         let busy = self.state.drain_removed();
         if busy == self.busy {

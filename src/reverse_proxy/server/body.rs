@@ -22,7 +22,7 @@ pub(super) type BodyError = Box<dyn Error + Send + Sync>;
 /// The body of a request to a task.
 #[derive(Debug)]
 pub(super) struct RequestBody {
-    /// `None` for requests without a body.
+    /// The client's request body; `None` for requests without a body.
     replayable: Option<Arc<ReplayableBody>>,
     /// The number of buffered chunks that this attempt has sent.
     chunks_sent: usize,
@@ -101,7 +101,7 @@ impl RequestBody {
     /// The empty body.
     pub(super) const NONE: Self = Self { replayable: None, chunks_sent: 0 };
 
-    /// Sends a client's body from its beginning.
+    /// Creates a request body that sends the client's body from its beginning.
     pub(super) const fn new(replayable: Option<Arc<ReplayableBody>>) -> Self {
         Self { replayable, chunks_sent: 0 }
     }

@@ -25,8 +25,8 @@ use crate::reverse_proxy::protocol::CertificatePem;
 pub(super) struct CertificateResolver {
     /// The certificates by their DNS names; wildcards as `*.parent`.
     by_name: ArcSwap<BTreeMap<String, Arc<CertifiedKey>>>,
-    /// The self-signed certificate for all other names: browsers show a warning, but clients that skip verification can
-    /// connect.
+    /// The self-signed certificate for host names that have no certificate. Browsers show a warning for it, but clients
+    /// that skip verification can connect.
     fallback: Arc<CertifiedKey>,
 }
 

@@ -61,7 +61,8 @@ pub(super) struct ClientConnection {
     pub(super) is_draining: AtomicBool,
     /// The number of requests in flight.
     requests: AtomicUsize,
-    /// The [`ReadState`] in the lowest two bits, and above them the time in milliseconds at which it began.
+    /// The connection's [`ReadState`] in the lowest two bits. The remaining bits hold the time, in milliseconds, at which
+    /// that state began.
     state: AtomicU64,
     http_version: HttpVersion,
 }
@@ -69,11 +70,11 @@ pub(super) struct ClientConnection {
 /// The input that a connection is waiting for, which determines its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReadState {
-    /// The rest of a request's head.
+    /// The connection is waiting for the rest of a request's head.
     Head = 0,
-    /// The next request.
+    /// The connection is idle and waiting for the next request.
     Idle = 1,
-    /// More of a request's body.
+    /// The connection is waiting for more of a request's body.
     Body = 2,
     /// No input is expected from the client.
     Nothing = 3,

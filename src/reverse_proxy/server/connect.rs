@@ -20,9 +20,10 @@ use super::worker::{Worker, WorkerExecutor, spawn};
 use crate::domain::route::BackendScheme;
 use crate::env::Instant;
 
-/// The timeout for connecting to a task. A lost SYN packet costs one second.
+/// The timeout for connecting to a task. It allows for one lost SYN packet, which is retransmitted after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an idle connection can be reused. Some servers close theirs after 5 seconds.
+/// How long an idle connection to a task can be reused. It is below 5 seconds, after which some servers close idle
+/// connections.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum number of idle connections per worker thread and task.
 const MAX_IDLE_CONNECTIONS: usize = 128;
@@ -42,9 +43,9 @@ struct PooledConnections {
 /// A connection to a task that is ready for a request.
 #[derive(Debug)]
 pub(super) enum BackendConnection {
-    /// HTTP/1.1.
+    /// An HTTP/1.1 connection.
     Http1(Http1Connection),
-    /// HTTP/2.
+    /// An HTTP/2 connection.
     Http2(http2::SendRequest<RequestBody>),
 }
 

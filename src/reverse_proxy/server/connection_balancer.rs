@@ -64,8 +64,9 @@ impl ConnectionBalancer {
         (Self(loads), handoff_receiver)
     }
 
-    /// Hands a connection to the thread with the fewest connections. Returns it to the accepting thread if that thread
-    /// has hardly more, or if the other thread's queue is full or closed.
+    /// Passes a new connection to the worker thread with the fewest connections. The connection is returned for the
+    /// accepting thread to serve if that thread has at most one eighth more connections, or if the other thread's queue
+    /// is full or closed.
     pub(super) fn hand_off(
         &self,
         thread: usize,

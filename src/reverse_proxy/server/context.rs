@@ -32,11 +32,11 @@ pub(super) struct RequestContext {
     pub(super) is_retryable: bool,
     /// The request body, if there is one.
     pub(super) replayable_body: Option<Arc<ReplayableBody>>,
-    /// The request's registration at the task that serves it.
+    /// The guard that counts this request as in flight at the task that serves it.
     pub(super) in_flight: Option<InFlightRequest>,
     /// The connection to the task, if it can be reused afterwards.
     pub(super) backend_connection: Option<Http1Connection>,
-    /// Whether that connection is dedicated to this client and must not be pooled.
+    /// Whether the connection to the task is dedicated to this client and must not be returned to the pool.
     pub(super) is_dedicated_connection: bool,
     /// Whether the task's response body has been read completely.
     pub(super) is_response_complete: bool,

@@ -8,13 +8,14 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The maximum number of bytes that are buffered, in addition to one write.
+/// The number of buffered bytes at which the buffer is written out. A single write can add at most this many bytes on
+/// top.
 const MAX_BUFFERED_BYTES: usize = 32 << 10;
 /// The buffer capacity that a connection keeps after everything is sent.
 const MAX_RETAINED_CAPACITY: usize = 16 << 10;
 
-/// A stream that buffers writes for as long as more follow immediately. The first flush after a write only wakes the
-/// caller again; the next flush or read sends the data.
+/// A stream that combines consecutive writes into one, like `TCP_CORK`. The first flush after a write sends nothing and
+/// only wakes the caller, so that it can write more; the next flush or read sends the buffered data.
 #[derive(Debug)]
 pub(super) struct CorkedStream<S> {
     stream: S,
@@ -22,7 +23,7 @@ pub(super) struct CorkedStream<S> {
     progress: FlushState,
 }
 
-/// The progress of the last write.
+/// Whether the most recently written data has been flushed and sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FlushState {
     Written,

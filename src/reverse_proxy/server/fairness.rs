@@ -1,7 +1,7 @@
 //! Makes worker threads that the kernel has scheduled on the same core yield to each other.
 //!
-//! When no core is free, a worker that wakes may be queued behind another worker. That one finds new work on every poll
-//! and keeps the core for milliseconds, while all clients of the first one wait.
+//! When no core is free, the kernel may queue a worker thread that wakes behind another worker thread. The running thread
+//! finds new work on every poll and keeps the core for milliseconds, while all clients of the queued thread wait.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,7 +19,7 @@ const CORE_OBSERVATION_TTL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(super) struct CoreFairness(Vec<PaddedRunState>);
 
-/// A thread's run state on its own cache line; other threads rarely read it.
+/// A worker thread's run state, aligned to its own cache line to avoid false sharing. Other threads rarely read it.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct PaddedRunState(Mutex<RunState>);

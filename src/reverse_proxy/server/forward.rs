@@ -42,7 +42,7 @@ const MAX_RETRIES: u32 = 2;
 /// The largest request body that is buffered for retries.
 const MAX_REPLAY_BODY_BYTES: u64 = 64 << 10;
 
-/// The progress of a request's search for a task.
+/// The state of selecting a task for one request: the tasks that have already failed, and the request's queue slot.
 #[derive(Debug, Default)]
 struct SelectionState {
     /// The tasks that have already failed for this request.
@@ -93,7 +93,8 @@ pub(super) fn is_retryable(method: &Method, body: &Incoming) -> bool {
     is_idempotent && length.is_some_and(|it| it <= MAX_REPLAY_BODY_BYTES)
 }
 
-/// Sends a request to a task of a pool and returns the response head. The body streams for as long as `context` lives.
+/// Sends a request to a task of a backend pool and returns the response once its head has arrived. The response body can
+/// be streamed for as long as `context` lives.
 pub(super) async fn forward(
     context: &mut RequestContext,
     pool: &str,

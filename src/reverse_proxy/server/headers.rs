@@ -1,4 +1,4 @@
-//! The headers that a proxy removes from and adds to requests and responses. Pure.
+//! The headers that the proxy removes from and adds to requests and responses. This module does no I/O.
 
 use std::net::IpAddr;
 

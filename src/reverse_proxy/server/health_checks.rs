@@ -17,7 +17,7 @@ use super::worker::Worker;
 use crate::domain::route::{BackendScheme, PoolHealthCheck};
 use crate::env::Instant;
 
-/// How often a task is checked after a failed check: it may still be starting.
+/// The interval between health checks of an unhealthy task. It is short because the task may still be starting.
 const UNHEALTHY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the scheduler looks for checks that are due.
 const SCHEDULER_POLL_INTERVAL: Duration = Duration::from_millis(250);

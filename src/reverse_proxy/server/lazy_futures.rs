@@ -49,8 +49,8 @@ impl Wake for WakeFlag {
     }
 }
 
-/// Awaits a future that shares an async task with a busy one. It is polled only after its own waker fired, not on every
-/// wakeup of the task.
+/// Awaits a future that runs in the same async task as another, frequently woken future. The given future is polled only
+/// after its own waker has fired, not on every wakeup of the async task.
 pub(super) async fn poll_when_woken<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let mut flag: Option<Arc<WakeFlag>> = None;

@@ -1,4 +1,5 @@
-//! The route table in the form that requests are matched against: compiled patterns and an index by host. Pure.
+//! The route table in the form that requests are matched against: compiled patterns and an index by host. This module
+//! does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,7 +19,8 @@ use crate::domain::text::url;
 #[derive(Debug, Default)]
 pub(super) struct RouteIndex {
     routes: Vec<Arc<CompiledRoute>>,
-    /// The candidate routes of each host, by descending priority; under `*.parent` for hosts that no rule names.
+    /// The indexes of the candidate routes for each host, by descending priority. A host that no rule names exactly is
+    /// looked up under its wildcard, `*.parent`.
     by_host: BTreeMap<String, Vec<usize>>,
     /// The routes that can match any host.
     any_host: Vec<usize>,
@@ -41,7 +43,7 @@ pub(super) struct CompiledRoute {
     pub(super) pool: String,
     /// The route's request metrics.
     pub(super) metrics: Arc<RouteMetrics>,
-    /// The candidate config names of the route's error page, in order of precedence.
+    /// The names of the configs that may hold the route's error page, in order of precedence.
     pub(super) pages: Vec<String>,
     /// Whether a middleware restricts who can use the route.
     pub(super) has_access_control: bool,

@@ -136,7 +136,8 @@ impl CompiledMiddleware {
 
     /// Processes a request, and may modify it. `Err` is the response to a request that is not forwarded.
     ///
-    /// The futures that wait are boxed: they would enlarge the future of every request, and few requests need them.
+    /// The futures of middleware that has to wait are boxed, because they would otherwise enlarge the future of every
+    /// request, and few requests need them.
     pub(super) async fn on_request(
         &self,
         context: &mut RequestContext,

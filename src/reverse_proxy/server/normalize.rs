@@ -1,4 +1,5 @@
-//! Normalizes a request's host and path into the canonical form that is used for routing and forwarding. Pure.
+//! Normalizes a request's host and path into the canonical form that is used for routing and forwarding. This module does
+//! no I/O.
 
 use std::borrow::Cow;
 use std::net::Ipv6Addr;

@@ -1,4 +1,4 @@
-//! The responses that the proxy itself generates: redirects and short error pages. Pure.
+//! The responses that the proxy itself generates: redirects and short error pages. This module does no I/O.
 
 use bytes::Bytes;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LOCATION, RETRY_AFTER};

@@ -11,8 +11,8 @@ use super::connect::ConnectionPool;
 use crate::domain::route::TaskPool;
 use crate::env::Instant;
 
-/// The maximum number of requests in flight from this node to one task. More are rejected, since they would only queue
-/// there.
+/// The maximum number of requests in flight from this node to one task. Further requests are rejected, since they would
+/// only be queued by the task.
 const MAX_IN_FLIGHT_PER_BACKEND: usize = 1024;
 /// The latency estimate of a new task.
 const INITIAL_LATENCY: Duration = Duration::from_millis(30);
@@ -80,7 +80,7 @@ pub(super) struct SelectionInput<'a> {
 /// The result of selecting a backend for a request.
 #[derive(Debug)]
 pub(super) enum BackendChoice {
-    /// The request is registered at the selected task.
+    /// A task was selected, and the request is now counted as in flight at that task.
     Task(InFlightRequest),
     /// All tasks have reached their limit of requests in flight.
     Full,
@@ -294,8 +294,9 @@ impl BackendPool {
         BackendChoice::NoneAvailable
     }
 
-    /// If the tasks have different weights, returns the weight of the tasks that serve this client. The result is the
-    /// same for all its requests, so that a client does not switch between versions of a site.
+    /// If the tasks have different weights, assigns the client to one group of equally weighted tasks by hashing its
+    /// address, and returns that group's weight. All requests of a client get the same result, so that the client does
+    /// not switch between versions of a site.
     fn weight_for_client(&self, client: IpAddr) -> Option<u32> {
         let first = self.members.iter().map(|(_, weight)| *weight).find(|it| *it > 0)?;
         if self.members.iter().all(|(_, weight)| *weight == first || *weight == 0) {

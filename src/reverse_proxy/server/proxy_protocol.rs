@@ -12,7 +12,8 @@ const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The maximum length of a version 1 header.
 const MAX_V1_HEADER_BYTES: usize = 107;
 
-/// Reads the mandatory header and returns the client's address; `None` if the connection is the load balancer's own.
+/// Reads the mandatory PROXY protocol header and returns the client's address. Returns `None` if the header carries no
+/// client IP address, as in the load balancer's own health checks.
 pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<IpAddr>> {
     let mut head = [0; 12];
     stream.read_exact(&mut head).await?;

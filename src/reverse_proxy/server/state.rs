@@ -15,7 +15,7 @@ use crate::domain::route::{PoolMember, TaskPool};
 use crate::env::Instant;
 use crate::reverse_proxy::protocol::{ProxySettings, TaskEndpoint};
 
-/// The port of a task for which no port is known.
+/// The port that requests are forwarded to if neither the route nor the task specifies one.
 const DEFAULT_BACKEND_PORT: u16 = 80;
 
 /// The configuration that requests read. It is replaced atomically as a whole.
@@ -219,8 +219,8 @@ impl ProxyState {
         BackendPool { pool: pool.clone(), members, expects_tasks, waiting }
     }
 
-    /// Starts draining the removed tasks; call it after the new snapshot is published. Returns the ids of those with
-    /// requests in flight.
+    /// Starts draining the removed tasks, and returns the IDs of the removed tasks that still have requests in flight.
+    /// Call this after the new configuration snapshot is published.
     pub(super) fn drain_removed(&mut self) -> Vec<String> {
         self.draining.iter().filter(|it| !it.is_removed()).for_each(|it| it.start_draining());
         self.draining.retain(|it| it.is_busy());

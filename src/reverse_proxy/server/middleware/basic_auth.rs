@@ -26,7 +26,8 @@ pub(in super::super) struct BasicAuthenticator {
     challenge: HeaderValue,
     /// Whether the `Authorization` header is removed before forwarding.
     pub(super) remove_header: bool,
-    /// The digests of credentials that were already verified, since bcrypt takes tens of milliseconds.
+    /// The digests of credentials that were already verified. They are cached because a bcrypt check takes tens of
+    /// milliseconds.
     verified: Mutex<BTreeSet<[u8; 32]>>,
     /// Held while a password is verified, so that unauthenticated clients cannot occupy all cores.
     verify_lock: tokio::sync::Mutex<()>,
@@ -119,7 +120,8 @@ fn credentials(field: &[u8]) -> Option<(String, String)> {
     kind.eq_ignore_ascii_case("basic").then(|| (name.to_owned(), password.to_owned()))
 }
 
-/// Whether a user has this password. An unknown name takes as long as a wrong password.
+/// Whether the user exists and has this password. Checking an unknown user name takes as long as checking a wrong
+/// password, so the timing does not reveal which users exist.
 fn verify_user(users: &[(String, String)], name: &str, password: &str) -> bool {
     let user = users.iter().find(|(it, _)| it == name);
     let hash = user.or_else(|| users.first()).map(|(_, hash)| hash.as_str());

@@ -38,7 +38,7 @@ const COMPRESSIBLE_SUBTYPES: [&str; 8] = [
 #[derive(Debug)]
 pub(in super::super) struct GzipBody {
     body: Incoming,
-    /// `None` once the end of the body has been sent.
+    /// The gzip encoder; `None` once the end of the body has been sent.
     encoder: Option<GzEncoder<Vec<u8>>>,
     /// Whether the encoder has buffered input that is not flushed yet.
     has_unflushed_data: bool,

@@ -12,7 +12,7 @@ use super::super::pages::{LocalResponse, ProxyError};
 use super::RequestInfo;
 use crate::env::Instant;
 
-/// The number of tracked clients at which those whose allowance has fully recovered are evicted.
+/// The number of tracked clients at which the rate limiter evicts every client that has its full burst allowance again.
 const MAX_TRACKED_CLIENTS: usize = 65_536;
 
 /// A per-client rate limiter that uses the generic cell rate algorithm (GCRA).

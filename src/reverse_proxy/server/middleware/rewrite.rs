@@ -1,4 +1,4 @@
-//! Replaces the matches of a regular expression, like Go's `ReplaceAllString`. Pure.
+//! Replaces the matches of a regular expression, like Go's `ReplaceAllString`. This module does no I/O.
 
 use http::HeaderName;
 use regex_automata::meta::Regex;
