@@ -32,7 +32,7 @@ pub(super) struct AttachmentRunner {
 }
 
 impl AttachmentRunner {
-    /// Runs until the task is no longer assigned.
+    /// Runs the network attachment task until it is no longer assigned to this node.
     pub(super) async fn run(mut self) {
         let clock = self.context.env.clock.clone();
         let shared = Arc::clone(&self.context.shared);
@@ -92,7 +92,7 @@ impl AttachmentRunner {
         }
     }
 
-    /// The engine's container with the task's address, and the gateway of its network.
+    /// Finds the container that has the task's IP address. Returns the container's ID and the gateway of its network.
     async fn find_container(&self) -> Result<Option<(String, Ipv4Addr)>, Error> {
         let inputs = self.wanted.borrow().inputs.clone();
         for address in inputs.iter().flat_map(|it| &it.task.addresses) {
@@ -108,8 +108,9 @@ impl AttachmentRunner {
         Ok(None)
     }
 
-    /// Whether the engine has all networks of the task, as of the assignments in which the task
-    /// arrived: a network from before may be about to be removed.
+    /// Whether the engine has all networks of the task, and the network reconciler has applied at least the assignments
+    /// in which the task arrived (Raft log position `arrived`). A network from older assignments may be about to be
+    /// removed.
     fn is_ready(&self, arrived: Position) -> bool {
         let wanted = self.wanted.borrow();
         let Some(inputs) = &wanted.inputs else { return false };

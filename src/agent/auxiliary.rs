@@ -75,7 +75,7 @@ pub(super) fn next_action(
     AuxiliaryAction::Nothing
 }
 
-/// The name of the auxiliary container with an index.
+/// Returns the name of the auxiliary container at `index`; index 0 is the pause container.
 pub(super) fn name(auxiliaries: &[Companion], index: usize) -> &str {
     let companion = index.checked_sub(1).and_then(|index| auxiliaries.get(index));
     companion.map_or(PAUSE_CONTAINER, |it| it.name.as_str())

@@ -19,7 +19,7 @@ pub(super) fn decode_diff(bytes: &[u8]) -> Option<AssignmentDiff> {
     AssignmentDiff::try_from(types::AssignmentDiff::decode(bytes).ok()?).ok()
 }
 
-/// Converts a task's status to a message.
+/// Converts a task's status to its Protobuf message.
 pub(super) fn report(task: TaskId, status: &TaskStatus) -> TaskReport {
     TaskReport { task: task.to_bytes().to_vec().into(), status: Some(status.into()) }
 }
@@ -64,7 +64,7 @@ pub(super) fn managers(message: &Managers) -> Vec<(NodeId, SocketAddr)> {
         .collect()
 }
 
-/// Converts a position to a message.
+/// Converts a Raft log position to its Protobuf message.
 pub(super) const fn position(position: Position) -> types::Position {
     types::Position { term: position.term, index: position.index }
 }

@@ -27,15 +27,15 @@ use crate::transport::{LinkError, ManagerLink};
 /// If a manager has not responded after this time, the next one is tried in parallel (the Connection Attempt Delay of RFC
 /// 8305, section 5).
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// How long the Hello message waits for the engine's description.
+/// How long the agent waits for the engine's node description before it sends the Hello message that opens a session.
 const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// A session shorter than this counts as failed.
 const MIN_SESSION_DURATION: Duration = Duration::from_secs(1);
-/// Delay before reconnecting after a session that worked. It is short because the lease is running out; its jitter
-/// spreads out the many agents of one manager.
+/// Delay before the agent reconnects after a successful session has ended. The delay is short because the node's lease is
+/// running out. Jitter keeps the many agents of one manager from reconnecting at the same time.
 const RECONNECT_DELAY: Duration = Duration::from_millis(25);
-/// Time from the start of a round in which all managers failed to the next round. It doubles up to the maximum, with
-/// which an agent still reaches a newly elected leader in time (`Timing::new_leader_grace`).
+/// Backoff between rounds of connection attempts, measured from the start of a round in which all managers failed. The
+/// maximum is short enough that an agent still reaches a newly elected leader in time (`Timing::new_leader_grace`).
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// Delay between connection attempts of a node that was removed from the cluster.

@@ -113,7 +113,7 @@ fn with_host_details(env: &Env, described: Description) -> Description {
     Description { hostname, agent_version: env!("CARGO_PKG_VERSION").to_owned(), ..described }
 }
 
-/// Description of the machine from the kernel, for the time without an engine.
+/// Builds the node description from the kernel's data alone, for use while the container engine is unavailable.
 pub(super) fn machine(env: &Env) -> Description {
     let cpus = env.machine.cores();
     Description {

@@ -32,7 +32,7 @@ pub(super) struct TaskFiles {
 }
 
 impl TaskFiles {
-    /// Uses a directory below the run directory of the node.
+    /// Creates the handle for the task files, which are kept in a subdirectory of the node's run directory.
     pub(super) fn new(run_dir: &Path) -> Self {
         Self { base: run_dir.join("tasks") }
     }
@@ -124,8 +124,8 @@ fn write_container_files(
     Ok(())
 }
 
-/// Creates a directory that only root may enter. If containers have a root user of their own, that
-/// user may pass through, since it mounts the files in the directory.
+/// Creates a directory that only root may enter. If the engine remaps the containers' root user (`userns-remap`), that
+/// user may traverse the directory too, since it mounts the files in it.
 fn create_private_directory(path: &Path, root: RootUserMapping) -> io::Result<()> {
     if root == RootUserMapping::default() {
         return private_dir(path);

@@ -18,8 +18,9 @@ use crate::domain::{AssignmentSet, TaskState};
 use crate::env::Env;
 use crate::runtime::{EngineImages, Error, Runtime};
 
-/// A pull without progress for this long has failed; the manager tries again, perhaps on another
-/// node. The engine reports no progress for layers that wait for those of other images.
+/// An image pull that makes no progress for this long counts as failed; the manager then tries again, perhaps on another
+/// node. The timeout is long because the engine reports no progress for layers that are queued behind the layers of other
+/// images.
 pub(super) const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Minimum interval between two image checks, however many tasks start.
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,8 +65,8 @@ fn publish<T: PartialEq>(sender: &watch::Sender<T>, found: T) {
     });
 }
 
-/// The `VOLUME`s of the images whose containers have a persistent mount. Ended tasks count, so that a job that runs for a
-/// moment is reported, too.
+/// Returns the `VOLUME` paths of the images whose containers have a persistent mount. Tasks that have ended are included,
+/// so that the images of short-lived jobs are reported too.
 async fn volumes_of_images(
     set: &AssignmentSet,
     runtime: &dyn Runtime,

@@ -28,7 +28,7 @@ const MAGIC: &[u8; 8] = b"swarmlg1";
 const RECORD_HEADER_LEN: usize = 8;
 /// Maximum length of a valid record, longer than any set of assignments; a greater length means corruption.
 const MAX_RECORD_LEN: usize = 256 << 20;
-/// The file is compacted when it has grown by this many bytes and to several times its content.
+/// The journal file is compacted when it exceeds four times its size after the last compaction plus this many bytes.
 const COMPACTION_SLACK: u64 = 1 << 20;
 const PURPOSE: &[u8] = b"secret in the agent's ledger";
 const PURPOSE_AUTH: &[u8] = b"registry credentials in the agent's ledger";
@@ -52,7 +52,7 @@ pub struct JournalError {
 pub(super) struct JournalContent {
     /// The assignments.
     pub(super) set: AssignmentSet,
-    /// The last status of each task of the set.
+    /// The last status of each assigned task.
     pub(super) statuses: BTreeMap<TaskId, TaskStatus>,
     /// The known managers.
     pub(super) managers: Vec<(NodeId, SocketAddr)>,
@@ -75,7 +75,7 @@ pub(super) struct AssignmentJournal {
     path: PathBuf,
     node: NodeId,
     env: Env,
-    /// The present file; reopened after each rewrite.
+    /// The journal file, open for appending; it is reopened after each compaction.
     file: Option<Box<dyn AppendOnlyFile>>,
     key: EncryptionKey,
     content: JournalContent,

@@ -20,14 +20,14 @@ use crate::domain::TaskId;
 use crate::env::Env;
 use crate::runtime::{Container, ContainerPhase, Runtime};
 
-/// How long the agent's async tasks may take to end. After that time the managers also replace the tasks of a leaving
-/// node, unless a task has a longer grace period.
+/// How long the agent's async tasks may take to end when the node leaves the cluster. After the same time, the managers
+/// replace the cluster tasks of the leaving node, unless one of those has a longer stop grace period.
 const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Timeout for stopping containers when the host shuts down: systemd kills the daemon after 90 s. The engine stops the
 /// containers that are still running.
 const HOST_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Grace period when the node leaves by force: Docker kills the containers at once, and this time is enough for programs
-/// that handle the signal.
+/// Stop grace period of containers when the node leaves the cluster by force. Docker kills them at once in that case;
+/// this short time is enough for programs that handle the stop signal.
 const FORCED_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Timeout for notifying a manager that the node is leaving.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -48,7 +48,7 @@ pub(super) struct LogSubscriptions {
 #[derive(Debug)]
 pub(super) struct OpenSubscription {
     scope: Scope,
-    /// No longer alive when the last async task of the subscription has ended.
+    /// Weak reference that can no longer be upgraded once the last async task of the subscription has ended.
     subscription: Weak<SubscriptionContext>,
 }
 
@@ -259,7 +259,8 @@ impl TaskLogPublisher {
         }
     }
 
-    /// Sends all lines. Afterwards, `options` select the lines that follow them.
+    /// Forwards all log lines to the manager, and updates `options` so that a reopened log stream continues after the
+    /// last line.
     async fn forward(
         &self,
         name: &str,

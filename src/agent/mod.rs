@@ -71,8 +71,9 @@ use journal::AssignmentJournal;
 use runner::RunnerContext;
 use shared_state::SharedState;
 
-/// Number of containers per core that are created or started concurrently: an engine waits for disks and namespaces for
-/// about as long as it computes (`scripts/bench.sh`); a higher number only slows each container down.
+/// Number of containers per CPU core that are created or started concurrently. The engine spends about as long waiting
+/// for disks and namespaces as it spends computing (measured with `scripts/bench.sh`), so a higher number only slows each
+/// container down.
 const STARTS_PER_CORE: usize = 2;
 /// Maximum number of containers that are inspected or removed concurrently.
 const MAX_CONCURRENT_OPERATIONS: usize = 32;
@@ -88,8 +89,8 @@ const JOURNAL_KEY_FILE: &str = "ledger.key";
 pub struct Settings {
     /// Directory of the assignment journal, which must survive a reboot.
     pub data_dir: PathBuf,
-    /// Directory of task files with secrets, which must not survive a reboot: on a file system in
-    /// memory that the engine can access.
+    /// Directory of the task files, which include secrets and must not survive a reboot. It must be on an in-memory file
+    /// system that the engine can access.
     pub run_dir: PathBuf,
     /// ID of this node.
     pub node: NodeId,
@@ -99,7 +100,8 @@ pub struct Settings {
     pub data_path: Option<IpAddr>,
     /// Whether the node is configured to accept no inbound connections; the managers also detect NAT on their own.
     pub is_behind_nat: bool,
-    /// Managers to contact first; later the journal has the list.
+    /// Addresses of the managers to contact at first. Once a manager has sent the manager list, the assignment journal
+    /// stores that list.
     pub managers: Vec<SocketAddr>,
     /// Timeouts and intervals of the cluster.
     pub timing: Timing,
@@ -107,7 +109,7 @@ pub struct Settings {
     pub node_policy: NodePolicy,
 }
 
-/// Interfaces that the agent uses.
+/// The agent's dependencies: the host environment, the container engine, the manager connections and the overlay network.
 #[derive(Clone, Debug)]
 pub struct AgentDeps {
     /// Clock, disk, random numbers and machine.
@@ -129,9 +131,9 @@ pub enum Error {
     /// A directory cannot be created.
     #[error("cannot create the directory {path}: {reason}")]
     Directory {
-        /// The directory.
+        /// Path of the directory that cannot be created.
         path: PathBuf,
-        /// The reason.
+        /// Text of the I/O error.
         reason: String,
     },
 }
@@ -144,7 +146,8 @@ pub struct Handle {
     settings: Arc<Settings>,
     deps: AgentDeps,
     scope: Scope,
-    /// Child of `scope` for the async tasks that act on the node; the session is not among them.
+    /// Child of `scope` for the async tasks that manage this node's containers, networks and volumes. The session with
+    /// the manager runs outside of it.
     work: Scope,
 }
 
@@ -315,14 +318,14 @@ impl Handle {
         self.shared.assignments.subscribe()
     }
 
-    /// Whether each task of this node can serve requests, as this node sees it now; newer than the
-    /// state in the cluster. A task without an entry has not been inspected yet.
+    /// Watches whether each task of this node can serve requests. This local result is more recent than the task's state
+    /// in the cluster. A task without an entry has not been inspected yet.
     #[must_use]
     pub fn local(&self) -> watch::Receiver<Arc<BTreeMap<TaskId, bool>>> {
         self.shared.local.subscribe()
     }
 
-    /// The managers in the last list from a manager; an address from the settings has no node ID.
+    /// Watches the list of managers that a manager last sent. A manager address from the settings has no node ID.
     #[must_use]
     pub fn managers(&self) -> watch::Receiver<Vec<(NodeId, SocketAddr)>> {
         self.shared.managers.subscribe()
@@ -333,8 +336,8 @@ impl Handle {
         self.shared.addr.send_if_modified(|known| std::mem::replace(known, addr) != addr);
     }
 
-    /// Adds the address of a manager that may be unknown; the next list from a manager replaces the
-    /// entry.
+    /// Adds a manager's address to the known managers, unless it is there already. The next manager list that a manager
+    /// sends replaces the entry.
     pub fn add_manager(&self, manager: SocketAddr) {
         self.shared.managers.send_if_modified(|known| {
             let is_news = known.iter().all(|(_, addr)| *addr != manager);
@@ -345,7 +348,8 @@ impl Handle {
         });
     }
 
-    /// The role that a renewed certificate would have; `None` until a manager has sent the role.
+    /// Watches the role (manager or worker) that this node would get by renewing its certificate; `None` until a manager
+    /// has sent the role.
     #[must_use]
     pub fn role(&self) -> watch::Receiver<Option<Role>> {
         self.shared.role.subscribe()
@@ -375,8 +379,8 @@ impl Handle {
         self.shared.removed.subscribe()
     }
 
-    /// Sets the reason why tasks would not work on this node although engine and network do; an
-    /// empty text clears it.
+    /// Sets the reason why this node cannot run tasks although its container engine and network work. An empty text
+    /// clears the reason.
     pub fn set_problem(&self, text: String) {
         self.shared.node_problem.send_if_modified(|known| {
             let is_news = *known != text;
@@ -399,8 +403,8 @@ impl Handle {
         self.deps.runtime.data_root().await.ok().flatten()
     }
 
-    /// Sets the position up to which the node's reverse proxy has applied the assignments; `None` if there is no reverse
-    /// proxy. The node confirms no later position to the managers.
+    /// Sets the Raft log position up to which the node's reverse proxy has applied the assignments; `None` if there is no
+    /// reverse proxy. The node's heartbeats confirm no later position to the managers.
     pub fn set_proxy_position(&self, at: Option<Position>) {
         self.shared.proxy_position.send_if_modified(|known| std::mem::replace(known, at) != at);
     }

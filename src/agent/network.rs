@@ -1,7 +1,8 @@
 //! Sets up the cluster's networks on this node: first the engine's bridges, then tunnels and nftables rules.
 //!
-//! After every change (assignments, the engine), the whole network is reconciled with the assignments. Tasks wait until
-//! their networks are ready; heartbeats report the position up to which the assignments are applied to the kernel.
+//! After every change of the assignments or of the engine, the whole network is reconciled with the assignments. Tasks
+//! wait until their networks are ready. Heartbeats report the Raft log position up to which the assignments are applied
+//! to the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -25,7 +26,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval of checks whether the cluster's rules still exist, since reloading a firewall removes
 /// them.
 const RULE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay after a failure.
+/// Backoff before the network reconciliation is retried after a failure.
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// How many times in a row a periodic resync may be interrupted by changes.
@@ -100,7 +101,7 @@ pub trait OverlayDriver: Send + Sync + Debug {
     /// Removes all tunnels and rules of the cluster.
     ///
     /// # Errors
-    /// As [`Self::apply`].
+    /// The same errors as [`Self::apply`].
     async fn teardown(&self) -> Result<(), overlay::Error>;
 }
 
@@ -180,7 +181,7 @@ type NetworkPlans = BTreeMap<NetworkId, (Arc<Network>, NetworkPlan)>;
 /// Networks that the engine is known to have.
 type ExistingNetworks = BTreeMap<NetworkId, NetworkPlan>;
 
-/// Completes when one of two values has changed.
+/// Completes when the value of either watch channel has changed.
 async fn changed<A, B>(mut one: watch::Receiver<A>, mut other: watch::Receiver<B>) {
     tokio::select! {
         _ = one.changed() => {}
@@ -461,8 +462,8 @@ impl NetworkReconciler {
         });
     }
 
-    /// Waits for the engine. If the engine takes longer than `ENGINE_TIMEOUT`, the tunnels are reconciled with the
-    /// assignments meanwhile; `newest` is then the last set that was applied.
+    /// Awaits the engine operation `engine`. If it takes longer than `ENGINE_TIMEOUT`, the tunnels are reconciled with
+    /// the assignments meanwhile, and `newest` is updated to the last assignment set that was applied.
     async fn reconcile_tunnels_during<T>(
         &self,
         engine: impl Future<Output = T>,

@@ -20,7 +20,7 @@ pub struct NodePolicy {
     policy: SpecPolicy,
     /// The daemon's own directories, as configured in the settings.
     private: Vec<String>,
-    /// The daemon's socket, which a policy can permit.
+    /// Path of the daemon's API socket. It is in a private directory, but the policy can permit containers to mount it.
     socket: String,
 }
 
@@ -31,8 +31,9 @@ pub(super) struct HostPathVolume {
     path: String,
 }
 
-/// The volumes of a plan that already exist and are backed by host paths. The engine mounts an existing volume with the
-/// options it was created with, whatever options the new mount has.
+/// Returns the volumes of a container plan that already exist and are backed by host paths. They need a check of their
+/// own, because the engine mounts an existing volume with the options it was created with, not with those of the new
+/// mount.
 pub(super) async fn host_path_volumes(
     runtime: &dyn Runtime,
     plan: &ContainerPlan,
@@ -168,8 +169,8 @@ impl NodePolicy {
     }
 }
 
-/// Refuses a path whose expanded templates give more access than the text of the spec, which is all that the managers
-/// have checked. Invalid paths are left to `NodePolicy::check_bind_source`.
+/// Refuses a bind source if expanding its templates gives a more sensitive path than the unexpanded text in the spec,
+/// which is all that the managers have checked. Invalid paths are left to `NodePolicy::check_bind_source`.
 fn check_expanded_path(source: &BindSource) -> Result<(), String> {
     let BindSource { path, written, .. } = source;
     match normalise(path) {

@@ -36,7 +36,7 @@ pub(super) async fn open(
         Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
             Err(format!("the task does not listen on port {port} of its network address"))
         }
-        Ok(Err(error)) => Err(format!("port {port} of the task: {error}")),
+        Ok(Err(error)) => Err(format!("cannot connect to port {port} of the task: {error}")),
         Err(_) => Err(format!("timed out connecting to port {port} of the task")),
     }
 }

@@ -44,13 +44,13 @@ const MAX_ATTEMPTS: u32 = 6;
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), MAX_BACKOFF);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
-/// How often to inspect a running task whose health check has restarted. After a pause, the engine marks the container as
-/// unhealthy from the start, and sends no event when the health checks confirm that.
+/// How often to inspect a running task whose health check is back in the state `starting`. Polling is needed because the
+/// engine marks a container as unhealthy right after a pause, and sends no event when later health checks confirm that.
 const HEALTH_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// An operation of the engine that takes longer than this is reported as the task's error.
+/// If an engine operation takes longer than this, the task's status gets an error that says the engine is not responding.
 const SLOW_THRESHOLD: Duration = Duration::from_secs(10);
-/// How long an exited container keeps its files: a manual `docker restart` starts the container again in a moment, and
-/// the engine refuses to start it without them.
+/// How long the task's files (secrets, configs, `resolv.conf`) are kept after its container has exited. A manual `docker
+/// restart` starts the container again a moment later, and the engine refuses to start it without these files.
 const FILE_RETENTION: Duration = Duration::from_secs(2);
 /// Docker's error text for a container that a user removed.
 const DESTROYED: &str = "dockerexec: container destroyed";
@@ -65,9 +65,10 @@ pub(super) struct RunnerContext {
     pub(super) node: crate::domain::NodeId,
     pub(super) node_policy: NodePolicy,
     pub(super) timing: Timing,
-    /// Permits to create or start a container: more at a time would only be slower.
+    /// Semaphore that limits how many containers are created or started concurrently; more at a time would only be
+    /// slower.
     pub(super) start_permits: Semaphore,
-    /// Permits to inspect or remove a container.
+    /// Semaphore that limits how many containers are inspected or removed concurrently.
     pub(super) operation_permits: Semaphore,
     pub(super) scope: Scope,
 }
@@ -82,17 +83,18 @@ pub(super) struct Runner {
     status: TaskStatus,
     seen: ObservedContainer,
     container: Option<Container>,
-    /// Networks whose resolver is in the task's files; `None` if the files are not written.
+    /// The networks for which the task's files, including `resolv.conf`, were written; `None` if the files are not
+    /// written.
     files: Option<Vec<NetworkPlan>>,
     image_missing: bool,
     pulls: operations::PullAttempts,
     drained: bool,
     fencing: at_most_once::TaskFencing,
     probes: probes::TaskProbes,
-    /// Since when the container runs, as far as is known.
+    /// The time since which the container has been running, as far as the agent can tell.
     running_since: Option<Timestamp>,
     sidecar_restart: auxiliary_containers::SidecarRestart,
-    /// The grace period that the container used up when it was stopped.
+    /// The stop grace period, if the container needed all of it to stop.
     exhausted_grace: Option<Duration>,
     due_at: Option<Instant>,
     /// Whether the engine refused to prepare the task during its restart delay.
@@ -103,7 +105,7 @@ pub(super) struct Runner {
     back_off: ExponentialBackoff,
 }
 
-/// Whether the runner continues.
+/// Whether the task runner's loop continues or exits.
 #[derive(PartialEq, Eq)]
 enum RunnerControl {
     Continue,
@@ -145,7 +147,7 @@ impl Runner {
         }
     }
 
-    /// Runs until the task is no longer assigned and nothing is left of it.
+    /// Runs the task until it is no longer assigned to this node and its containers and files are removed.
     pub(super) async fn run(mut self) {
         loop {
             let mut wanted = self.wanted.borrow_and_update().clone();
@@ -307,7 +309,8 @@ impl Runner {
         }
     }
 
-    /// Ends the task as Docker does: before `Starting` it is rejected, from then on it has failed.
+    /// Ends the task with an error, as Docker does: a task that has not reached `Starting` becomes `Rejected`, any other
+    /// becomes `Failed`.
     async fn fail_or_reject(&mut self, error: String) {
         let state = if self.status.state < TaskState::Starting {
             TaskState::Rejected
@@ -361,7 +364,7 @@ impl Runner {
         self.seen = ObservedContainer::Unknown;
     }
 
-    /// Clears the task's error after its cause has passed; the state stays.
+    /// Clears the error in the task's status once its cause is gone, without changing the task's state.
     async fn clear_error(&mut self) {
         // Only the probes may clear a readiness error.
         let is_ours = !self.status.condition().is_not_ready();

@@ -1,7 +1,7 @@
 //! One session with one manager: the messages in both directions.
 //!
-//! Assignments take effect once they are in the journal. Assignments older than the known position are refused, whichever
-//! manager sent them.
+//! Assignments take effect once they are in the journal. Assignments older than the Raft log position that the node
+//! already has are refused, whichever manager sent them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -30,11 +30,11 @@ use crate::wire::types;
 
 /// Maximum number of statuses in one report, which keeps the report well below the message size limit.
 const MAX_STATUSES_PER_REPORT: usize = 1000;
-/// How long statuses before `Running` wait to be sent together: each report is a write on every
-/// manager's disk, in addition to the engine's own writes.
+/// How long task statuses with a state before `Running` are delayed so that they can be sent in one report. Batching
+/// matters because each report causes a disk write on every manager, in addition to the engine's own writes.
 const STATUS_BATCH_DELAY: Duration = Duration::from_millis(200);
-/// Timeout for the manager's response to Hello. (A manager may wait up to 5 s until it has caught up with this node's
-/// position.)
+/// Timeout for the manager's response to the Hello message. A manager may take up to 5 s of it to catch up with this
+/// node's Raft log position.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// If a journal write takes longer, the disk counts as hanging: the node stops its heartbeats, so that its tasks move to
@@ -73,11 +73,11 @@ pub(super) struct ManagerSession<'a> {
     addr: SocketAddr,
     link: AgentSessionStreams,
     logs: LogSubscriptions,
-    /// Address of this node in the Hello message.
+    /// The address of this node that was sent in the Hello message.
     own: IpAddr,
     described: Option<Description>,
     trusted: Option<[u8; 32]>,
-    /// Task statuses in the Hello message.
+    /// The task statuses that were sent in the Hello message.
     hello_statuses: BTreeMap<TaskId, TaskStatus>,
     /// Number of reports sent, and of those that the managers have committed.
     sent: u64,
@@ -88,7 +88,7 @@ pub(super) struct ManagerSession<'a> {
     acks_heartbeats: bool,
     heartbeat_interval: Duration,
     next_heartbeat: Instant,
-    /// When the waiting statuses are sent.
+    /// When the queued task statuses are due to be sent.
     report_at: Option<Instant>,
 }
 
@@ -225,7 +225,8 @@ impl<'a> ManagerSession<'a> {
         }
     }
 
-    /// Sends the Hello message with the node's description, position and task statuses.
+    /// Sends the Hello message with the node's description, the Raft log position of its assignments, and its task
+    /// statuses.
     async fn send_hello(&mut self) -> Result<(), SessionEndReason> {
         let shared = &self.connector.shared;
         let known = shared.description.borrow().clone();
@@ -256,7 +257,8 @@ impl<'a> ManagerSession<'a> {
         self.send(ToManager::Hello(hello)).await
     }
 
-    /// Whether a test has injected the bug that the node forgets its position.
+    /// Whether a test has injected the bug that the node ignores the Raft log position of its assignments, and so accepts
+    /// stale ones.
     fn is_forgetful(&self) -> bool {
         self.connector.env.faults.has(InjectedBug::StaleAssignments)
     }

@@ -12,7 +12,8 @@ use super::connector::Connector;
 use super::session::ManagerSession;
 use crate::env::ExponentialBackoff;
 
-/// Maximum delay between two attempts: a manager that never responds costs one connection attempt every five minutes.
+/// Maximum delay between two attempts to move the session to another manager. With it, a manager that never responds
+/// costs one connection attempt every five minutes.
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
 /// Schedules the attempts to move the session to another node's manager. It outlives sessions, so that an agent does not
@@ -23,14 +24,14 @@ pub(super) struct SessionMigration {
 }
 
 impl SessionMigration {
-    /// The first attempt starts about `first` after another manager is known, since a new manager
-    /// must first catch up with the log.
+    /// Creates the schedule. The first attempt starts about `first` after the agent learns of another manager, since a
+    /// new manager must first catch up with the Raft log.
     pub(super) const fn new(first: Duration) -> Self {
         Self { back_off: ExponentialBackoff::new(first, MAX_BACKOFF) }
     }
 
-    /// Records how long a session with another process lasted. After a long session the next
-    /// attempt may start soon.
+    /// Records how long a session with a manager in another process lasted. A long session resets the backoff, so that
+    /// the next attempt to move the session may start soon.
     pub(super) fn record_session_duration(&mut self, lasted: Duration) {
         if lasted > self.back_off.peek() {
             self.back_off.reset();

@@ -45,7 +45,7 @@ pub(super) struct NetworkStatus {
     pub(super) addresses: BTreeSet<IpAddr>,
     /// This node's tunnel endpoint for encrypted networks; a network that is not ready may lack it.
     pub(super) tunnel: Option<TunnelEndpoint>,
-    /// Position of the assignments that were last applied to the kernel's network configuration.
+    /// Raft log position of the assignments that were last applied to the kernel's network configuration.
     pub(super) applied: Position,
 }
 
@@ -81,7 +81,7 @@ pub(super) struct SharedState {
     pub(super) networks: watch::Sender<NetworkStatus>,
     pub(super) local: watch::Sender<Arc<BTreeMap<TaskId, bool>>>,
     pub(super) managers: watch::Sender<Vec<(NodeId, SocketAddr)>>,
-    /// Address at which other nodes reach this node; written by the handle.
+    /// Address at which other nodes reach this node; written through the agent's `Handle`.
     pub(super) addr: watch::Sender<IpAddr>,
     pub(super) role: watch::Sender<Option<Role>>,
     /// Digest of the root CA certificates that the managers require this node to trust.
@@ -96,17 +96,19 @@ pub(super) struct SharedState {
     pub(super) acked_heartbeat: watch::Sender<Instant>,
     /// Whether at-most-once tasks may run on this node; written by `fencing`.
     pub(super) contact: watch::Sender<LeaderContact>,
-    /// Number of tasks that wait for `settled` before they are stopped; written by the runners.
+    /// Number of tasks that are draining: before they are stopped, they wait until `settled` shows that all nodes have
+    /// removed them from load balancing. Written by the task runners.
     pub(super) draining: watch::Sender<usize>,
     pub(super) removed: watch::Sender<bool>,
-    /// The assignment position up to which the reverse proxy has stopped sending requests to tasks that were removed from
-    /// load balancing; `None` without a reverse proxy. Written by the handle.
+    /// The Raft log position of the assignments up to which the reverse proxy has stopped sending requests to tasks that
+    /// were removed from load balancing; `None` without a reverse proxy. Written through the agent's `Handle`.
     pub(super) proxy_position: watch::Sender<Option<Position>>,
-    /// Request counters of the reverse proxy; written by the handle.
+    /// Request counters of the reverse proxy; written through the agent's `Handle`.
     pub(super) traffic: watch::Sender<Arc<ProxyTraffic>>,
-    /// Why tasks would not work on this node; written by the handle.
+    /// Why this node cannot run tasks although its engine and network work; empty if there is no such problem. Written
+    /// through the agent's `Handle`.
     pub(super) node_problem: watch::Sender<String>,
-    /// Progress of leaving the cluster; written by the handle.
+    /// The node's progress in leaving the cluster; written through the agent's `Handle`.
     pub(super) leaving: watch::Sender<LeaveProgress>,
     pub(super) description: watch::Sender<Option<Description>>,
     /// Named volumes of the engine.
@@ -117,7 +119,7 @@ pub(super) struct SharedState {
     pub(super) images: watch::Sender<LocalImages>,
     /// The `VOLUME`s of the images of tasks; written by `images`.
     pub(super) image_volumes: watch::Sender<ImageVolumes>,
-    /// The alarms that only this node can see; written by the handle.
+    /// The alarms that this node detects locally and reports to the managers; written through the agent's `Handle`.
     pub(super) alarms: watch::Sender<Vec<ReportedAlarm>>,
     /// Number of times that the connection to the engine was made or lost.
     pub(super) engine: watch::Sender<u64>,
@@ -265,8 +267,8 @@ impl SharedState {
         drop(self.entries.send((JournalEntry::Status(task, status), None)).await);
     }
 
-    /// Whether an unsent status is urgent: a task runs, has ended, or has an error. The steps
-    /// before `Running` may wait.
+    /// Whether an unsent task status must be sent at once, because its task is running, has ended or has an error.
+    /// Statuses with a state before `Running` may be delayed.
     pub(super) fn has_urgent(&self) -> bool {
         let TaskStatuses { latest, unsent, .. } = &*self.lock();
         let mut statuses = unsent.iter().filter_map(|task| latest.get(task));

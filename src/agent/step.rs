@@ -10,7 +10,8 @@ use super::probe::ProbeStage;
 use crate::domain::TaskState;
 use crate::runtime::{ContainerHealth, ContainerPhase, PauseState};
 
-/// The manager's goal for a task. Goals are ordered: a task's goal never goes back.
+/// The desired state that the managers have set for a task, as the agent acts on it. The variants are ordered, and a
+/// task's goal never changes to an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TaskGoal {
     /// Create the container, but start it only when the managers permit it: the task that it replaces is still stopping.
@@ -26,7 +27,7 @@ pub(super) enum TaskGoal {
 }
 
 impl TaskGoal {
-    /// The goal that belongs to a desired state.
+    /// Converts a task's desired state to the corresponding goal.
     pub(super) fn of(desired: TaskState) -> Self {
         match desired {
             TaskState::Remove => Self::Remove,
@@ -68,9 +69,9 @@ pub(super) struct TaskSnapshot {
     pub(super) goal: TaskGoal,
     /// The last reported state.
     pub(super) state: TaskState,
-    /// The container.
+    /// The last known state of the task's container.
     pub(super) seen: ObservedContainer,
-    /// The first requirement that is missing.
+    /// The first missing prerequisite for creating or starting the container, if any.
     pub(super) blocker: Option<MissingPrerequisite>,
     /// Whether the task must wait before it starts.
     pub(super) start_gate: StartGate,
@@ -115,11 +116,11 @@ pub(super) enum TaskTraffic {
 pub(super) enum Operation {
     /// Inspect the container.
     Inspect,
-    /// Report a state.
+    /// Report this task state to the managers.
     Report(TaskState),
     /// Wait until the missing requirement is met.
     Await(MissingPrerequisite),
-    /// Write the files.
+    /// Write the task's files: secrets, configs and `resolv.conf`.
     WriteFiles,
     /// Pull the image.
     Pull,

@@ -33,7 +33,7 @@ struct StoppingTask {
 pub(super) struct StopOrder(BTreeMap<TaskId, StoppingTask>);
 
 impl StopOrder {
-    /// The stop order of those tasks in `set` that `stops` selects.
+    /// Computes the stop order of the tasks in `set` for which the predicate `stops` is true.
     pub(super) fn of(set: &AssignmentSet, stops: impl Fn(&Task) -> bool) -> Self {
         let tasks = set.tasks().filter(|task| stops(task)).filter_map(|task| {
             let spec = &set.spec(task.service, task.spec)?.spec;
@@ -51,7 +51,7 @@ impl StopOrder {
         Self(tasks.collect())
     }
 
-    /// All tasks.
+    /// The IDs of all tasks that are to be stopped.
     pub(super) fn tasks(&self) -> impl Iterator<Item = TaskId> {
         self.0.keys().copied()
     }

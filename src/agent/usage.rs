@@ -29,7 +29,7 @@ use history::UsageHistory;
 use kernel::{CgroupMounts, ContainerCgroups};
 use routes::RouteTrafficWindow;
 
-/// Interval of regular readings: each costs about 150 µs per task.
+/// Interval between two periodic readings of resource usage. A reading costs about 150 µs per task.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// A reading younger than this is reused: averages over shorter times are not meaningful.
 const READING_TTL: Duration = Duration::from_millis(500);
@@ -44,7 +44,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct PendingUsageQuery {
     pub(super) request: UsageRequest,
-    /// A weak sender, since a session ends when the last sender is dropped.
+    /// The session's channel for the response. The sender is weak so that it does not keep the session open: a session
+    /// ends when its last sender is dropped.
     pub(super) to: mpsc::WeakSender<AgentMessage>,
 }
 
@@ -67,7 +68,7 @@ pub(super) struct UsageCollector {
     tasks: BTreeMap<TaskId, (ContainerCgroups, LastUsageReading)>,
     /// When all tasks were last read.
     read_at: Instant,
-    /// The last reading in the history.
+    /// The reading that was last written to the usage history.
     last_recorded: NodeUsage,
     history: UsageHistory,
     /// Usage by service since this process started.
@@ -84,15 +85,15 @@ pub(super) struct UsageCollector {
 #[derive(Debug, Default)]
 struct ConnectionRates {
     at: Instant,
-    /// Connections to each service at the last count.
+    /// Number of connections to each service at the last measurement.
     opened: BTreeMap<ServiceId, u64>,
-    /// New connections per 1000 seconds, on average since the count before.
+    /// New connections to each service per 1000 seconds, averaged over the time between the last two measurements.
     rates: BTreeMap<ServiceId, u64>,
 }
 
 impl ConnectionRates {
-    /// Records a new count. A smaller number than before means that the counter was reset, as when
-    /// all rules were reloaded, so the whole number is new.
+    /// Records new connection counters and recomputes the rates. A counter that is lower than before was reset, for
+    /// example because all nftables rules were reloaded, so its whole value counts as new connections.
     fn update(&mut self, opened: BTreeMap<ServiceId, u64>, now: Instant) {
         let span = now.since(self.at).as_millis().max(1);
         let rate = |(service, count): (&ServiceId, &u64)| {
@@ -114,7 +115,8 @@ struct LastUsageReading {
 }
 
 impl LastUsageReading {
-    /// Records a reading with the average since the one before; returns the usage between the two.
+    /// Records a usage reading, and computes its average rates since the previous reading. Returns the usage between the
+    /// two readings.
     fn update(&mut self, usage: Usage, now: Instant) -> Usage {
         let before = self.usage;
         *self = Self { at: now, usage: usage.since(&before, now.since(self.at)) };
@@ -256,8 +258,8 @@ impl UsageCollector {
         }
     }
 
-    /// Connections to the tasks of this node, and from them to instances outside of the cluster, by
-    /// source and destination service. They all pass through this node.
+    /// Counts the connections to this node's tasks, and from those tasks to service instances outside the cluster, by
+    /// source and destination service. All of these connections pass through this node.
     fn links(&self) -> BTreeMap<(Option<ServiceId>, ServiceId), u64> {
         let assignments = self.shared.assignments.borrow().clone();
         let (mut owners, mut own) = (BTreeMap::new(), BTreeSet::new());
@@ -436,7 +438,7 @@ impl UsageCollector {
 }
 
 impl UsageResponse {
-    /// Sends readings one by one, so that heartbeats go between them.
+    /// Sends each usage reading in a message of its own, so that heartbeats can be sent in between.
     async fn send(self) {
         let last = self.readings.len().saturating_sub(1);
         let report = |(index, reading): (usize, &NodeUsage)| UsageReport {

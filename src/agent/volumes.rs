@@ -19,16 +19,18 @@ use crate::runtime::{EngineVolume, Runtime};
 
 /// Interval between two listings, which find volumes that were created or removed directly in the engine.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// How long after a container's start the volumes are listed: several may start at a time.
+/// Delay between a container's start and the next listing of the volumes, so that one listing covers several containers
+/// that start together.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(500);
-/// The resolution of the last-use time in seconds; each change of that time is an entry in the Raft log.
+/// Resolution of a volume's reported last-use time, in seconds. It is coarse because each change of that time causes an
+/// entry in the Raft log.
 const LAST_USE_RESOLUTION_SECS: u64 = 3600;
 /// Maximum number of files per volume whose modification times are read.
 const MAX_SAMPLED_FILES: usize = 1_000;
-/// Name of the file in the data directory.
+/// Name of the file in the data directory that stores the names of this node's volumes.
 const VOLUME_NAMES_FILE: &str = "volumes";
 
-/// Whether the engine has run without interruption since the last list.
+/// Whether the engine has run without interruption since its volumes were last listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EngineRestartState {
     Uninterrupted,
@@ -45,7 +47,7 @@ pub(super) struct VolumeMonitor {
 }
 
 impl VolumeMonitor {
-    /// Keeps the list up to date for as long as the agent runs.
+    /// Keeps the list of this node's volumes up to date for as long as the agent runs.
     pub(super) async fn run(self) {
         let path = self.data_dir.join(VOLUME_NAMES_FILE);
         let mut known = self.read(&path).await;

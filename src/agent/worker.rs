@@ -47,7 +47,8 @@ pub(super) struct TaskAssignment {
     pub(super) goal: TaskGoal,
     /// Whether the container is to be paused.
     pub(super) is_paused: bool,
-    /// `None` until all inputs have arrived, and for containers without an assignment.
+    /// The task's spec, secrets and configs; `None` until all of them have arrived, and for containers without an
+    /// assignment.
     pub(super) inputs: Option<Arc<TaskInputs>>,
     /// The node's connectivity to the leader.
     pub(super) contact: LeaderContact,
@@ -83,7 +84,7 @@ pub(super) struct Worker {
 /// The source of an assignment, which shows whether the task's container may exist already.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AssignmentSource {
-    /// The journal: a previous agent process may have created the container.
+    /// The assignment was read from the journal, so a previous agent process may have created the container.
     Journal,
     /// A manager has just sent the assignment: the container does not exist yet.
     Session,
@@ -141,7 +142,7 @@ fn sweeper(context: &Arc<RunnerContext>, request: &Arc<Notify>) -> mpsc::Receive
             match context.runtime.list().await {
                 Ok(tasks) => found.extend(tasks),
                 // The next connection to the engine triggers the next sweep.
-                Err(error) => tracing::debug!(%error, "containers cannot be listed"),
+                Err(error) => tracing::debug!(%error, "cannot list the containers on this node"),
             }
             for task in found {
                 if orphans.send(task).await.is_err() {

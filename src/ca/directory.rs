@@ -9,9 +9,9 @@ use crate::raft::Store;
 use crate::state::State;
 use crate::transport::{ClusterDirectory, MembershipStatus};
 
-/// A manager's directory of nodes, backed by the replicated state. A node that the local view permits is accepted at
-/// once. Before a node is refused, the latest state is read from the leader, since a follower may lag behind a node that
-/// has just joined or was just promoted.
+/// Authorizes the nodes that call a manager, using the replicated cluster state. A node that the manager's local state
+/// permits is accepted at once. Before a node is refused, the latest state is read from the leader, since a follower may
+/// not yet have the entry of a node that has just joined or was just promoted.
 #[derive(Clone, Debug)]
 pub struct StateDirectory {
     store: Store,

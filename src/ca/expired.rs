@@ -73,7 +73,7 @@ impl CertificateIssuer {
         Ok(reply)
     }
 
-    /// Records that a node is back, which raises an alarm.
+    /// Records in the cluster state that a node has returned with an expired certificate, which raises an alarm.
     async fn record_return(&self, id: NodeId) {
         let view = self.store.view();
         let Some(node) = view.node(id).filter(|_| view.format().has(Format::RETURNS)) else {

@@ -99,8 +99,8 @@ impl CertificateIssuer {
         Ok(reply(&view, identity, issued))
     }
 
-    /// Checks that the node's clock accepts a certificate that is signed now. Otherwise the node
-    /// could not connect, and its entry would stay in the state unused.
+    /// Checks that a certificate signed now would be valid according to the joining node's clock. Otherwise the node
+    /// could not connect, and its entry would stay unused in the cluster state.
     fn check_clock(
         &self,
         cluster: &Cluster,
@@ -143,8 +143,9 @@ impl CertificateIssuer {
         .await
     }
 
-    /// Gives a node the role that it should have now. The result of `make` is returned only after
-    /// the role is recorded, and is made again if the node changes meanwhile.
+    /// Records in the cluster state that a node is certified for the role in its spec. `make` builds the result for that
+    /// role, such as a certificate. The result is returned only after the role is recorded, and `make` runs again if the
+    /// node changes meanwhile.
     ///
     /// # Errors
     /// When the node does not exist, is to be a worker but still a member of the Raft group, or the
@@ -201,7 +202,7 @@ impl CertificateIssuer {
         identity: NodeIdentity,
     ) -> Result<IssuedCertificate, Status> {
         authority::issue(cluster, csr, identity, self.env.clock.now()).map_err(|error| {
-            tracing::error!(%error, "a certificate could not be signed");
+            tracing::error!(%error, "cannot sign a node certificate");
             Status::internal(error.to_string())
         })
     }
@@ -223,7 +224,7 @@ impl CertificateAuthority for CertificateIssuer {
             .extensions()
             .get::<PeerIdentity>()
             .cloned()
-            .ok_or_else(|| Status::internal("the connection is unknown"))?;
+            .ok_or_else(|| Status::internal("the request has no information about its connection"))?;
         let request = request.into_inner();
         let reply = match (request.token.is_empty(), who.peer) {
             (false, _) => self.enroll(who.addr.ip(), &request).await?,
@@ -263,7 +264,7 @@ fn parse_request(
         1 => Availability::Pause,
         2 => Availability::Drain,
         other => {
-            let text = format!("availability {other} is unknown to this manager: it is too old");
+            let text = format!("availability {other} is unknown to this manager: upgrade the manager");
             return Err(Status::invalid_argument(text));
         }
     };

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use crate::env::Instant;
 
-/// The time over which attempts are counted.
+/// The time window over which the join attempts of an IP address are counted.
 const WINDOW: Duration = Duration::from_secs(60);
-/// Maximum number of wrong tokens from one address in a window, more than typing errors explain.
+/// Maximum number of wrong join tokens from one IP address per window. The limit is higher than typing errors would
+/// reach.
 const MAX_FAILURES: u32 = 20;
-/// Maximum number of attempts from one address in a window: enough for a whole rack behind one address.
+/// Maximum number of join attempts from one IP address per window. The limit is high enough for a whole rack of hosts
+/// behind one NAT address.
 const MAX_ATTEMPTS: u32 = 1_000;
 /// Maximum number of tracked addresses; the one with the oldest window is evicted first.
 const MAX_ADDRESSES: usize = 4_096;

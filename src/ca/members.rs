@@ -43,8 +43,8 @@ impl MembershipService {
         MembershipServer::new(Self::new(store, env)).max_decoding_message_size(64 * 1024)
     }
 
-    /// Records a join. Two joins in one log entry would get the same Raft ID, so the second one is
-    /// refused and tried again.
+    /// Records in the cluster state that a manager joins the Raft group. Two joins in one log entry would get the same
+    /// Raft ID, so the second one is rejected and this function retries it.
     async fn write_join(&self, node: NodeId, addr: SocketAddr) -> Result<(), ProposeError> {
         let mut tries = 0;
         loop {
@@ -105,7 +105,7 @@ impl Membership for MembershipService {
         check_format(Format::said(request.get_ref().format), view.format())?;
         if view.node(node).is_some_and(|node| node.spec.role == Role::Worker) {
             return Err(Status::failed_precondition(
-                "this node is to be a worker: promote it before it joins the managers",
+                "this node has the worker role: promote it before it joins the managers",
             ));
         }
         self.write_join(node, addr).await.map_err(|error| propose_error_status(&error))?;
@@ -147,7 +147,7 @@ impl Membership for MembershipService {
     }
 }
 
-/// Refuses a manager whose release cannot read the format that this cluster writes.
+/// Refuses a manager whose release cannot read the data format version that this cluster uses.
 fn check_format(newest: Format, used: Format) -> Result<(), Status> {
     if newest >= used {
         return Ok(());

@@ -22,7 +22,7 @@ use crate::wire::node::{
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for committing a change.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for the node to become ready for the container.
+/// Timeout for a node to set up the network attachment of a standalone container.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of attempts to remove a service that is being changed concurrently.
 const MAX_ATTEMPTS: u32 = 8;
@@ -113,8 +113,8 @@ impl NetworkAttachments {
             .ok_or_else(|| AttachError::Unavailable(NODE_NOT_READY.to_owned()))
     }
 
-    /// Waits until the node is ready for all addresses; removes the services again if that takes
-    /// too long.
+    /// Waits until the node has set up all network attachments, each of which is represented by a service. Removes those
+    /// services again if that fails or times out.
     async fn wait(&self, node: NodeId, services: &[ServiceId]) -> Result<View, AttachError> {
         let mut views = self.store.watch();
         let state = |view: &View, service: &ServiceId| {
@@ -177,7 +177,7 @@ impl NetworkAttachments {
 }
 
 /// Error text for an address whose task is gone or not ready.
-const NODE_NOT_READY: &str = "the node is not ready for it; try again in a moment";
+const NODE_NOT_READY: &str = "the node has not set up the network yet; try again in a moment";
 
 /// The address of a task that represents a container.
 fn address(task: &Task) -> Option<Ipv4Addr> {
@@ -196,7 +196,8 @@ fn check(container: &str, wanted: &[AttachmentRequest]) -> Result<(), AttachErro
     if container.len() > MAX_NAME_LEN || wanted.len() > MAX_NETWORKS || !wanted.iter().all(is_right)
     {
         let text = format!(
-            "a container joins at most {MAX_NETWORKS} networks, with as many names in each, of at most {MAX_NAME_LEN} bytes"
+            "a container must have at most {MAX_NETWORKS} networks and at most that many \
+             aliases in each, and names must be 1 to {MAX_NAME_LEN} bytes long"
         );
         return Err(AttachError::Refused(text));
     }
@@ -231,7 +232,8 @@ fn attachable<'v, 'w>(
         }
     }
     if !found.is_empty() && !view.format().has(Format::NETWORKS) {
-        let text = "containers in networks of the cluster need a newer release on every manager: upgrade all managers first";
+        let text = "attaching a standalone container to a swarm network needs a newer release on every \
+             manager: upgrade all managers first";
         return Err(AttachError::Refused(text.to_owned()));
     }
     Ok(found)

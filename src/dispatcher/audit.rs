@@ -141,8 +141,8 @@ impl AuditLog {
         done.unwrap_or_else(|| Err(io::Error::other("the audit log operation was cancelled")))
     }
 
-    /// Writes the records that the files lack; `false` if they could not be fetched from other managers yet. `asked`
-    /// counts the attempts.
+    /// Writes the audit records that the files do not have yet. Returns `false` if older missing records could not be
+    /// fetched from other managers yet. `asked` is the number of attempts to fetch them so far.
     async fn catch_up(&self, files: &AuditFiles, view: &View, asked: u32) -> io::Result<bool> {
         let Some(oldest) = view.audit.values().next().cloned() else { return Ok(true) };
         let own = files.clone();
@@ -157,7 +157,8 @@ impl AuditLog {
         Ok(true)
     }
 
-    /// Fetches the records before `until`. Those that no manager has any more are left out.
+    /// Fetches the missing audit records before `until` from the other managers. Records that no manager has any more are
+    /// skipped.
     async fn fetch(
         &self,
         files: &AuditFiles,
@@ -258,7 +259,7 @@ impl AuditLog {
     }
 }
 
-/// The records of a state that are not in the files yet.
+/// Returns the audit records in the cluster state that are not written to the files yet.
 fn unwritten(files: &AuditFiles, view: &View) -> io::Result<Vec<Arc<AuditRecord>>> {
     let after =
         |number: u64| view.audit.range(number + 1..).map(|(_, it)| Arc::clone(it)).collect();
@@ -291,7 +292,7 @@ fn check(files: &AuditFiles, view: &View) -> io::Result<AuditVerification> {
             None => found.first = number,
             Some(last) if record.before == last.hash() && number == last.number + 1 => {}
             Some(last) if number <= last.number => found.flaws.push(format!(
-                "records {number} to {} are there twice: a backup was restored",
+                "records {number} to {} appear twice because a backup was restored",
                 last.number
             )),
             Some(last) if number > last.number + 1 => found.flaws.push(format!(

@@ -22,7 +22,7 @@ pub enum BackupLocationContent {
     Backups(Vec<(BackupName, u64)>),
 }
 
-/// The command that loads a dump.
+/// The shell command that loads a database dump during a restore, with its service and timeout.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DumpLoadCommand {
     /// A shell command that reads the dump.
@@ -81,7 +81,7 @@ impl NodeTunnels {
     /// Pipes a dump into a command in the service's container; without a command, the dump itself is the output.
     ///
     /// # Errors
-    /// As [`Self::list_backups`].
+    /// The same errors as [`Self::list_backups`].
     pub async fn restore_dump(
         &self,
         node: NodeId,

@@ -1,8 +1,8 @@
 //! Computes up to which log index a node has applied the changes that concern it. Pure functions.
 //!
-//! An agent confirms the positions of its assignments. It gets no message for changes that do not concern it, and the
-//! endpoints that nodes share may come from an older view than the node's own tasks. So a session records up to which
-//! revision each message covers the shared endpoints.
+//! An agent confirms the Raft log position of the assignments that it has applied. It gets no message for changes that do
+//! not concern it, and the endpoints that nodes share may come from an older state snapshot than the node's own tasks. So
+//! a session records up to which revision each message covers the shared endpoints.
 
 use std::collections::VecDeque;
 
@@ -12,13 +12,15 @@ use crate::env::Instant;
 /// Maximum number of unconfirmed messages that are recorded; beyond that, a new message replaces the last record.
 const MAX_UNCONFIRMED: usize = 32;
 
-/// Messages that were sent to an agent, and the revision that the agent has confirmed.
+/// Tracks the assignment messages that were sent to an agent, and the state revision up to which the agent has confirmed
+/// that it applied them.
 #[derive(Debug, Default)]
 pub(super) struct ConfirmationTracker {
-    /// For each message: the position of its assignments, and the revision of its shared endpoints.
+    /// For each unconfirmed message: the Raft log position of its assignments, and the state revision of its shared
+    /// endpoints.
     sent: VecDeque<(Position, Revision)>,
-    /// Revision up to which the last message is complete, since later changes did not concern the
-    /// node.
+    /// The state revision up to which the last message sent is still complete, because the changes since that message did
+    /// not concern the node.
     seen: Revision,
     confirmed: Revision,
     /// Heartbeats that may not have reached the leader yet: when the agent sent them, by its own clock, and when they
@@ -27,7 +29,8 @@ pub(super) struct ConfirmationTracker {
 }
 
 impl ConfirmationTracker {
-    /// Records a message that brings the agent to position `to` and has the shared endpoints up to `revision`.
+    /// Records that a message was sent which brings the agent's assignments to the Raft log position `to`, and which has
+    /// the shared endpoints up to `revision`.
     pub(super) fn record_sent(&mut self, to: Position, revision: Revision) {
         if self.sent.len() == MAX_UNCONFIRMED {
             self.sent.pop_back();
@@ -49,8 +52,8 @@ impl ConfirmationTracker {
         self.heartbeats.push_back((sent_ms, received_at));
     }
 
-    /// The send time of the latest heartbeat that arrived by `until`, up to which all heartbeats have reached the leader;
-    /// `None` if there is none since the last call.
+    /// Removes the heartbeats that arrived by `until`, the time up to which all heartbeats have reached the leader.
+    /// Returns the send time of the latest of them, or `None` if there are none.
     pub(super) fn take_acked_heartbeat(&mut self, until: Instant) -> Option<u64> {
         let mut told = None;
         while let Some((sent_ms, _)) = self.heartbeats.pop_front_if(|(_, at)| *at <= until) {
@@ -59,8 +62,8 @@ impl ConfirmationTracker {
         told
     }
 
-    /// Records that an agent has reached a position. Returns the revision up to which the agent has applied all changes
-    /// that concern it.
+    /// Records that the agent has applied its assignments up to a Raft log position. Returns the state revision up to
+    /// which the agent has applied all changes that concern it.
     pub(super) fn record_applied(&mut self, applied: Position) -> Revision {
         while let Some((_, revision)) = self.sent.pop_front_if(|(to, _)| *to <= applied) {
             self.confirmed = self.confirmed.max(revision);

@@ -1,4 +1,5 @@
-//! The newest view of the state, and the data that all sessions derive from it, computed once.
+//! The newest snapshot of the cluster state, with the data that all agent sessions derive from it, so that this data is
+//! computed only once.
 //!
 //! Changes of a node's own tasks are sent as soon as they are committed. The endpoints that nodes share change for all
 //! nodes with every task that starts or ends, so their updates are rate-limited, and each diff is computed once for all
@@ -24,22 +25,25 @@ use crate::wire::node::ManagerAddr;
 /// Maximum interval between two updates of the shared endpoints. The removal of an address reaches all nodes well before
 /// its task is stopped (`Timing::drain`).
 const MAX_ENDPOINT_INTERVAL: Duration = Duration::from_millis(100);
-/// Minimum interval between two such updates: a node changes its firewall rules with each one.
+/// Minimum interval between two updates of the shared endpoints, since each update makes the nodes change their firewall
+/// rules.
 const MIN_ENDPOINT_INTERVAL: Duration = Duration::from_millis(20);
-/// Delay per session after a frame: a frame wakes all sessions, and the delay leaves time for Raft and for batching
-/// further commits.
+/// Delay after a state snapshot is published, per open agent session. Each snapshot wakes all sessions, so the delay
+/// leaves CPU time for Raft and lets further commits be batched.
 const DELAY_PER_SESSION: Duration = Duration::from_micros(100);
-/// Number of diffs that are cached for nodes with the same networks: for new sessions, and for one or two that lag
-/// behind.
+/// Number of endpoint diffs that are cached for each group of nodes with the same networks. The extra entries serve new
+/// sessions and one or two sessions that lag behind.
 const MAX_DIFFS_PER_NETWORK_SET: usize = 4;
-/// Number of diffs that are cached in total. Each one keeps the views in memory from which it was computed.
+/// Total number of cached endpoint diffs. It is limited because each diff keeps the state snapshots from which it was
+/// computed in memory.
 const MAX_CACHED_DIFFS: usize = 32;
 
 /// A snapshot of the state, with the data that every session derives from it. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedSnapshot {
     pub(crate) view: View,
-    /// Endpoints that the assignments of all nodes share, from this view or a slightly older one.
+    /// The service endpoints that the assignments of all nodes share, computed from this state snapshot or a slightly
+    /// older one.
     pub(crate) shared: EndpointIndex,
     /// The managers an agent may connect to.
     pub(crate) managers: Arc<[ManagerAddr]>,
@@ -62,7 +66,8 @@ pub(crate) struct EndpointUpdate {
 }
 
 impl FeedSnapshot {
-    /// The diff of shared endpoints between `since`, which a session has sent, and `others`.
+    /// Returns the diff from the shared endpoints `since`, which a session has already sent, to the current shared
+    /// endpoints `others`. The result is cached for other sessions.
     pub(crate) fn endpoint_update(
         &self,
         others: &SharedAssignments,
@@ -97,20 +102,20 @@ impl FeedSnapshot {
     }
 }
 
-/// Publishes the newest state to the sessions as frames; a frame is one [`FeedSnapshot`]. Cheap to clone.
+/// Publishes the newest cluster state to the agent sessions as a [`StateFeedSnapshot`]. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct StateFeed {
     frames: watch::Receiver<FeedSnapshot>,
 }
 
 impl StateFeed {
-    /// A receiver that always has the newest frame.
+    /// Returns a watch receiver that always has the newest state snapshot.
     pub(crate) fn watch(&self) -> watch::Receiver<FeedSnapshot> {
         self.frames.clone()
     }
 }
 
-/// Starts to derive frames from the store's views.
+/// Starts the async task that publishes a [`StateFeedSnapshot`] when the cluster state in the store changes.
 pub(crate) fn start(store: &Store, env: &Env, scope: &Scope) -> StateFeed {
     let mut views = store.watch();
     let view = views.borrow_and_update().clone();

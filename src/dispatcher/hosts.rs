@@ -12,7 +12,8 @@ use crate::raft::Store;
 /// Interval between two measurements. The planner estimates the usage of tasks that were scheduled since.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Runs until the store is gone.
+/// While this manager is the leader, periodically records the resource usage of all nodes for the planner. Runs until the
+/// store is dropped.
 pub(super) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
     let mut leadership = store.leadership();
     while leadership.wait_for(|now| now.is_self).await.is_ok() {

@@ -1,8 +1,8 @@
 //! Reports to the leader, several times per lease, which agents send heartbeats to this manager.
 //!
-//! A batch is the whole table. Only one batch is in flight; the next one supersedes it. An opened or closed session is
-//! reported at once. [`LeaseReporter::has_leader`] shows whether a leader has accepted a batch recently: a manager
-//! without a leader must not keep its agents.
+//! Each batch of lease renewals covers all sessions of this manager. Only one batch is in flight at a time, and the next
+//! one replaces it. An opened or closed session is reported at once. [`LeaseReporter::has_leader`] shows whether a leader
+//! has accepted a batch recently: a manager without a leader must close its agents' sessions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -43,7 +43,7 @@ pub(crate) struct LeaseReporter {
 #[derive(Debug)]
 struct Inner {
     env: Env,
-    /// The lock is held for map operations only.
+    /// The lease of each node's session with this manager. The lock is held for map operations only.
     table: Mutex<BTreeMap<NodeId, SessionLease>>,
     changed: Notify,
     /// Revision up to which all nodes have applied the changes that concern them.
@@ -64,7 +64,8 @@ impl Inner {
 }
 
 impl LeaseReporter {
-    /// Adds a new session of an agent that supports `format`; replaces an older session of the same node.
+    /// Adds the new session of an agent that supports the data format version `format`, and replaces an older session of
+    /// the same node.
     pub(crate) fn open(&self, node: NodeId, session: SessionId, format: Format) {
         let last_seen = self.inner.env.clock.instant();
         let lease = SessionLease {
@@ -148,7 +149,7 @@ impl LeaseReporter {
         }
     }
 
-    /// Whether a session is the newest of its node here.
+    /// Whether a session is the node's newest session with this manager.
     pub(crate) fn is_current(&self, node: NodeId, session: SessionId) -> bool {
         self.inner.table().get(&node).is_some_and(|lease| lease.session == session)
     }

@@ -18,7 +18,8 @@ use crate::state::State;
 /// Interval between two measurements.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until the store is gone.
+/// While this manager is the leader, periodically records the load of autoscaled services for the planner. Runs until the
+/// store is dropped.
 pub(super) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
     let mut leadership = store.leadership();
     let mut views = store.watch();
@@ -76,7 +77,7 @@ fn connection_rates(readings: &[NodeUsage]) -> BTreeMap<ServiceId, u64> {
     sums
 }
 
-/// The load of each service, without that of tasks that have just started.
+/// Sums the CPU and memory usage of each service's tasks, leaving out tasks that are still in their start period.
 fn service_loads(
     state: &State,
     readings: &[NodeUsage],

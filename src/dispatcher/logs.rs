@@ -44,7 +44,7 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The tasks and log lines that a reader requests.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LogSelection {
-    /// The tasks.
+    /// The tasks whose logs are requested.
     pub tasks: Vec<TaskId>,
     /// Start time, number of lines, and streams (stdout, stderr).
     pub options: LogOptions,
@@ -53,7 +53,7 @@ pub struct LogSelection {
 /// A log message from an agent, with its task and node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgentLogItem {
-    /// The task.
+    /// The task that produced the log message.
     pub task: TaskId,
     /// The node of the task.
     pub node: NodeId,
@@ -93,7 +93,7 @@ pub struct LogBroker {
     scope: Scope,
     tunnels: NodeTunnels,
     publications: Arc<ConnectionSlots<NodeId>>,
-    /// The lock is held for map operations only, including those of `tunnels`.
+    /// The active log subscriptions. The lock is held only for operations on this map and on the map in `tunnels`.
     readers: Arc<Mutex<LogReaders>>,
 }
 
@@ -192,7 +192,8 @@ impl LogBroker {
         passed
     }
 
-    /// Ends the logs of the tasks that no agent has ended, with an error if some output is missing.
+    /// Sends the reader an end message for each task whose agent has not sent one, with an error if some of the task's
+    /// output is missing.
     async fn report_missing(&self, cursor: &LogCursor, items: &mpsc::Sender<AgentLogItem>) {
         let view = self.store.view();
         for task in cursor.missing() {
@@ -277,8 +278,8 @@ impl LogBroker {
         parts
     }
 
-    /// Adds the session of an agent. The output of its previous session ends, even if that session
-    /// has not ended on this manager.
+    /// Registers the new session of an agent. The log streams of the node's previous session are ended, even if that
+    /// session is still open on this manager.
     pub(super) fn attach(&self, node: NodeId, agent: ConnectedAgent) {
         let mut readers = self.readers();
         if self.tunnels.attach(node, agent) {
@@ -294,7 +295,7 @@ impl LogBroker {
         }
     }
 
-    /// Ends the part of a node in the subscriptions that `of` selects.
+    /// Ends a node's log stream in each subscription for which the predicate `of` is true.
     fn end_node_stream(
         &self,
         readers: &mut LogReaders,
@@ -346,7 +347,8 @@ impl LogBroker {
         ended
     }
 
-    /// The reader of a published line; `None` if the line is not wanted (any more).
+    /// Returns the channel to the reader of a log line that an agent has published; `None` if no subscription is waiting
+    /// for the line.
     fn route(&self, node: NodeId, line: &LogMessage) -> Option<mpsc::Sender<LogMessage>> {
         let id = SubscriptionId::try_from(&line.subscription[..]).ok()?;
         let task = TaskId::from_slice(&line.task)?;

@@ -1,5 +1,5 @@
-//! The manager's side of the agent protocol. It runs on every manager and reads the local view of
-//! the state.
+//! The manager's side of the agent protocol. It runs on every manager and reads that manager's local copy of the cluster
+//! state.
 //!
 //! One `session` per connected agent streams assignments; `status` batches the agents' reports into proposals;
 //! `lease_reporter` reports to the leader which agents send heartbeats to this manager; `tunnels` connects to any node's
@@ -69,8 +69,8 @@ use crate::wire::node::{AgentMessage, ManagerMessage};
 /// agent gets fewer and larger messages.
 const OUTBOX_CAPACITY: usize = 16;
 
-/// Largest message of an agent, in bytes: Hello contains the statuses of all its tasks, several
-/// thousand at most. Decoded, a message can take a hundred times as much memory.
+/// Maximum size of a message from an agent, in bytes. The Hello message is the largest: it contains the statuses of all
+/// of the node's tasks, at most several thousand. A decoded message can take a hundred times as much memory.
 const MAX_AGENT_MESSAGE_BYTES: usize = 4 << 20;
 
 /// Maximum size of a network attachment request, in bytes.

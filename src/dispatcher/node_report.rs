@@ -13,7 +13,7 @@ use crate::state::Change;
 
 /// Longest description of a machine, in bytes.
 const MAX_DESCRIPTION_BYTES: usize = 256 << 10;
-/// Longest text in a status, in bytes; longer texts are cut, since the log keeps them for every
+/// Maximum length in bytes of a text in a status. Longer texts are truncated, since the Raft log stores them for every
 /// task.
 pub(super) const MAX_TEXT_BYTES: usize = 8 << 10;
 /// Longest host name, in bytes (RFC 1035).
@@ -31,7 +31,7 @@ const MAX_AMENDMENTS: u32 = 3;
 pub(super) struct NodeReport {
     pub(super) description: Description,
     pub(super) addr: IpAddr,
-    /// How often the description was recorded again.
+    /// How many times this session has written the description again after it was overwritten in the cluster state.
     pub(super) amendments: u32,
 }
 
@@ -54,7 +54,8 @@ impl NodeReport {
         Self { description: Description { nat_addr, ..reported }, addr, amendments: 0 }
     }
 
-    /// The change that records the description again if the state differs from it.
+    /// Returns the state change that writes the node's description again if the cluster state differs from it, at most
+    /// `MAX_DESCRIPTION_REWRITES` times per session.
     pub(super) fn amendment(&mut self, node: &Node, format: Format) -> Option<Change> {
         let change =
             self.change(Some(node), node.id, format).filter(|_| self.amendments < MAX_AMENDMENTS);
@@ -77,7 +78,8 @@ impl NodeReport {
     }
 }
 
-/// The part of a description that all managers support, according to the cluster's format.
+/// Returns the node description without the fields that the cluster's data format version does not support yet, so that
+/// all managers can store it.
 fn restrict_to_format(format: Format, description: &Description) -> Description {
     let mut known = description.clone();
     if !format.has(Format::NETWORKS) {
@@ -116,7 +118,7 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
 /// Decodes and cleans a description.
 pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     if json.len() > MAX_DESCRIPTION_BYTES {
-        let text = format!("a node description may have at most {MAX_DESCRIPTION_BYTES} bytes");
+        let text = format!("a node description must be at most {MAX_DESCRIPTION_BYTES} bytes");
         return Err(Status::invalid_argument(text));
     }
     let mut description: Description = serde_json::from_slice(json)

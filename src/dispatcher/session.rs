@@ -40,7 +40,8 @@ mod heartbeat;
 const MAX_HELLO_REPORTS: usize = 20_000;
 /// How long an agent may take to send its Hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long this manager may take to catch up with an agent's position.
+/// How long this manager may take until its state has caught up with the Raft log position that a connecting agent
+/// already has.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Error text with which a manager without a leader closes its sessions.
 const LEADERLESS: &str = "this manager has lost its leader";
@@ -68,12 +69,14 @@ pub(super) struct AgentSession {
     confirmations: ConfirmationTracker,
     /// Whether a task of the node is draining.
     drains: bool,
-    /// Whether the agent supports shared encoded endpoints, and incremental changes to the endpoints of a name.
+    /// Whether the agent supports endpoint updates that are encoded once for all nodes, including incremental changes to
+    /// the endpoints of a DNS name.
     takes_shared: bool,
     managers: Arc<[ManagerAddr]>,
     role_sent: Option<Role>,
     trust: TrustBundleSync,
-    /// The agent's description of its machine, and what it was last compared with: the node's revision, and the format.
+    /// The agent's latest description of its machine. The field `amended` has the node's revision and the cluster's data
+    /// format version at which it was last compared with the cluster state.
     reported: Option<NodeReport>,
     amended: (Revision, Format),
     acked: u64,
@@ -165,17 +168,18 @@ impl AgentSession {
     async fn receive_hello(&self, inbox: &mut impl AgentMessageStream) -> Result<Hello, Status> {
         let first = self.shared.env.clock.timeout(HELLO_TIMEOUT, inbox.next()).await;
         let message =
-            first.map_err(|_| Status::deadline_exceeded("timed out waiting for Hello"))?;
+            first.map_err(|_| Status::deadline_exceeded("timed out waiting for the agent's Hello message"))?;
         match message.transpose()?.and_then(|message| message.kind) {
             Some(FromAgent::Hello(hello)) if hello.reports.len() > MAX_HELLO_REPORTS => {
-                Err(Status::invalid_argument("Hello reports too many tasks"))
+                Err(Status::invalid_argument("the agent's Hello message reports too many tasks"))
             }
             Some(FromAgent::Hello(hello)) => Ok(hello),
             _ => Err(Status::invalid_argument("the first message of a session must be Hello")),
         }
     }
 
-    /// Waits until this manager's view is not older than the agent's position: an agent refuses older assignments.
+    /// Waits until this manager's state has reached the Raft log position of the agent's assignments, because an agent
+    /// refuses older assignments.
     async fn catch_up(
         &self,
         frames: &mut watch::Receiver<FeedSnapshot>,
@@ -191,7 +195,7 @@ impl AgentSession {
             reached = self.shared.env.clock.timeout(CATCH_UP_TIMEOUT, reached) => match reached {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(_)) => Err(Status::unavailable("this manager is stopping")),
-                Err(_) => Err(Status::unavailable("this manager is behind")),
+                Err(_) => Err(Status::unavailable("this manager has not caught up with the Raft log yet")),
             },
         }
     }
@@ -216,7 +220,8 @@ impl AgentSession {
         Ok(())
     }
 
-    /// The change that records a description, unless the state has it already.
+    /// Parses a node description, and returns the state change that records it; `None` if the cluster state has it
+    /// already.
     fn description(&mut self, json: &[u8], addr: Option<IpAddr>) -> Result<Option<Change>, Status> {
         if json.is_empty() {
             return Ok(None);
@@ -233,8 +238,9 @@ impl AgentSession {
         Ok(self.reported.insert(told).change(known, self.peer.node, view.format()))
     }
 
-    /// Records the agent's description again if the state differs, since an older one may have been committed later. Runs only
-    /// on messages of the agent, so an abandoned session does not overwrite the next one's description.
+    /// Writes the agent's node description again if the cluster state differs from it, since an older description may
+    /// have been committed later. This runs only when the agent sends a message, so an abandoned session does not
+    /// overwrite the description of the next session.
     async fn amend(&mut self) {
         let view = self.shared.store.view();
         let Some(node) = view.node(self.peer.node) else { return };
@@ -250,8 +256,8 @@ impl AgentSession {
         }
     }
 
-    /// The changes that reports cause, one per task. Tasks of other nodes and known statuses are left out, since each change
-    /// costs space in the cluster's log.
+    /// Converts an agent's task reports to state changes, at most one per task. Tasks of other nodes and statuses that
+    /// the state already has are left out, since each change takes space in the Raft log.
     fn task_changes(&self, reports: Vec<TaskReport>) -> Result<Vec<Change>, Status> {
         let node = self.peer.node;
         let view = self.shared.store.view();
@@ -350,9 +356,9 @@ impl AgentSession {
         }
     }
 
-    /// Drops an agent that has missed heartbeats without reporting its session as closed: its host may be lost together
-    /// with the leader. If it were reported as closed, the node would keep its tasks for as long as a restarting agent
-    /// does.
+    /// Drops the lease of an agent that has missed heartbeats, without reporting its session as closed. The agent's host
+    /// may have failed together with the leader. A closed session would tell the new leader that only the agent is
+    /// restarting, so the node's tasks would be replaced later.
     fn drop_if_unresponsive(&self) {
         let silent_for = self.shared.env.clock.instant().since(self.last_seen);
         if silent_for > self.shared.timing.agent_heartbeat * 2 {

@@ -1,8 +1,8 @@
 //! Batches reports of agents into proposals: one proposal is in flight, and reports that arrive
 //! meanwhile form the next one.
 //!
-//! Statuses merge on a lattice, so repeating a proposal after an unknown outcome or a change of
-//! leader is harmless; a batch is repeated until it is committed.
+//! Merging task statuses is idempotent and does not depend on their order, so it is harmless to repeat a proposal after
+//! an unknown outcome or a change of leader. A batch is repeated until it is committed.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between two attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// One report message of one session.
+/// The state changes from one status report of one agent session.
 #[derive(Debug)]
 pub(crate) struct StatusBatch {
     /// The changes in the report.

@@ -29,7 +29,7 @@ pub(super) enum TrustBundleStep {
     Nothing,
     /// Send the agent the digest of the roots to trust.
     Notify(Trust),
-    /// Record that the agent has confirmed this generation.
+    /// Record in the cluster state that the agent has confirmed this generation of root certificates.
     Record(u64),
 }
 
@@ -41,10 +41,11 @@ impl TrustBundleSync {
         }
     }
 
-    /// The next step, from the state and the agent's last report. Each step is returned once.
+    /// Computes the next action from the cluster state and the agent's last reported digest. Each action is returned only
+    /// once.
     ///
     /// # Errors
-    /// When the roots of the state cannot be read.
+    /// When the root certificates in the cluster state cannot be parsed.
     pub(super) fn step(
         &mut self,
         state: &State,

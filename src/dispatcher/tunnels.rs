@@ -35,13 +35,14 @@ use crate::wire::node::{
 
 /// Timeout for an agent to connect back after a tunnel request.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for the agent to accept the request after that: longer than the agent waits for its engine.
+/// Timeout for an agent to accept a tunnel request after it has connected back. It is longer than the agent's own timeout
+/// for its container engine.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(12);
 /// Additional time if the request is relayed through another manager.
 const RELAY_TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
 /// How long requests to a node that counts as reachable are retried: its agent may be switching to another manager.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Delay between two such retries.
+/// Delay between two attempts to open a tunnel to a node that counts as reachable.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Buffer size in bytes for each direction of a node's connection to the API.
@@ -91,9 +92,9 @@ pub struct NodeTunnels {
     store: Store,
     dial: DialManager,
     pub(super) scope: Scope,
-    /// The lock is held for map operations only.
+    /// The connected agents and the pending tunnel requests. The lock is held for map operations only.
     registry: Arc<Mutex<TunnelRegistry>>,
-    /// The API, once the daemon has set it.
+    /// The handler for API connections that nodes forward to this manager, once the daemon has set it.
     api: Arc<OnceLock<Box<ServeApi>>>,
 }
 
@@ -126,8 +127,8 @@ impl NodeTunnels {
         drop(self.api.set(Box::new(serve)));
     }
 
-    /// The role with which a node may use the API. The role that it claims is granted only if one of its tasks has that
-    /// role.
+    /// Returns the access role with which a node may use the API. The role that the node requests is granted only if one
+    /// of its tasks has that role. Without a requested role, the node is a viewer if the cluster permits workers to read.
     fn role_of(&self, node: NodeId, claimed: &str) -> Result<AccessRole, Status> {
         let view = self.store.view();
         if claimed.is_empty() {
@@ -154,7 +155,7 @@ impl NodeTunnels {
         is_newest && agents.remove(&node).is_some()
     }
 
-    /// The nodes whose agents are connected to this manager and support a feature.
+    /// The nodes whose agents are connected to this manager and support the data format version `feature`.
     pub(super) fn connected(&self, feature: Format) -> Vec<NodeId> {
         let registry = self.registry();
         let able = registry.agents.iter().filter(|(_, agent)| agent.format.has(feature));
@@ -214,7 +215,7 @@ impl NodeTunnels {
     /// Opens a connection to the API of a node's container engine.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    /// The same errors as [`Self::open`].
     pub async fn engine(&self, node: NodeId) -> Result<TunnelStream, TunnelError> {
         self.stream(node, Kind::Engine(EngineRequest {})).await
     }

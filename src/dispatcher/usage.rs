@@ -24,7 +24,8 @@ use crate::wire::node::manager_message::Kind as ToAgent;
 use crate::wire::node::{UsageReport, UsageRequest};
 use crate::wire::types;
 
-/// Timeouts for agents to return current readings, and past ones, which they read from disk.
+/// Timeout for agents to return current usage readings. `HISTORY_TIMEOUT` applies to past readings, which agents read
+/// from disk.
 const CURRENT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Additional time for a query that is relayed through another manager.
@@ -45,7 +46,7 @@ pub struct UsageBroker {
     store: Store,
     dial: DialManager,
     tunnels: NodeTunnels,
-    /// The lock is held for map operations only.
+    /// The usage queries that wait for responses from agents, by ID. The lock is held for map operations only.
     pending_queries: Arc<Mutex<PendingQueries>>,
 }
 
@@ -67,8 +68,8 @@ impl UsageBroker {
         self.pending_queries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Passes an agent's response to the waiting query. The query only collects responses, so this waits for a moment at
-    /// most.
+    /// Passes an agent's usage report to the query that waits for it. This blocks only briefly, since the query does
+    /// nothing but collect reports.
     pub(super) async fn deliver(&self, node: NodeId, report: UsageReport) {
         let responses = self.pending_queries().get(&report.id).cloned();
         if let Some(responses) = responses {

@@ -1,7 +1,7 @@
 //! Volume operations on nodes, requested over tunnels: transfers between two nodes, backups, snapshots and restores.
 //!
 //! In a transfer, the two agents communicate directly if they can connect; otherwise this manager relays their frames.
-//! The manager starts each pass, and receives its progress.
+//! The volume is copied in incremental passes; the manager starts each pass and receives its progress.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -34,22 +34,22 @@ pub struct TransferRequest {
     pub from: NodeId,
     /// The node that gets a copy.
     pub to: NodeId,
-    /// The data that the volume holds, if that is known.
+    /// The ID of the data set that the volume holds, if it is known.
     pub data_set: Option<DataSet>,
-    /// Whether unmarked data that the target has under the volume's name is a superseded copy.
+    /// Whether an existing volume of this name on the target node counts as an outdated copy if it has no marker file.
     pub is_target_superseded: bool,
     /// Images that the target needs for the services that move with the volume, each with its registry credentials.
     pub images: Vec<(String, Option<RegistryAuth>)>,
 }
 
-/// The kind of a pass over the files of a volume.
+/// Whether a volume's containers keep running, are paused or have stopped during one incremental copy pass of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferPassKind {
-    /// Containers keep writing during the pass.
+    /// The volume's containers keep running and writing while the files are copied.
     Live,
-    /// Containers are paused during the pass.
+    /// The volume's containers are paused while the files are copied.
     Paused,
-    /// The tasks have stopped, and no other container may use the volume.
+    /// The final copy pass: the tasks have stopped, and no other container may use the volume.
     Last,
 }
 
@@ -62,7 +62,7 @@ pub enum CopyRole {
     Active,
 }
 
-/// The progress of a transfer pass, in bytes.
+/// The progress of one incremental copy pass of a volume transfer, in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransferProgress {
     /// The bytes that were compared so far.
@@ -96,7 +96,7 @@ pub struct BackupOptions {
     pub keep: String,
     /// The credentials of the object store; empty to use those of the node.
     pub credentials: Bytes,
-    /// The data that the volume holds, if the cluster tracks it.
+    /// The ID of the data set that the volume holds, if the cluster tracks it.
     pub data_set: Option<DataSet>,
     /// The service in whose container the commands run; empty for the one that writes the volume.
     pub service: String,
@@ -109,11 +109,11 @@ pub struct BackupOptions {
 pub struct RestoreOptions {
     /// The volume's name.
     pub volume: String,
-    /// The backup, or a location whose newest backup is restored.
+    /// The path or URL of the backup, or of a directory or prefix whose newest backup is restored.
     pub file: String,
     /// The passphrase; empty if there is none.
     pub passphrase: Bytes,
-    /// As [`BackupOptions::credentials`].
+    /// The credentials of the object store, as in [`BackupOptions::credentials`]; empty to use those of the node.
     pub credentials: Bytes,
     /// A file on the node with the passphrase, used if `passphrase` is empty; may be empty itself.
     pub passphrase_file: String,
@@ -253,7 +253,7 @@ impl NodeTunnels {
     /// Copies a volume into a new one on the same node.
     ///
     /// # Errors
-    /// As [`Self::back_up`].
+    /// The same errors as [`Self::back_up`].
     pub async fn snapshot(
         &self,
         node: NodeId,
@@ -270,7 +270,7 @@ impl NodeTunnels {
     /// Unpacks a backup on a node, next to the volume.
     ///
     /// # Errors
-    /// As [`Self::back_up`].
+    /// The same errors as [`Self::back_up`].
     pub async fn unpack(
         &self,
         node: NodeId,
@@ -288,7 +288,7 @@ impl NodeTunnels {
     /// The disk usage of all volumes of a node, including anonymous ones, or of one volume.
     ///
     /// # Errors
-    /// As [`Self::back_up`].
+    /// The same errors as [`Self::back_up`].
     pub async fn disk_usage(
         &self,
         node: NodeId,
@@ -310,7 +310,8 @@ impl NodeTunnels {
         Ok(counted.into_iter().map(space).collect())
     }
 
-    /// Promotes a copy so that containers may start on it, or only checks whether that is possible.
+    /// Makes a node's copy of a volume the current one, so that containers may start on it. With the role `Standby`, only
+    /// checks whether that is possible.
     ///
     /// # Errors
     /// As [`Self::back_up`], also when the copy is incomplete.
@@ -325,7 +326,7 @@ impl NodeTunnels {
         self.open(node, LineRequest { kind }).await.map(drop)
     }
 
-    /// Makes a node mark its volume as a superseded copy.
+    /// Makes a node mark its volume as an outdated copy, on which no container starts.
     ///
     /// # Errors
     /// As [`Self::back_up`], also if the node has an earlier release.
@@ -400,19 +401,20 @@ async fn archive_of(tunnel: &mut Tunnel) -> Result<VolumeArchive, TunnelError> {
 }
 
 impl VolumeTransfer {
-    /// The volume to which the target has moved other data that it had under the volume's name.
+    /// If the target node already had other data under the volume's name: the name of the new volume to which it has
+    /// moved that data.
     #[must_use]
     pub fn kept(&self) -> Option<&str> {
         self.kept.as_deref()
     }
 
     async fn next(&mut self) -> Result<Frame, TunnelError> {
-        let ended = || Err(TunnelError::Broken("a node has ended the copy".to_owned()));
+        let ended = || Err(TunnelError::Broken("one of the two nodes has ended the volume transfer early".to_owned()));
         self.reports.recv().await.unwrap_or_else(ended)
     }
 
-    /// Brings the target to the state of the source. `rate` limits the bytes per second; 0 is no
-    /// limit.
+    /// Runs one incremental copy pass, which makes the target's files equal to the source's. `rate` limits the bytes per
+    /// second; 0 means no limit.
     ///
     /// # Errors
     /// When a node is lost, or its disk fails. What has arrived is kept.
@@ -435,7 +437,7 @@ impl VolumeTransfer {
         }
     }
 
-    /// Ends the copy.
+    /// Ends the transfer, and makes the copy on the target node a standby copy or the active one.
     ///
     /// # Errors
     /// When the target does not confirm it.

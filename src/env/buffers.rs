@@ -1,4 +1,5 @@
-//! A pool of large reusable buffers: the kernel needs as much time to provide fresh memory as a program needs to fill it.
+//! A pool of large reusable buffers. Reuse pays because the kernel takes as long to provide fresh memory as a program
+//! takes to fill it.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};

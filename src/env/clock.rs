@@ -36,8 +36,8 @@ pub trait Clock: Send + Sync + Debug {
     /// Completes after a duration. Cancel-safe.
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
-    /// The time to sleep until periodic work is due again, roughly every `about`. Timers are coalesced so that they wake
-    /// the machine together, so the result is too inexact for timeouts.
+    /// Returns how long to sleep until periodic work is due again, for an interval of roughly `about`. Timers are aligned
+    /// so that they wake the machine together, which makes the result too inexact for timeouts.
     fn aligned_interval(&self, about: Duration) -> Duration {
         about
     }
@@ -119,8 +119,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// Milliseconds in which tokio's finest timer wheel turns once. A timer that ends with a turn wakes
-/// the thread once; any other timer also wakes the thread at the beginning of its turn.
+/// Duration in milliseconds of one rotation of Tokio's finest timer wheel. A timer that expires at the end of a rotation
+/// wakes the thread once; any other timer also wakes the thread at the start of its rotation.
 const TIMER_WHEEL_MILLIS: u64 = 64;
 /// Intervals of at least this many milliseconds are aligned to larger steps.
 const COARSE_THRESHOLD_MILLIS: u64 = 400;

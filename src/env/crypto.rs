@@ -19,7 +19,7 @@ pub use signature::verify_signature;
 pub use site_key::check_site_key;
 pub use tag::DigestKey;
 
-/// Bytes that encryption adds: a nonce of 12 and a tag of 16.
+/// Number of bytes that encryption adds to a message: a 12-byte nonce and a 16-byte authentication tag.
 pub const OVERHEAD: usize = aead::NONCE_LEN + 16;
 
 /// The error for data that cannot be decrypted: another key, another purpose, or damage.
@@ -145,7 +145,7 @@ impl Hasher {
         self.context.update(bytes);
     }
 
-    /// The digest.
+    /// Returns the SHA-256 digest of all bytes that were added.
     #[must_use]
     pub fn finish(self) -> [u8; 32] {
         let mut out = [0; 32];

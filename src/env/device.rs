@@ -17,8 +17,8 @@ use super::{files, journaled};
 
 /// The storage that holds a manager's directory. All methods block.
 pub trait StorageDevice: Send + Sync + Debug + 'static {
-    /// Opens or creates the log in a directory, and reads the whole log once to find damage. If the device has two copies
-    /// that differ, `is_complete` decides which of them is the log.
+    /// Opens or creates the Raft log in a directory, and reads the whole log once to find damage. If the journal and the
+    /// database hold copies of the log that differ, `is_complete` decides which copy is used.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -128,7 +128,7 @@ pub trait AppendOnlyFile: Send + Sync + Debug {
 }
 
 impl dyn StorageDevice {
-    /// Ends the process after a disk failure, since nothing written after the last barrier may be
+    /// Logs a disk failure and ends the process, since nothing that was written after the last successful sync may be
     /// acknowledged.
     pub fn abort_on_failure(&self, what: &str, error: &dyn std::error::Error) -> ! {
         tracing::error!(
@@ -147,7 +147,7 @@ pub struct SystemDevice {
 }
 
 impl SystemDevice {
-    /// A device that creates logs of a kind. Existing logs keep their own kind.
+    /// Creates a device that creates new Raft logs in the given storage format. Existing logs keep their format.
     #[must_use]
     pub const fn new(logs: LogStorageFormat) -> Self {
         Self { logs }
@@ -158,7 +158,8 @@ impl SystemDevice {
         let found = match (is_sled, SegmentDisk::exists(dir)) {
             (true, true) => {
                 let what =
-                    format!("{} holds two logs, one of sled and one of segments", dir.display());
+                    format!("{} holds two logs in different storage formats: a sled database and \
+                         segment files", dir.display());
                 return Err(OpenError::Damaged(what));
             }
             (true, false) => LogStorageFormat::Sled,

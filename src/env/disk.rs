@@ -1,9 +1,9 @@
 //! The disk of the Raft log: a strictly ordered store of small records, here on sled, and the
 //! thread that writes to it (`writer`). No other file uses sled.
 //!
-//! The trait is a log and not a key-value store, so that sled, segment files (`segments`), both
-//! together (`journaled`) and a simulated disk can implement it. The protection of the content (checksums, hash chain, floor) is
-//! in `raft/log`, and so is the same for all of them.
+//! The trait is a log and not a key-value store, so that sled, segment files (`segments`), both together (`journaled`)
+//! and a simulated disk can implement it. The protection of the content (checksums, a hash chain, and the separately
+//! stored log index and vote that the log must at least contain) is in `raft/log`, and so is the same for all of them.
 //!
 //! ```text
 //!   jobs ──► Writer (one thread, takes all that queued) ──► LogDisk: append… put_meta…, barrier()
@@ -41,9 +41,9 @@ pub struct LogRecord {
     pub bytes: Vec<u8>,
 }
 
-/// A log of records and a few named values. Writes take effect in the order of the calls, can be
-/// read at once, and are durable after the next [`Self::barrier`]. After an error, except one of
-/// `scan` or `meta`, the disk is in an unknown state and the process must end.
+/// Storage for the Raft log: ordered records, and a few named metadata values. Writes take effect in the order of the
+/// calls, can be read at once, and are durable after the next [`Self::barrier`] (a disk sync). After an error, except one
+/// of `scan` or `meta`, the storage is in an unknown state and the process must end.
 pub trait LogDisk: Send + Sync + Debug + 'static {
     /// Adds records, either all or none.
     ///
@@ -63,13 +63,13 @@ pub trait LogDisk: Send + Sync + Debug + 'static {
     /// On an I/O error of the device.
     fn purge_to(&self, upto: u64) -> io::Result<()>;
 
-    /// Sets a named value.
+    /// Sets a named metadata value, such as the Raft vote.
     ///
     /// # Errors
     /// On an I/O error of the device.
     fn put_meta(&self, name: &str, value: Vec<u8>) -> io::Result<()>;
 
-    /// Reads a named value.
+    /// Reads a named metadata value; `None` if it was never set.
     ///
     /// # Errors
     /// On an I/O error of the device.
@@ -99,13 +99,13 @@ pub trait LogDisk: Send + Sync + Debug + 'static {
 /// tell.
 pub type LogCompletenessCheck<'a> = &'a dyn Fn(&dyn LogDisk) -> bool;
 
-/// The storage format of a log.
+/// The on-disk storage format of the Raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogStorageFormat {
     /// A sled database behind a journal (see `journaled`).
     #[default]
     Sled,
-    /// Segment files (see `segments`).
+    /// Append-only files that each hold a part of the log (see `segments`).
     Segments,
 }
 
@@ -134,7 +134,7 @@ impl std::str::FromStr for LogStorageFormat {
 
 /// The error for a text that names no [`LogStorageFormat`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a kind of log: expected sled or segments")]
+#[error("{0:?} is not a Raft log storage format: expected sled or segments")]
 pub struct UnknownLogFormat(String);
 
 /// The error for a log that cannot be opened.
@@ -186,7 +186,7 @@ impl SledDisk {
         super::files::remove(&dir.join("db"))
     }
 
-    /// All named values.
+    /// Returns all named metadata values.
     ///
     /// # Errors
     /// On an I/O error of the device.
@@ -350,16 +350,17 @@ pub fn open_probed(dir: &Path) -> Result<SledDisk, OpenError> {
 type ProbeResultSender = mpsc::Sender<Result<SledDisk, OpenError>>;
 
 const PROBE_THREAD_NAME: &str = "raft-probe";
-/// The receiver of the running probe's result. A probe that panicked never ends.
+/// The channel for the result of the running [`open_probed`] call, through which the panic hook reports a panic of sled.
+/// A check that has panicked never finishes.
 static RUNNING_PROBE: Mutex<Weak<ProbeResultSender>> = Mutex::new(Weak::new());
 
 fn probe() -> MutexGuard<'static, Weak<ProbeResultSender>> {
     RUNNING_PROBE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Must be called first by a panic hook that ends the process. If the panic comes from
-/// [`open_probed`] (its own thread, or a thread of sled while the probe runs), the prober gets the
-/// error and this function never returns: the thread sleeps until the process ends, and keeps its
+/// Handles a panic that a damaged sled database causes; a panic hook that ends the process must call this function first.
+/// If the panic comes from [`open_probed`] (its own thread, or a thread of sled while it runs), the caller of
+/// `open_probed` gets an error and this function never returns: the thread sleeps until the process ends, and keeps its
 /// part of the unusable database.
 pub fn outlive_probe(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();

@@ -20,12 +20,12 @@ use std::time::Duration;
 
 use super::Clock;
 
-/// Longest pause: a longer one would look like a test that hangs.
+/// Maximum duration of a failpoint's pause; a longer pause would look like a test that hangs.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 macro_rules! points {
     ($($(#[$doc:meta])* $point:ident = $name:literal),+ $(,)?) => {
-        /// A failpoint: a place in the code.
+        /// A named point in the code at which a test can kill or pause the process.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Failpoint {
             $($(#[$doc])* $point),+
@@ -53,13 +53,15 @@ points! {
     RaftAfterAppend = "raft.after_append",
     /// A vote is written, but not durable.
     RaftVote = "raft.vote",
-    /// Records are written; the barrier that makes them durable has not begun.
+    /// Raft log records are written; the disk sync that makes them durable has not begun.
     RaftBeforeBarrier = "raft.before_barrier",
-    /// The log is durable; the floor does not cover the new entries yet.
+    /// The Raft log is durable; the separately stored index of the last durable entry (`raft/floor`) is not updated yet.
     RaftBeforeFloor = "raft.before_floor",
-    /// The floor covers the new entries; they are not acknowledged yet.
+    /// The separately stored index of the last durable entry (`raft/floor`) covers the new entries; they are not
+    /// acknowledged yet.
     RaftAfterFloor = "raft.after_floor",
-    /// The floor is lowered; the log is not truncated yet.
+    /// The separately stored index of the last durable entry (`raft/floor`) is lowered; the Raft log is not truncated
+    /// yet.
     RaftTruncate = "raft.truncate",
     /// The purge point is durable; the purged entries still exist.
     RaftPurge = "raft.purge",
@@ -133,7 +135,7 @@ impl Failpoints {
             })
             .collect::<Result<Vec<_>, _>>()?;
         if rules.is_empty() {
-            let reason = "nothing is armed; leave the variable out instead".to_owned();
+            let reason = "the list of failpoints is empty; unset the variable instead".to_owned();
             return Err(ParseFailpointError { item: text.to_owned(), reason });
         }
         Ok(Self { rules })
@@ -199,7 +201,7 @@ fn parse_rule(item: &str) -> Result<FailpointRule, String> {
         None => (effect, None),
         Some((effect, nth)) => {
             let nth: u32 = nth.parse().ok().filter(|nth| *nth > 0).ok_or_else(|| {
-                format!("{nth:?} does not say at which hit; write a number from 1 on")
+                format!("{nth:?} is not a valid hit number; it must be 1 or greater")
             })?;
             (effect, Some(nth))
         }
@@ -208,7 +210,7 @@ fn parse_rule(item: &str) -> Result<FailpointRule, String> {
         None if effect == "abort" => (FailpointEffect::Abort, nth.or(Some(1))),
         Some(("pause", text)) => (FailpointEffect::Pause(parse_pause(text)?), nth),
         Some(_) | None => {
-            return Err(format!("{effect:?} is no effect; write abort or pause:TIME (200ms, 2s)"));
+            return Err(format!("{effect:?} is not a valid effect; write abort or pause:TIME (200ms, 2s)"));
         }
     };
     Ok(FailpointRule { point, effect, nth, hits: AtomicU32::new(0) })
@@ -224,7 +226,7 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
         }
     };
     if pause > MAX_PAUSE {
-        return Err(format!("{text} is too long: {} s is the most", MAX_PAUSE.as_secs()));
+        return Err(format!("{text} is too long: a pause must be at most {} s", MAX_PAUSE.as_secs()));
     }
     Ok(pause)
 }
@@ -278,14 +280,14 @@ mod tests {
 
     #[test]
     fn invalid_input_is_refused_with_clear_message() {
-        assert!(refused("").contains("nothing is armed"));
+        assert!(refused("").contains("the list of failpoints is empty"));
         assert!(refused("raft.vote").contains("write POINT=EFFECT"));
         assert!(refused("raft.veto=abort").contains("there are raft.before_append, "));
         assert!(refused("raft.vote=explode").contains("write abort or pause:TIME"));
-        assert!(refused("raft.vote=abort@0").contains("a number from 1 on"));
+        assert!(refused("raft.vote=abort@0").contains("must be 1 or greater"));
         assert!(refused("raft.vote=pause:2").contains("like 200ms or 2s"));
         assert!(refused("raft.vote=pause:2h").contains("like 200ms or 2s"));
-        assert!(refused("raft.vote=pause:61s").contains("60 s is the most"));
+        assert!(refused("raft.vote=pause:61s").contains("must be at most 60 s"));
         assert!(refused("raft.vote=abort;x").starts_with("\"x\" is not a failpoint"));
     }
 }

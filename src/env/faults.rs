@@ -7,7 +7,7 @@ use super::failpoints::{Failpoint, Failpoints};
 /// A bug that tests can switch on. For each bug there is a test suite that must find it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InjectedBug {
-    /// Entries are acknowledged before the barrier has made them durable.
+    /// Raft log entries are acknowledged before the disk sync has made them durable.
     AckBeforeBarrier,
     /// A vote is granted without having been written.
     VoteNotWritten,
@@ -15,11 +15,12 @@ pub enum InjectedBug {
     TruncateLost,
     /// The log is purged although the snapshot that replaces it was not written.
     SnapshotNotWritten,
-    /// A log is accepted although it ends below its floor, so that durable entries are missing.
+    /// A Raft log is accepted although it ends before the separately stored index of the last durable entry, so that
+    /// entries are missing.
     FloorIgnored,
     /// A linearizable read is served from the local state without confirmation by a quorum.
     ReadWithoutQuorum,
-    /// A leader reports its view as complete before it has applied an entry of its own term.
+    /// A new leader reports its state as up to date before it has applied an entry of its own term.
     LeaderTooEarly,
     /// The result of applying an entry depends on the member.
     ApplyDiverges,
@@ -27,7 +28,7 @@ pub enum InjectedBug {
     EventLost,
     /// A proposal with an unknown outcome is reported as not written.
     UnknownIsRefused,
-    /// A leader that is not fit to lead does not resign.
+    /// A leader that is too impaired to lead does not step down.
     UnfitLeaderStays,
     /// An agent does not report the position of its assignments, and accepts older ones.
     StaleAssignments,
@@ -96,7 +97,7 @@ impl Faults {
     /// No faults.
     pub const NONE: Self = Self { bug: None, points: None };
 
-    /// A single bug, to test the tests.
+    /// Creates faults with a single injected bug, to check that the tests detect it.
     #[must_use]
     pub const fn with(bug: InjectedBug) -> Self {
         Self { bug: Some(bug), points: None }

@@ -77,8 +77,8 @@ fn drop_cache(file: &File) {
     drop_cached_range(file, 0..0);
 }
 
-/// Drops a part of a file from the page cache, so that the next read comes from the device. Changes
-/// that are not on the device yet stay. An empty part is the whole file.
+/// Drops a byte range of a file from the page cache, so that the next read comes from the device. Changes that are not on
+/// the device yet stay in the cache. An empty range means the whole file.
 pub fn drop_cached_range(file: &File, part: std::ops::Range<u64>) {
     use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
     let number = |it: u64| i64::try_from(it).unwrap_or(i64::MAX);
@@ -86,7 +86,7 @@ pub fn drop_cached_range(file: &File, part: std::ops::Range<u64>) {
     let advice = PosixFadviseAdvice::POSIX_FADV_DONTNEED;
     // The call is only advice: on file systems that ignore it, the file is read from the cache.
     if let Err(error) = posix_fadvise(file, start, length, advice) {
-        tracing::debug!(%error, "page cache could not be dropped");
+        tracing::debug!(%error, "cannot drop a file from the page cache");
     }
 }
 

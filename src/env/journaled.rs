@@ -24,7 +24,8 @@ use super::segments::SegmentDisk;
 
 const JOURNAL: &str = "journal";
 const TEMPORARY_JOURNAL: &str = "journal.tmp";
-/// Minimum interval between two batches, so that the database does not slow down the journal.
+/// Minimum interval between two batches that are copied from the journal to the sled database, so that the database does
+/// not slow down the journal.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// Size in bytes at which a batch of copied records ends.
 const MAX_BATCH_BYTES: usize = 256 << 10;
@@ -36,7 +37,8 @@ pub(super) fn exists(dir: &Path) -> bool {
 
 /// Opens the log in a directory, or creates one. A database of an earlier release gets a journal.
 ///
-/// If no copy is complete, nothing is changed, and the result is a copy that shows what is missing.
+/// If neither the journal nor the database has a complete copy of the log, nothing is changed, and one of the incomplete
+/// copies is returned so that the caller can see what is missing.
 pub(super) fn open(
     dir: &Path,
     is_complete: LogCompletenessCheck<'_>,
@@ -94,7 +96,8 @@ fn with_journal(
     match database {
         Ok(database) => Ok(Arc::new(JournaledDisk::start(journal, database, pending)?)),
         Err(error) => {
-            tracing::error!(%error, "the raft log has no database until the next start");
+            tracing::error!(%error, "cannot open the sled database of the raft log: only the log's journal is used \
+                 until the daemon restarts");
             Ok(Arc::new(journal))
         }
     }
@@ -107,7 +110,8 @@ fn with_database(dir: &Path, database: SledDisk) -> Result<Arc<dyn LogDisk>, Ope
             Ok(Arc::new(JournaledDisk::start(journal, database, PendingChanges::default())?))
         }
         Err(error) => {
-            tracing::error!(%error, "the raft log has no journal until the next start");
+            tracing::error!(%error, "cannot create the journal of the raft log: only the log's sled database is \
+                 used until the daemon restarts");
             files::remove_dir(&dir.join(TEMPORARY_JOURNAL))?;
             Ok(Arc::new(database))
         }
@@ -148,9 +152,9 @@ fn copy(from: &dyn LogDisk, first: u64, to: &dyn LogDisk) -> io::Result<()> {
 /// The changes in the journal that are not in the database yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct PendingChanges {
-    /// The records from this index on.
+    /// The first log index from which records must be copied to the database.
     first: Option<u64>,
-    /// The removal of the records up to this index.
+    /// The log index up to which records must be removed from the database.
     purged: Option<u64>,
     named: BTreeMap<String, Vec<u8>>,
 }
@@ -275,7 +279,8 @@ impl JournaledDisk {
         let follower = follower.spawn(move || {
             while let Some(pending) = shared.next() {
                 if let Err(error) = pending.apply(&ahead, &database) {
-                    tracing::error!(%error, "the raft log has no database until the next start");
+                    tracing::error!(%error, "cannot write the sled database of the raft log: only the log's journal \
+                         is used until the daemon restarts");
                     return;
                 }
                 shared.wait_between_batches();
@@ -286,7 +291,7 @@ impl JournaledDisk {
 }
 
 impl Drop for JournaledDisk {
-    /// Waits until the database is complete.
+    /// Waits until all pending changes are copied from the journal to the database.
     fn drop(&mut self) {
         self.pending.change(|state| state.is_closed = true);
         if let Some(follower) = self.follower.take() {

@@ -65,7 +65,7 @@ pub struct Env {
 }
 
 impl Env {
-    /// The real machine, with the default kind of log.
+    /// Creates the environment of the real machine, with the default storage format for the Raft log.
     #[must_use]
     pub fn system() -> Self {
         Self {

@@ -30,7 +30,7 @@ pub struct ProcessUsage {
 pub struct ProcessGroupGuard(Option<Pid>);
 
 impl ProcessGroupGuard {
-    /// The group of a command that was started with a group of its own.
+    /// Creates the guard for a child process that was started in a process group of its own.
     #[must_use]
     pub fn of(command: &tokio::process::Child) -> Self {
         Self(command.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw))

@@ -18,8 +18,8 @@ pub struct Scope {
     latency: Option<Arc<dyn SimulatedLatency>>,
 }
 
-/// The duration of blocking work in a simulation. The caller does the work itself after this simulated time, since
-/// threads would make the order nondeterministic.
+/// Supplies the simulated duration of blocking work. In a simulation, the caller sleeps for that time and then does the
+/// work itself, since real threads would make the order of events nondeterministic.
 pub trait SimulatedLatency: Send + Sync + Debug {
     /// The duration of the next piece of work.
     fn next(&self) -> Duration;

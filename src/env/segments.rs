@@ -1,15 +1,15 @@
-//! A [`LogDisk`] on segment files, which are written from front to back and never changed.
+//! A [`LogDisk`] that stores the Raft log in a series of append-only files, called segments.
 //!
 //! ```text
 //!   seg-1 [head, frames…, seal]   seg-2 [head, checkpoint, frames…, seal]   seg-3 [head, checkpoint, frames…
 //!   a frame: records · a truncation · a purge · a named value
 //! ```
 //!
-//! Every change is a frame, even a truncation, so that the device has the changes in the order of
-//! the calls and a removed record cannot return. A barrier is one `fdatasync`. A full segment is
-//! followed by a new one that begins with the named values (its checkpoint). The new segment is
-//! durable before the old one is sealed, so a seal without a next segment means damage. Segments
-//! without records are removed from the front, after the barrier that made their purge durable.
+//! Every change is written as a frame (a checksummed record in the file), even a truncation, so that the device has the
+//! changes in the order of the calls and a removed record cannot return. A barrier is one `fdatasync`. A full segment is
+//! followed by a new one that begins with a checkpoint: a copy of the named metadata values. The new segment is durable
+//! before the old one gets its end marker (seal), so an end marker without a next segment means damage. Segments without
+//! records are removed from the front, after the barrier that made their purge durable.
 //!
 //! This module cannot tell whether entries at the end of the log are missing: `raft/floor` records
 //! the last one.
@@ -35,13 +35,13 @@ mod frame;
 mod index;
 mod recover;
 
-/// Size in bytes at which a new segment begins: a tenth of the log's largest size, so that few
-/// purged records stay on the disk.
+/// Size in bytes at which a new log segment file begins. It is a tenth of the Raft log's maximum size, so that few purged
+/// records stay on the disk.
 const SEGMENT_SIZE: u64 = 4 << 20;
 /// Number of records that [`LogDisk::scan`] looks up at a time.
 const SCAN_BATCH_SIZE: usize = 256;
 
-/// A [`LogDisk`] on segment files.
+/// A [`LogDisk`] that stores the Raft log in a series of append-only files (segments).
 pub struct SegmentDisk {
     dir: PathBuf,
     log: SegmentLogId,
@@ -50,7 +50,7 @@ pub struct SegmentDisk {
     _lock: Flock<File>,
 }
 
-/// The segment that is being written.
+/// The log segment file to which new frames are appended, with the write position.
 struct ActiveSegment {
     number: u64,
     file: Arc<File>,
@@ -59,7 +59,7 @@ struct ActiveSegment {
     sequence: u64,
     /// The highest sequence number that is durable.
     durable: u64,
-    /// The first segment to keep: earlier ones are removed after the next barrier.
+    /// The number of the oldest segment file that is still needed; earlier files are removed after the next disk sync.
     first_needed: u64,
     leftovers: Option<CrashLeftovers>,
 }
@@ -101,7 +101,7 @@ impl SegmentDisk {
         Ok(Self { dir: dir.to_owned(), log, writer, index, _lock: lock })
     }
 
-    /// All named values.
+    /// Returns all named metadata values.
     #[must_use]
     pub fn all_meta(&self) -> BTreeMap<String, Vec<u8>> {
         self.index().meta.clone()
@@ -314,8 +314,8 @@ fn create(
     Ok((Arc::new(file), at, sequence))
 }
 
-/// Allocates all blocks of a segment at once, so that a full disk is noticed between segments, and
-/// a barrier need not write the file's size.
+/// Allocates all blocks of a log segment file at once, so that a full disk is noticed when the file is created, and a
+/// disk sync need not write the file's size.
 fn reserve(file: &mut File) -> io::Result<()> {
     let length = i64::try_from(SEGMENT_SIZE).map_err(io::Error::other)?;
     let mode = nix::fcntl::FallocateFlags::empty();

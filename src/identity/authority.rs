@@ -20,11 +20,11 @@ use crate::domain::secret::Sensitive;
 use crate::domain::{Cluster, ClusterId, NodeId, Timestamp};
 use crate::env::crypto;
 
-/// Shortest validity of a node's certificate (Docker's).
+/// Minimum validity period of a node certificate, the same as in Docker.
 pub const MIN_VALIDITY: Duration = Duration::from_secs(3600);
 /// The validity of the root certificate: 20 years.
 pub(super) const ROOT_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
-/// How long before their creation certificates become valid, for nodes whose clocks are behind.
+/// How far the start of a certificate's validity is backdated, so that nodes whose clocks are behind accept it.
 pub(super) const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3600);
 /// The largest certificate request that is parsed, in bytes.
 pub const MAX_REQUEST_BYTES: usize = 4096;
@@ -62,8 +62,8 @@ fn of(root: &rcgen::Certificate, key: &KeyPair) -> CertificateAuthority {
     }
 }
 
-/// The content of a root certificate. It may sign nodes and, in a rotation, its successor (path
-/// length 1).
+/// Builds the parameters of a root CA certificate. Its path length constraint is 1, so it may sign node certificates and,
+/// during a rotation, the next root certificate.
 fn root_params(cluster: ClusterId, now: Timestamp) -> Result<CertificateParams, IdentityError> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();

@@ -169,8 +169,8 @@ impl Certificate {
         Ok(())
     }
 
-    /// Checks that a newly signed certificate is usable: it is already valid and not yet due for renewal. Otherwise the
-    /// clock of the manager that signed it differs from this one.
+    /// Checks that a newly signed certificate is usable: it is already valid and not yet due for renewal. If it is not,
+    /// the clock of the manager that signed it differs from this machine's clock.
     ///
     /// # Errors
     /// [`IdentityError::ClockSkew`].

@@ -18,8 +18,8 @@ use crate::env::crypto::EncryptionKey;
 use crate::env::{Clock, OsEntropy, files};
 
 const END_CERTIFICATE: &str = "-----END CERTIFICATE-----";
-/// The line in the file between the node's certificates and the trusted roots, written if either
-/// are more than one.
+/// The line in the credentials file between the node's certificates and the trusted root certificates. It is written only
+/// if there are several node certificates or several roots.
 const ROOTS_SEPARATOR: &str = "# Trusted roots";
 const BEGIN_SEALED: &str = "-----BEGIN SEALED PRIVATE KEY-----";
 const END_SEALED: &str = "-----END SEALED PRIVATE KEY-----";
@@ -57,8 +57,8 @@ impl Credentials {
         Certificate::from_pem(&self.certificate_pem)
     }
 
-    /// The content of the file; `key` is the private key, plain or encrypted. With one certificate and one root, the
-    /// format is the one that all releases read.
+    /// Serializes the credentials for their file; `key` is the private key, plain or encrypted. With one certificate and
+    /// one root, the file has the layout that all releases can read.
     fn to_file(&self, key: &[u8]) -> Vec<u8> {
         let count = |pem: &str| pem.matches(END_CERTIFICATE).count();
         let is_plain = (count(&self.certificate_pem), count(&self.root_pem)) == (1, 1);
@@ -133,7 +133,7 @@ fn manager(
     Ok((identity, Credentials { key_pem: key.pem(), certificate_pem, root_pem }))
 }
 
-/// The form in which the private key is stored.
+/// Whether the node's private key is stored in plain text or encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum KeyProtection {
     /// The key is stored in plain text: any reader of the file has it.
@@ -159,8 +159,8 @@ struct KeyStorage {
 }
 
 impl CertificateDir {
-    /// The directory below a state directory. Accesses no file yet; private keys are written in
-    /// plain text.
+    /// Creates the handle for the certificate directory below a state directory, without accessing any file. Private keys
+    /// are written in plain text until an encryption key is set.
     #[must_use]
     pub fn new(state_dir: &Path) -> Self {
         let file = state_dir.join("certificates").join("swarm-node.pem");
@@ -177,8 +177,8 @@ impl CertificateDir {
         *self.storage() = KeyStorage::default();
     }
 
-    /// Sets the form in which the private key is stored, and rewrites the file durably if it has
-    /// another form. Blocks for a disk sync.
+    /// Sets whether the private key is stored in plain text or encrypted, and durably rewrites the file if that changes.
+    /// Blocks for a disk sync.
     ///
     /// # Errors
     /// When the file cannot be read or written, or the encryption key is not set; the file stays unchanged then.
@@ -194,7 +194,7 @@ impl CertificateDir {
         Ok(())
     }
 
-    /// The form in which the private key is stored; `None` if this machine is not a node.
+    /// Whether the private key is stored in plain text or encrypted; `None` if this machine is not a node.
     ///
     /// # Errors
     /// When the file exists and cannot be read.
@@ -240,8 +240,8 @@ impl CertificateDir {
         files::remove(&self.file).map_err(|error| self.error("written", &error))
     }
 
-    /// Locks the settings. The lock is held while the file is written, so that a renewal and a
-    /// change of form do not overlap.
+    /// Locks the key storage settings. The lock is held while the file is written, so that a certificate renewal does not
+    /// overlap with encrypting or decrypting the stored key.
     fn storage(&self) -> MutexGuard<'_, KeyStorage> {
         self.storage.lock().unwrap_or_else(PoisonError::into_inner)
     }

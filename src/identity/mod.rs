@@ -34,7 +34,7 @@ use std::fmt;
 use crate::domain::node::Role;
 use crate::domain::{ClusterId, NodeId, Timestamp};
 
-/// The owner of a certificate, as the certificate names it.
+/// The cluster, node ID and role that a node certificate identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeIdentity {
     /// The cluster.

@@ -12,9 +12,9 @@ pub enum CallerRequirement {
     Member,
     /// A manager of the cluster, by its certificate and by the cluster's state.
     Manager,
-    /// A manager by its certificate, even if this manager's state does not know that yet: Raft's
-    /// own messages bring the state up to date. The leader, which has the latest state, may still
-    /// refuse.
+    /// A caller with a manager's certificate, even if this manager's state does not list it as a manager yet. Raft RPCs
+    /// need this, because they are what brings the state up to date. The leader, which has the latest state, may still
+    /// refuse the caller.
     Peer,
 }
 

@@ -44,7 +44,7 @@ pub fn manager_name() -> Result<ServerName<'static>, IdentityError> {
         .map_err(|error| IdentityError::Certificate(error.to_string()))
 }
 
-/// A node's identity, ready for connections.
+/// A node's certificate and trusted roots, with the TLS client and server configurations that are built from them.
 #[derive(Clone)]
 pub struct Identity {
     /// The node's certificate.
@@ -141,7 +141,7 @@ pub struct SharedIdentity {
 }
 
 impl SharedIdentity {
-    /// Starts with an identity.
+    /// Creates the shared handle with an initial identity.
     #[must_use]
     pub fn new(identity: Identity) -> Self {
         Self { current: Arc::new(watch::Sender::new(Arc::new(identity))) }
@@ -207,8 +207,8 @@ pub fn unverified(clock: &Arc<dyn Clock>) -> Result<BootstrapTls, IdentityError>
     Ok(BootstrapTls { client: finished(client) })
 }
 
-/// Whether a certificate was refused only because of its time. (All roots of a cluster have one
-/// name, so a certificate of another root has a wrong signature rather than an unknown issuer.)
+/// Whether a certificate was refused only because it has expired or is not valid yet. All root certificates of a cluster
+/// have the same name, so a certificate of another root fails with a bad signature, not with an unknown issuer.
 const fn is_validity_period_error(wrong: &CertificateError) -> bool {
     matches!(
         wrong,

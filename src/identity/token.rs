@@ -10,9 +10,9 @@ use crate::domain::node::Role;
 use crate::env::crypto;
 
 const PREFIX: &str = "SWMTKN-1-";
-/// The characters of the digest in base 36: 36^50 > 2^256.
+/// Length of the root certificate's digest in a join token, in base-36 characters: 36^50 > 2^256.
 const DIGEST_LEN: usize = 50;
-/// The characters of the secret in base 36: 36^25 > 2^128.
+/// Length of the secret in a join token, in base-36 characters: 36^25 > 2^128.
 const SECRET_LEN: usize = 25;
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
@@ -96,7 +96,7 @@ pub fn parse(text: &str) -> Result<JoinTokenParts, TokenError> {
     Ok(JoinTokenParts { digest, secret })
 }
 
-/// The role with which a node joins by a token.
+/// Verifies a join token, and returns the role (manager or worker) that it grants.
 ///
 /// # Errors
 /// When the token is malformed or is no current token of the cluster.
@@ -116,7 +116,7 @@ pub fn verify(cluster: &Cluster, text: &str) -> Result<Role, TokenError> {
 /// trusts the text trusts every certificate in it.
 ///
 /// # Errors
-/// [`TokenError::OtherCluster`] when it is not.
+/// [`TokenError::OtherCluster`] when the digest of the text's certificates differs from the one in the token.
 pub fn check_digest(token: &JoinTokenParts, root_pem: &str) -> Result<(), TokenError> {
     let digest = digest_of(root_pem)?;
     if digest == token.digest {

@@ -1,8 +1,8 @@
 //! Health checks of service instances outside of the cluster. The leader runs them, a bounded
 //! number at a time.
 //!
-//! The results are kept in the leader's memory: the health in the replicated state stands until a new leader gets
-//! different results.
+//! The results are kept in the leader's memory only. After a change of leader, the health in the replicated state stays
+//! as it is until the new leader's checks give a different result.
 
 mod probe;
 
@@ -29,7 +29,7 @@ const MAX_CONCURRENT_CHECKS: usize = 64;
 /// The key of an instance: its service and its address.
 type InstanceKey = (ServiceId, SocketAddrV4);
 
-/// The schedule and the results of an instance's checks.
+/// The schedule and the latest result of the health check of one external service instance.
 #[derive(Clone, Debug)]
 struct CheckState {
     check: InstanceCheck,

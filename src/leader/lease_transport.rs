@@ -87,8 +87,8 @@ impl LeaseTransport for GrpcLeaseTransport {
     }
 }
 
-/// The RPCs that carry batches to one manager: the stream `Leases.Keep`, or `Leases.Renew` if the manager runs the
-/// previous release.
+/// The RPCs that carry batches of lease renewals to one manager: the stream `Leases.Keep`, or the unary `Leases.Renew` if
+/// the manager runs the previous release.
 struct LeaseCalls {
     addr: SocketAddr,
     dial: DialManager,

@@ -16,8 +16,9 @@ use crate::domain::{Format, NodeId, Revision, SessionId};
 use crate::env::Instant;
 use crate::raft::Leadership;
 
-/// The number of takeovers of a node's live session, each within `TAKEOVER_WINDOW` of the previous one, that shows that
-/// two agents share an identity: such agents displace each other every few seconds.
+/// Number of session takeovers after which the leader concludes that two agents share one node identity. A takeover is a
+/// new session that replaces a live one, and counts if it is within `TAKEOVER_WINDOW` of the previous one. Two such
+/// agents displace each other every few seconds.
 const TAKEOVER_THRESHOLD: u32 = 4;
 const TAKEOVER_WINDOW: Duration = Duration::from_secs(60);
 
@@ -37,14 +38,15 @@ pub struct LeaseRenewal {
     /// Whether the node leaves the cluster: it gets no new tasks, and does not return once the
     /// session has closed.
     pub left: bool,
-    /// The newest format that the node's binary supports.
+    /// The newest data format version that the node's release supports.
     pub format: Format,
 }
 
 /// The leader's response to a batch of lease renewals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct LeaseResponse {
-    /// The revision of [`LeaseTable::settled`].
+    /// The state revision up to which all nodes with a valid lease have applied their assignments (see
+    /// [`LeaseTable::settled`]).
     pub settled: Revision,
     /// Whether the leader has lost contact with a quorum, so that the next leader may not have these leases.
     pub lacks_quorum: bool,
@@ -59,8 +61,8 @@ pub(super) struct LeaseEntry {
     pub(super) closed_at: Option<Instant>,
     pub(super) left: bool,
     pub(super) format: Format,
-    /// The time at which the leader first saw the node with this `format`; a new session with the same format keeps the
-    /// time.
+    /// The time at which the leader first saw the node with its current data format version. A new session with the same
+    /// version keeps this time.
     pub(super) since: Instant,
     /// How often a new session replaced one that was still alive, and when that last happened.
     takeovers: (u32, Instant),
@@ -77,7 +79,7 @@ pub struct LeaseTable {
 struct Inner {
     /// The duration of a lease; a renewal after a longer gap wakes the leader.
     lease: Duration,
-    /// The lock is held for map operations only.
+    /// The lease of each node; `None` while this manager is not the leader. The lock is held for map operations only.
     table: Mutex<Option<BTreeMap<NodeId, LeaseEntry>>>,
     changed: Notify,
     /// Whether this manager has lost contact with a quorum, although its table may still be open.
@@ -117,7 +119,8 @@ impl LeaseTable {
         }
     }
 
-    /// Completes after the next change that may alter a decision; ordinary renewals do not.
+    /// Completes after the next lease change that may affect the planner's decisions. Ordinary renewals do not count as
+    /// such changes.
     pub(super) async fn changed(&self) {
         self.inner.changed.notified().await;
     }
@@ -135,7 +138,8 @@ impl LeaseTable {
         contested.map(|(node, _)| *node).collect()
     }
 
-    /// The newest format that each node with a valid lease supports; `None` while this manager is not the leader.
+    /// The newest data format version that each node with a valid lease supports; `None` while this manager is not the
+    /// leader.
     #[must_use]
     pub fn formats(&self, now: Instant) -> Option<BTreeMap<NodeId, Format>> {
         let table = self.table();
@@ -188,7 +192,7 @@ impl LeaseTable {
     }
 }
 
-/// Merges one renewal into the table. Returns whether the renewal may alter a decision.
+/// Merges one lease renewal into the table. Returns whether the change may affect the planner's decisions.
 fn merge(
     table: &mut BTreeMap<NodeId, LeaseEntry>,
     renewal: LeaseRenewal,

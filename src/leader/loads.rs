@@ -1,8 +1,8 @@
 //! The resources that the tasks of autoscaled services use, as reported to the leader about every
 //! second.
 //!
-//! The reports are kept in the leader's memory: a new leader waits a little longer before it
-//! removes tasks.
+//! The reports are kept in the leader's memory only, so after a change of leader, autoscaling waits a little longer
+//! before it scales a service down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +19,8 @@ use crate::state::State;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LoadEntry {
     pub(super) load: ServiceUsage,
-    /// The time since which fewer tasks would suffice, and the highest number of tasks needed in that time.
+    /// If the service has more tasks than it needs: since when that has been so, and the highest number of tasks that it
+    /// has needed in that time.
     pub(super) low: Option<(Instant, u64)>,
 }
 

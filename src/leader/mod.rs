@@ -7,9 +7,9 @@
 //!               └──────── an event, a lease, a member, a due timer ◀─────────────────┘
 //! ```
 //!
-//! One plan is in flight at a time: the next pass starts when the last proposal is applied on this
-//! manager, or the leadership is lost. A proposal whose outcome is unknown is followed by an empty
-//! one in the same term: once the empty one is applied, the first one is decided, too.
+//! One plan is in flight at a time: the planner runs again when the last proposal is applied on this manager, or the
+//! leadership is lost. A proposal whose outcome is unknown is followed by an empty one in the same term: once the empty
+//! one is applied, the first one is decided, too.
 //!
 //! The leader's in-memory state (`observations`) is lost when its leadership term ends; the loss only delays decisions.
 
@@ -43,15 +43,17 @@ use address::LeaderAddress;
 use health_checks::HealthChecks;
 use observations::Observations;
 
-/// How long a plan may take to be applied before the leader probes for its outcome.
+/// How long the leader waits for a proposed batch of changes to be applied, before it proposes an empty batch to find out
+/// the outcome.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the batches of one plan are proposed before the leader plans anew: a large plan must
-/// not delay the replacement of tasks on lost nodes. A plan may end after any batch.
+/// How long the leader keeps proposing the batches of one plan before it plans again. The limit keeps a large plan from
+/// delaying the replacement of tasks on lost nodes. It is safe to stop a plan after any batch.
 const PLAN_EXECUTION_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long an effect on the Raft group may take before the pass goes on without it.
+/// Timeout for a change of the Raft group's membership or leadership; after it, the leader plans again.
 const EFFECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a deposed leader waits for a change of leadership: a leader that hands leadership over
-/// accepts no entries but still counts as leader, and would retry in a busy loop.
+/// How long a manager waits for a change of leadership after its leadership term has ended. Without this delay, a leader
+/// that is transferring its leadership would retry in a busy loop, since it accepts no entries but still counts as the
+/// leader.
 const DEPOSED_DELAY: Duration = Duration::from_millis(50);
 /// How many consecutive plans may be rejected, because users or agents changed the objects first, before the leader backs
 /// off after each further one.
@@ -235,7 +237,7 @@ impl LeaderLoop {
         timing
     }
 
-    /// Plans once from the current state; returns the plan and the cluster time of its inputs.
+    /// Runs the planner once on the current state. Returns the cluster time of the planner's inputs, and the plan.
     async fn pass(
         &self,
         (planner, observations): (&mut Planner, &mut Observations),
@@ -292,7 +294,8 @@ impl LeaderLoop {
         plan
     }
 
-    /// Proposes a plan's batches and performs its effect. `planned` is the plan's term and cluster time.
+    /// Proposes a plan's batches of changes, and performs its change to the Raft group, if it has one. `planned` is the
+    /// Raft term and the cluster time of the plan.
     async fn execute(&self, planned: (u64, Timestamp), plan: Plan) -> PlanOutcome {
         let mut outcome = PlanOutcome::Applied;
         let meters = &self.env.metrics;
@@ -314,12 +317,12 @@ impl LeaderLoop {
                 // Later batches depend on this one, and its outcome is unknown.
                 Err(ProposeError::Unknown) => return PlanOutcome::Replan,
                 Err(ProposeError::NoSpace(why)) => {
-                    tracing::error!(why, "the plan cannot be written");
+                    tracing::error!(why, "cannot write the planner's changes to the Raft log: will retry");
                     self.env.clock.sleep(Duration::from_secs(1)).await;
                     return PlanOutcome::Replan;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "the plan was not accepted");
+                    tracing::debug!(%error, "the planner's changes were not accepted");
                     return PlanOutcome::Deposed;
                 }
             }
@@ -330,8 +333,8 @@ impl LeaderLoop {
         outcome
     }
 
-    /// Proposes a batch and waits until it is decided. [`ProposeError::Unknown`] means that the
-    /// batch is decided, but only the state shows how.
+    /// Proposes a batch of changes and waits until it is either committed or certain never to be.
+    /// [`ProposeError::Unknown`] means that one of the two has happened, but only the cluster state shows which.
     async fn propose(
         &self,
         planned: (u64, Timestamp),
@@ -350,7 +353,8 @@ impl LeaderLoop {
         }
     }
 
-    /// Changes the Raft group. The change is idempotent; a later pass repeats a failed one.
+    /// Changes the membership or the leader of the Raft group. The change is idempotent, and a later run of the planner
+    /// repeats it if it fails.
     async fn perform(&self, effect: RaftEffect) -> PlanOutcome {
         tracing::info!(?effect, "changing the raft group");
         let raft = &self.raft;
@@ -368,7 +372,7 @@ impl LeaderLoop {
         match self.env.clock.timeout(EFFECT_TIMEOUT, act).await {
             Ok(Ok(())) => PlanOutcome::Replan,
             Ok(Err(error)) => {
-                tracing::warn!(%error, ?effect, "the raft group did not change");
+                tracing::warn!(%error, ?effect, "cannot change the Raft group");
                 self.env.clock.sleep(self.env.entropy.jitter(Duration::from_millis(500))).await;
                 PlanOutcome::Replan
             }
@@ -380,8 +384,8 @@ impl LeaderLoop {
     }
 }
 
-/// The changes of an injected bug: all tasks that rolling updates would replace in turn shut down
-/// at once.
+/// For an injected bug in tests: returns the changes that shut down all outdated tasks at once, which a rolling update
+/// would replace in turn.
 fn shut_down_all_outdated_tasks(view: &View) -> Vec<Change> {
     let services = view.services.values().filter(|service| {
         let state = service.update.as_ref().map(|update| update.state);
@@ -403,9 +407,10 @@ fn shut_down_all_outdated_tasks(view: &View) -> Vec<Change> {
 enum PlanOutcome {
     /// The whole plan is applied.
     Applied,
-    /// The plan ended early, or its effect on the Raft group was attempted: the next pass is a full pass.
+    /// The plan ended early, or its change to the Raft group was attempted. The next run of the planner examines all
+    /// objects.
     Replan,
-    /// A batch was rejected because an object had changed: the next pass is a full pass.
+    /// A batch was rejected because an object had changed. The next run of the planner examines all objects.
     Rejected,
     /// This manager is no longer the leader.
     Deposed,
@@ -420,15 +425,15 @@ impl PlanOutcome {
     }
 }
 
-/// The times at which objects must be examined again. Only the leader keeps them: the full pass at the start of a
-/// leadership term derives every timer from the state.
+/// The times at which the planner must examine objects again. They are kept only in the leader's memory: at the start of
+/// a leadership term, the planner examines all objects and derives every timer from the state.
 #[derive(Debug, Default)]
 struct Timers {
     by_object: BTreeMap<ObjectKey, BTreeSet<Timestamp>>,
 }
 
 impl Timers {
-    /// Replaces the timers of each object that the pass returned timers for.
+    /// Replaces the timers of each object for which the planner has returned new ones.
     fn renew(&mut self, timers: &[(Timestamp, ObjectKey)]) {
         for (_, object) in timers {
             self.by_object.remove(object);

@@ -1,9 +1,9 @@
 //! The leader's non-replicated observations, converted to cluster time.
 //!
 //! In each leadership term, cluster time starts at the wall clock (never before the time of an entry already proposed)
-//! and advances with the monotonic clock, so that it neither goes back nor jumps. Entries carry the time of the wall
-//! clock as long as that is plausible (`raft/proposer`): where the wall clock has gained on the monotonic one, all times
-//! of the term move along, including those of leases.
+//! and advances with the monotonic clock, so that it neither goes back nor jumps. Raft entries carry the wall-clock time
+//! as long as that is plausible (`raft/proposer`). If the wall clock has advanced more than the monotonic clock, all
+//! times of the term are shifted forward by the difference, including those of leases.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -78,7 +78,7 @@ impl Observations {
         self.started.after(time.since(self.base))
     }
 
-    /// The inputs of one planning pass.
+    /// Builds the inputs for one run of the planner.
     pub(super) fn observed(
         &self,
         now: Instant,

@@ -15,10 +15,11 @@ use crate::env::Env;
 
 /// Timeout for a credential helper: some call a cloud service.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Root's home directory; systemd does not set `ROOT_HOME` for services.
+/// Root's home directory, which is needed because systemd does not set `HOME` for services.
 const ROOT_HOME: &str = "/root";
 
-/// Whether a pull error may be solved by other credentials: Docker Hub reports private images as absent.
+/// Whether an image pull that failed with this error may succeed with other credentials. This includes "access denied",
+/// which Docker Hub reports for both private and missing images.
 pub(super) fn may_need_login(error: &str) -> bool {
     is_auth_error(error) || error.contains("access denied") || error.contains("denied: ")
 }

@@ -37,8 +37,9 @@ use crate::env::{Env, Scope};
 const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for requests that use disks, cgroups and namespaces, on a busy machine.
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
-/// Timeout for starting a container: the engine mounts volumes then, perhaps from unresponsive hosts, and reports why it
-/// gives up. A newer engine cancels the start when the request ends.
+/// Timeout for starting a container. It is long because the engine mounts the volumes at that point, perhaps from
+/// unresponsive hosts, and only the engine's own error says why a mount failed. Newer engines cancel the start when the
+/// request is cancelled.
 const START_TIMEOUT: Duration = Duration::from_secs(3600);
 /// bollard's own timeout, in seconds; longer than all timeouts here, so that it never applies.
 const BOLLARD_TIMEOUT_SECS: u64 = 24 * 3600;
@@ -61,7 +62,7 @@ pub struct DockerRuntime {
     pub(super) env: Env,
     pub(super) scope: Scope,
     client: Mutex<Option<Docker>>,
-    /// The host's user and group for root in containers, until the connection is lost.
+    /// The host UID and GID of the containers' root user, cached until the connection to the engine is lost.
     root: Mutex<Option<RootUserMapping>>,
     /// The engine's container ids by task. An outdated id is replaced after a search by label.
     ids: Mutex<BTreeMap<TaskId, ContainerIds>>,
@@ -122,7 +123,8 @@ impl DockerRuntime {
         Ok(docker)
     }
 
-    /// Drops the connection; the next request negotiates again, as the engine may be another.
+    /// Drops the connection to the engine. The next request negotiates the API version again, since the engine may have
+    /// been replaced.
     pub(super) fn disconnect(&self) {
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = None;
         *self.root.lock().unwrap_or_else(PoisonError::into_inner) = None;

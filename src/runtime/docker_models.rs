@@ -26,7 +26,8 @@ const MTU: &str = "com.docker.network.driver.mtu";
 /// ports of services, so an engine that uses nftables would drop their traffic.
 const GATEWAY_MODE: &str = "com.docker.network.bridge.gateway_mode_ipv4";
 const GATEWAY_MODE6: &str = "com.docker.network.bridge.gateway_mode_ipv6";
-/// The API version of Engine 28, the first that supports a bridge without this protection.
+/// The API version of Docker Engine 28, the first that supports the bridge gateway mode `nat-unprotected`, which does not
+/// block packets to unpublished ports.
 const UNPROTECTED_SINCE: (usize, usize) = (1, 48);
 /// Docker's default number of consecutive failed health checks that make a container unhealthy.
 const DEFAULT_HEALTH_RETRIES: i64 = 3;
@@ -147,7 +148,7 @@ fn range((subnet, gateway): (String, String)) -> IpamConfig {
     IpamConfig { subnet: Some(subnet), gateway: Some(gateway), ..IpamConfig::default() }
 }
 
-/// The decision about an existing network of the engine.
+/// Whether an existing network of the engine is kept or recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NetworkAction {
     /// The network can be used.
@@ -216,8 +217,9 @@ pub(super) fn addresses_by_mac(found: NetworkInspect) -> BTreeMap<[u8; 6], Ipv4A
     containers.filter_map(|it| one(it.mac_address, it.ipv4_address)).collect()
 }
 
-/// The engine also reports a container as unhealthy when it stops health checks, as during a pause, and until the next
-/// check. Only the configured number of consecutive failures is a reason to stop a task.
+/// Determines a container's health from the engine's state. The container counts as unhealthy only after the configured
+/// number of consecutive failed checks, because the engine also reports `unhealthy` when it suspends health checks, for
+/// example during a pause, and until the next check.
 fn health(state: &ContainerState, retries: i64) -> ContainerHealth {
     let Some(health) = &state.health else { return ContainerHealth::Unchecked };
     let is_paused = state.status == Some(ContainerStateStatusEnum::PAUSED);

@@ -91,7 +91,7 @@ pub struct NetworkPlan {
     pub subnet: Subnet,
     /// The address of this node's gateway.
     pub gateway: Ipv4Addr,
-    /// Both subnets, if the containers have IPv6 addresses, too.
+    /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
     pub dual: Option<DualSubnet>,
     /// The MTU of the containers' interfaces.
     pub mtu: u32,
@@ -169,8 +169,8 @@ pub enum PauseState {
     Resumed,
 }
 
-/// The task whose containers have changed and must be inspected again. `None` stands for all tasks,
-/// because events may have been lost.
+/// A notification that a task's containers have changed and must be inspected again. `None` means all tasks, because
+/// engine events may have been lost.
 pub type ContainerChangeHint = Option<TaskId>;
 
 /// A line of a container's output.
@@ -256,7 +256,7 @@ pub trait Runtime: Send + Sync + Debug {
 
     /// Opens a raw connection to the engine's API.
     fn connect(&self) -> BoxFuture<'_, Result<UnixStream, Error>> {
-        Box::pin(async move { Err(Error::Unreachable("there is no engine".to_owned())) })
+        Box::pin(async move { Err(Error::Unreachable("this runtime has no container engine to connect to".to_owned())) })
     }
 
     /// Whether the engine is in swarm mode itself: two orchestrators would conflict over its networks.
@@ -296,7 +296,8 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Ok(()) })
     }
 
-    /// The image IDs of the tasks' running containers, and those that the given names refer to now.
+    /// Returns the image IDs of the tasks' running containers, and the image IDs that the given image names currently
+    /// refer to.
     fn images<'a>(
         &'a self,
         _names: &'a BTreeSet<String>,
@@ -371,8 +372,8 @@ pub trait Runtime: Send + Sync + Debug {
         })
     }
 
-    /// Removes a volume, and the ended containers of tasks that still refer to it. Fails while others
-    /// do; succeeds if there is no such volume.
+    /// Removes a volume, together with the exited task containers that still refer to it. Fails if other containers refer
+    /// to the volume; succeeds if it does not exist.
     fn remove_volume<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { Ok(()) })
     }

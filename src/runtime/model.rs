@@ -23,7 +23,7 @@ use crate::domain::{Labels, TaskId};
 
 pub use call::RecordedCall;
 
-/// Capacity of a reader's queue of hints.
+/// Capacity of each watcher's queue of container change notifications.
 const HINT_QUEUE_CAPACITY: usize = 256;
 
 /// An in-memory fake of a container engine.
@@ -47,7 +47,7 @@ struct Inner {
     /// The checks that fail, by their last argument, with their error messages.
     check_failures: BTreeMap<String, String>,
     hints: Vec<mpsc::Sender<ContainerChangeHint>>,
-    /// Whether hints are dropped.
+    /// Whether container change notifications are dropped, to simulate lost engine events.
     drops_events: bool,
     calls: Vec<RecordedCall>,
     descriptions: usize,
@@ -96,7 +96,8 @@ impl FakeRuntime {
         }
     }
 
-    /// Sets whether stopping a container ends it at once, or only when `ImagePlatform` is set again.
+    /// Sets whether calls to stop a container complete. While the state is `Down`, they block until it is set to
+    /// `Available` again.
     pub fn set_stops(&self, state: EngineAvailability) {
         self.stops.send_replace(state);
     }
@@ -146,12 +147,13 @@ impl FakeRuntime {
         }
     }
 
-    /// Removes a container without a hint, as if its disk was lost.
+    /// Removes a container without a change notification, as if its disk was lost.
     pub fn forget(&self, task: TaskId) {
         self.lock().containers.remove(&task);
     }
 
-    /// Sets whether hints are sent; after a gap, readers get a hint to inspect all tasks.
+    /// Sets whether container change notifications are sent. When they are turned on again, watchers are notified to
+    /// inspect all tasks.
     pub fn set_events(&self, state: EngineAvailability) {
         let mut inner = self.lock();
         inner.drops_events = state == EngineAvailability::Down;
@@ -217,12 +219,12 @@ impl FakeRuntime {
     }
 }
 
-/// Whether a part of the model engine works.
+/// Whether a function of the fake engine (its API, its events, or stopping containers) works or is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EngineAvailability {
-    /// The part works.
+    /// The function works.
     Available,
-    /// The part does not work, as if nothing listened.
+    /// The function does not work, as if the engine was not running.
     Down,
 }
 

@@ -40,7 +40,7 @@ const CODE: (u16, &[u8]) = (0, &[]);
 
 /// Where the kernel loads the program.
 const BASE: u64 = 0x40_0000;
-/// The length of the file's header and of the header of its only segment.
+/// The sizes in bytes of the ELF file header and of the program header of the file's only loadable segment.
 const HEADERS: (u16, u16) = (64, 56);
 
 /// The program as an ELF file.
@@ -69,7 +69,7 @@ fn program() -> Vec<u8> {
     elf
 }
 
-/// The image's files, as the engine imports them.
+/// Builds the tar archive with the pause image's files, which the engine imports.
 pub(super) fn archive() -> Result<Vec<u8>, Error> {
     if CODE.1.is_empty() {
         let text = "tasks with several containers need a host with x86_64 or aarch64";

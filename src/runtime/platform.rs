@@ -84,7 +84,8 @@ pub(super) fn platform_from_warning(warnings: &[String]) -> Option<Platform> {
 
 const PLATFORM_WARNING: &str = " does not match the detected host platform";
 
-/// The kernel's description of each registered interpreter; empty if none is registered.
+/// Reads the kernel's `binfmt_misc` entry of each registered interpreter for other architectures; empty if none is
+/// registered.
 pub(super) fn handlers() -> Vec<String> {
     let listed = std::fs::read_dir(Path::new(BINFMT_MISC_DIR));
     let files = listed.into_iter().flatten().flatten().map(|entry| entry.path());

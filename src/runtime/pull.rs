@@ -49,7 +49,7 @@ pub(super) async fn start(
     send(socket, scope, request(prefix, image, auth)?).await
 }
 
-/// The error for an engine, or a registry behind it, that reports no progress any more.
+/// Returns the error for an image pull for which the engine has reported no progress within `idle_timeout`.
 pub(super) fn stalled(idle_timeout: Duration) -> Error {
     Error::Permanent(format!("the pull made no progress for {} s", idle_timeout.as_secs()))
 }

@@ -200,9 +200,9 @@ fn host_config(plan: &ContainerPlan) -> Result<HostConfig, Error> {
     })
 }
 
-/// The settings of the engine's embedded DNS server (127.0.0.11), which many programs are configured to query. In cluster
-/// networks it forwards unknown names to this node's DNS server. Setting an option replaces those of the host: with
-/// `ndots`, the engine would forward no names without a dot.
+/// Returns the settings for the engine's embedded DNS server (127.0.0.11), which many programs are configured to query.
+/// In cluster networks, that server forwards unknown names to this node's DNS server. One resolver option is set so that
+/// the host's options are not inherited: with the host's `ndots`, the engine would not forward names without a dot.
 fn dns(plan: &ContainerPlan) -> container::DnsConfig {
     let own = plan.spec.task_template.container_spec.dns_config.as_ref();
     plan.networks.first().map_or_else(
@@ -215,8 +215,9 @@ fn dns(plan: &ContainerPlan) -> container::DnsConfig {
     )
 }
 
-/// A container in several networks may get requests through one network and have its route back
-/// through another, which strict reverse-path filtering would drop. Value 2 is the loose mode.
+/// Returns the container's sysctls. A container in several networks gets loose reverse-path filtering (value 2), because
+/// it may receive a request through one network and have its route back through another, and strict filtering would drop
+/// that request.
 ///
 /// The path between two nodes may silently drop the tunnel's large packets, so MTU probing is enabled.
 fn sysctls(plan: &ContainerPlan) -> std::collections::BTreeMap<String, String> {
@@ -226,7 +227,7 @@ fn sysctls(plan: &ContainerPlan) -> std::collections::BTreeMap<String, String> {
     several.into_iter().chain(probing).chain(wanted).collect()
 }
 
-/// The engine's limit is memory and swap together; -1 means no limit.
+/// Converts the spec's swap limit to the engine's, which covers memory and swap together; -1 means no limit.
 fn swap(swap: Option<i64>, memory: i64) -> Option<i64> {
     swap.map(|swap| if swap < 0 { -1 } else { memory.saturating_add(swap) })
 }
@@ -387,9 +388,9 @@ pub fn secret_files(spec: &ContainerSpec) -> impl Iterator<Item = (&SecretRefere
     as_file().zip(file_names(as_file().map(|it| it.secret_id.to_string())))
 }
 
-/// The names of a task's files, one for each reference to a secret or config, in order. Each
-/// reference has a file of its own, because it sets the file's owner and mode. The name is the id,
-/// with a number from the second reference to the same id on.
+/// Returns the file names for a task's references to secrets or configs, in order. Each reference needs a file of its
+/// own, because the reference sets the file's owner and mode. The file name is the ID of the secret or config; further
+/// references to the same ID get a numeric suffix.
 #[must_use]
 pub fn file_names(ids: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = std::collections::BTreeMap::<String, usize>::new();

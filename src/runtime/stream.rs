@@ -1,4 +1,4 @@
-//! The engine's streams: events of containers as hints, and the output of containers. Queues are
+//! The engine's streams: container events, which become change notifications (hints), and container output. Queues are
 //! bounded, and a stream ends when its receiver is dropped.
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::{ContainerChangeHint, ContainerLogOptions, Error, LogLine, spec};
 use crate::domain::Timestamp;
 use crate::env::{ExponentialBackoff, Scope};
 
-/// Capacity of the queue of hints; the engine's stream is blocked while the queue is full.
+/// Capacity of the queue of container change notifications; the engine's event stream is blocked while the queue is full.
 const HINT_QUEUE_CAPACITY: usize = 256;
 /// Capacity of the queue of log lines; the engine's stream is blocked while the queue is full.
 const LINE_QUEUE_CAPACITY: usize = 256;
@@ -36,7 +36,7 @@ const EVENTS: [&str; 5] = ["start", "die", "oom", "destroy", "health_status"];
 /// The events after which an image name may refer to another image.
 const IMAGE_EVENTS: [&str; 6] = ["tag", "untag", "load", "import", "pull", "delete"];
 
-/// Sends hints until the receiver is dropped.
+/// Sends a notification whenever the containers of a task change, until the receiver is dropped.
 pub(super) fn watch(runtime: Arc<DockerRuntime>) -> mpsc::Receiver<ContainerChangeHint> {
     let (hints, receiver) = mpsc::channel(HINT_QUEUE_CAPACITY);
     let scope = runtime.scope.clone();
@@ -201,8 +201,8 @@ fn chunks(line: LogLine) -> impl Iterator<Item = LogLine> {
     })
 }
 
-/// The engine's own error in place of output that it cannot read. Such frames have type 3, and
-/// bollard returns them unchanged, with their header of eight bytes.
+/// Extracts the error message that the engine sends in place of log output that it cannot read. Such frames have stream
+/// type 3, and bollard returns them unchanged, with their header of eight bytes.
 fn engine_error(output: &LogOutput) -> Option<Error> {
     let LogOutput::Console { message } = output else { return None };
     let text = message.strip_prefix(&[3, 0, 0, 0])?.get(4..).unwrap_or_default();

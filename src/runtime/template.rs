@@ -82,8 +82,8 @@ fn text(data: &[u8]) -> Result<String, TemplateError> {
 }
 
 impl SecretsAndConfigs<'_> {
-    /// The content of the task's secret or config with a target, or the value of an environment
-    /// variable.
+    /// Returns the content of the task's secret or config whose target file is named `wanted`, or the value of the
+    /// environment variable of that name, depending on `kind`.
     fn find(
         &self,
         kind: &str,

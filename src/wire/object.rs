@@ -274,7 +274,8 @@ impl From<&Rejection> for types::Rejection {
 }
 
 impl From<types::Rejection> for Rejection {
-    /// Decodes a rejection; one of an unknown kind, from a newer release, still is a rejection.
+    /// Decodes the reason why a proposal was rejected. An unknown kind of reason, from a newer release, is decoded as a
+    /// generic rejection.
     fn from(it: types::Rejection) -> Self {
         let kind = kind_named(&it.object);
         match it.kind {

@@ -26,7 +26,7 @@ pub(crate) fn id<T>(
     from: fn(&[u8]) -> Option<T>,
 ) -> Result<T, DecodeError> {
     from(bytes)
-        .ok_or_else(|| invalid_field(field, format!("an id has 16 bytes, not {}", bytes.len())))
+        .ok_or_else(|| invalid_field(field, format!("an ID must have 16 bytes, not {}", bytes.len())))
 }
 
 /// Decodes an id that may be absent (empty).
@@ -53,7 +53,7 @@ pub(crate) fn ip(field: &'static str, bytes: &[u8]) -> Result<IpAddr, DecodeErro
     }
     let octets = <[u8; 16]>::try_from(bytes);
     octets.map(IpAddr::from).map_err(|_| {
-        invalid_field(field, format!("an IP address has 4 or 16 bytes, not {}", bytes.len()))
+        invalid_field(field, format!("an IP address must have 4 or 16 bytes, not {}", bytes.len()))
     })
 }
 
@@ -119,7 +119,7 @@ pub(crate) fn narrow<T: TryFrom<u32>>(field: &'static str, number: u32) -> Resul
 pub(crate) fn prefix(field: &'static str, number: u32) -> Result<u8, DecodeError> {
     match narrow(field, number)? {
         prefix @ 0..=32 => Ok(prefix),
-        _ => Err(invalid_field(field, format!("a prefix has at most 32 bits, not {number}"))),
+        _ => Err(invalid_field(field, format!("an IPv4 prefix length must be at most 32, not {number}"))),
     }
 }
 
@@ -159,7 +159,7 @@ macro_rules! numbered {
                     $($number => Ok(Self::$variant),)*
                     _ => Err($crate::wire::parts::invalid_field(
                         field,
-                        format!("this release does not know the number {number}"),
+                        format!("this release does not support the enum value {number}"),
                     )),
                 }
             }
@@ -191,7 +191,8 @@ impl From<types::Meta> for Meta {
     }
 }
 
-/// Decodes times and revisions; all are zero if absent, as in a change, where they have no meaning.
+/// Decodes an object's timestamps and revisions. All are zero if the field is absent, as in a proposed change, where they
+/// have no meaning yet.
 pub(crate) fn meta(it: Option<types::Meta>) -> Meta {
     it.unwrap_or_default().into()
 }

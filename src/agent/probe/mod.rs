@@ -20,9 +20,10 @@ use crate::runtime::{Error, Runtime};
 
 /// The delay after the first attempt to probe a starting program.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Minimum interval between two reports of why a task is not ready: a command's output may differ each time.
+/// Minimum interval between two reports of why a task is not ready. The limit is needed because the output of a probe
+/// command may differ on every attempt.
 const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// Why a task that has just started is not ready.
+/// The reason that is reported for a task whose readiness probe has not succeeded yet.
 const NO_SUCCESS: &str = "readiness probe: no success yet";
 
 /// The stage of a task according to its startup and liveness probes.
@@ -74,7 +75,7 @@ pub(super) struct ProbedTask {
     /// The task's IP address; `None` without a network.
     pub(super) addr: Option<IpAddr>,
     pub(super) probes: Arc<Probes>,
-    /// How long ago the task reached its state.
+    /// How long the task has been in its current state.
     pub(super) age: Duration,
 }
 
@@ -92,7 +93,7 @@ impl Drop for Prober {
 }
 
 impl Prober {
-    /// Starts probing a task, from the status `known`.
+    /// Starts probing a task, with `known` as the initial probe status.
     pub(super) fn start(
         env: Env,
         runtime: Arc<dyn Runtime>,
@@ -254,7 +255,7 @@ impl ProbeLoop {
         self.runtime.is_paused(self.task.id).await == Ok(true)
     }
 
-    /// Makes one attempt.
+    /// Runs the probe once and returns the outcome.
     async fn attempt_probe(&self, probe: &Probe) -> ProbeOutcome {
         let (container, limit) = (&self.task.container, probe.timeout);
         if let ProbeHandler::Command(words) = &probe.handler {

@@ -21,8 +21,8 @@ use crate::runtime::{
     PauseState,
 };
 
-/// A container that exited while the engine is unreachable is reported after this time. Until then the engine may come
-/// back and report the exit code.
+/// How long the agent waits before it reports a container that exited while the engine is unreachable. Within this time
+/// the engine may come back and provide the exit code.
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The exit code of a process that SIGKILL has ended.
 const SIGKILLED: i64 = 137;
@@ -100,7 +100,7 @@ impl Runner {
         }
     }
 
-    /// Whether a container in a phase clears the error of its task.
+    /// Whether a container in this phase counts as healthy, so that the error in its task's status can be cleared.
     fn counts_as_healthy(&self, phase: ContainerPhase) -> bool {
         match phase {
             ContainerPhase::Created
@@ -162,7 +162,7 @@ impl Runner {
                 let text = format!("cannot write the files of the task below {dir}: {error}");
                 self.handle_error(Error::Transient(text)).await;
             }
-            None => self.handle_error(Error::Transient("cannot write files".to_owned())).await,
+            None => self.handle_error(Error::Transient("cannot write the files of the task".to_owned())).await,
         }
     }
 
@@ -276,8 +276,8 @@ impl Runner {
         }
     }
 
-    /// Waits while a volume of the task is missing or not the current copy. Returns whether the task is
-    /// still wanted and its volumes are usable.
+    /// Waits while a volume of the task is missing on this node or is an outdated copy. Returns whether the task should
+    /// still run and its volumes are usable.
     async fn wait_for_volumes(&mut self, plan: &ContainerPlan) -> bool {
         let context = Arc::clone(&self.context);
         let mut copies = context.shared.volume_changes.subscribe();

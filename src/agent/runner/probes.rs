@@ -31,7 +31,8 @@ impl TaskProbes {
         }
     }
 
-    /// Why the container is about to be stopped: the error while it still runs, and the task's final error.
+    /// Returns two texts that say why the container is about to be stopped: the task's error while the container still
+    /// runs, and the task's final error.
     pub(super) fn reason_to_stop(&self) -> (String, String) {
         match self.status.stage {
             ProbeStage::Failed => (self.error(), self.status.reason.clone()),
@@ -53,8 +54,8 @@ impl TaskProbes {
     }
 }
 
-/// The liveness probe failure for which a container was stopped, if a previous agent process ended before it could report
-/// that.
+/// Returns the liveness probe failure for which a container was stopped, if a previous agent process exited before it
+/// could report the task as failed.
 pub(super) fn unreported_liveness_failure(status: &TaskStatus) -> Option<String> {
     let TaskCondition::NotReady(reason) = status.condition() else { return None };
     let is_final = reason.starts_with(ProbeKind::Liveness.as_str());

@@ -10,8 +10,9 @@ use crate::agent::step::{StartGate, TaskGoal};
 use crate::agent::worker::TaskAssignment;
 use crate::domain::{ServiceSpec, TaskState};
 
-/// The first device of a spec that this host lacks. The engine checks devices only when a container starts, so a waiting
-/// task would not be prepared again once they exist.
+/// Returns the first device of a spec that does not exist on this host. The agent checks this itself because the engine
+/// checks devices only when a container starts, so a task in its restart delay would not be prepared again when the
+/// device appears.
 pub(super) fn missing_device(spec: &ServiceSpec) -> Option<&str> {
     let devices = spec.task_template.containers().flat_map(|it| &it.devices);
     let mut paths = devices.map(|it| it.path_on_host.as_str());
@@ -65,7 +66,8 @@ impl Runner {
         self.retry_later(error).await;
     }
 
-    /// Lets a task start at once if an earlier attempt to prepare it was refused.
+    /// Skips the rest of the restart delay if the engine had refused an earlier attempt to prepare the task, since the
+    /// cause of that failure is now gone.
     pub(super) fn skip_delay_after_recovery(&mut self) {
         if std::mem::take(&mut self.refused) {
             self.due_at = Some(self.context.env.clock.instant());

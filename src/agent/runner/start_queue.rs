@@ -6,8 +6,8 @@ use super::{RunnerContext, SLOW_THRESHOLD};
 use crate::agent::step::TaskGoal;
 use crate::agent::worker::TaskAssignment;
 
-/// Waits for a permit to create or start a container; `None` if the task is shut down meanwhile. After a mistake such as
-/// a thousand tasks too many, the queued tasks cause no work for the engine.
+/// Waits for a semaphore permit to create or start a container; `None` if the task is shut down meanwhile. So if a
+/// service is scaled up by mistake and scaled down again, the tasks that are still queued cause no work for the engine.
 pub(super) async fn acquire_permit<'s>(
     starts: &'s Semaphore,
     wanted: &watch::Receiver<TaskAssignment>,

@@ -19,7 +19,8 @@ impl Runner {
         Some(limit.duration().saturating_sub(now.since(began)))
     }
 
-    /// Why a task that exceeded its time limit is stopped: the error while it still runs, and its final error.
+    /// If the task has exceeded its time limit, returns two texts that say so: the task's error while the container still
+    /// runs, and the task's final error.
     pub(super) fn time_limit_errors(
         &mut self,
         wanted: &TaskAssignment,

@@ -16,12 +16,11 @@ use crate::env::{AppendOnlyFile, StorageDevice};
 
 const HOUR: u64 = 3_600_000_000_000;
 const DAY: u64 = 24 * HOUR;
-/// Interval between two writes.
+/// Interval between two writes of the billing data to disk.
 const WRITE_INTERVAL: Duration = Duration::from_secs(60);
-/// How long files are kept: a quarter of a year, and a week for invoicing.
+/// How long billing files are kept: a quarter of a year, plus a week for invoicing.
 const RETENTION: Duration = Duration::from_secs(100 * 24 * 3_600);
-/// Largest size of all files together. They are normally smaller: a day of ten services takes about
-/// 50 KiB.
+/// Maximum total size of all billing files. They are normally much smaller: one day of ten services takes about 50 KiB.
 const MAX_TOTAL_BYTES: u64 = 128 << 20;
 
 /// Stores hourly usage totals for billing: the current day in memory, and all days in files.
@@ -30,7 +29,7 @@ pub(super) struct BillingStore {
     files: UsageFiles,
     /// The start of the current hour.
     hour: Timestamp,
-    /// Usage of the current day as it is written, by the start of each hour.
+    /// Usage totals of the current day that were written to disk, keyed by the start of each hour.
     hours: BTreeMap<Timestamp, Vec<UsageTotals>>,
     /// Usage of the current hour that is not written yet.
     unwritten: Vec<UsageTotals>,
@@ -39,7 +38,7 @@ pub(super) struct BillingStore {
     open: Option<Box<dyn AppendOnlyFile>>,
 }
 
-/// The start of the hour or the day that contains a time.
+/// Rounds a time down to a multiple of `span`: the start of its hour or its day.
 const fn start(at: Timestamp, span: u64) -> Timestamp {
     Timestamp(at.0 / span * span)
 }
@@ -61,7 +60,7 @@ impl BillingStore {
         bills
     }
 
-    /// The hours of the current day as its file has them.
+    /// Reads the hourly usage totals of the current day from that day's file.
     fn load(&self) -> BTreeMap<Timestamp, Vec<UsageTotals>> {
         let day = start(self.hour, DAY);
         let files = self.files.list().unwrap_or_default().into_iter();

@@ -30,8 +30,8 @@ pub(super) struct UsageFiles {
 }
 
 impl UsageFiles {
-    /// Writes the file that begins at a time, replacing one that exists, and removes old files. The
-    /// result adds readings to the file; a power cut may lose those of the last half minute.
+    /// Creates or replaces the file whose start time is `at`, and removes expired files. Returns a handle for appending
+    /// readings to the file; a power failure may lose the readings of the last half minute.
     pub(super) fn begin(
         &self,
         now: Timestamp,
@@ -70,7 +70,7 @@ impl UsageFiles {
         Ok(())
     }
 
-    /// The readings of a file; none if it cannot be read.
+    /// Returns the usage readings in a file, or an empty list if the file cannot be read.
     pub(super) fn read(&self, path: &Path) -> Vec<NodeUsage> {
         let content = self.device.read(path).ok().flatten().unwrap_or_default();
         let (mut rest, mut readings) = (content.as_slice(), Vec::new());

@@ -11,12 +11,11 @@ use crate::domain::Timestamp;
 use crate::domain::node::usage::NodeUsage;
 use crate::env::{AppendOnlyFile, StorageDevice};
 
-/// Time that one file covers.
+/// The time span that one file of the usage history covers.
 const FILE_SPAN: Duration = Duration::from_secs(3_600);
 /// How long a file is kept: until its last reading is a day old.
 const RETENTION: Duration = Duration::from_secs(25 * 3_600);
-/// Largest size of all files together. They are normally smaller: a day of 100 tasks takes about 8
-/// MiB.
+/// Maximum total size of all usage history files. They are normally smaller: one day of 100 tasks takes about 8 MiB.
 const MAX_TOTAL_BYTES: u64 = 64 << 20;
 
 /// The usage readings of the last 24 hours.

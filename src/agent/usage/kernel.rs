@@ -13,8 +13,8 @@ use crate::env::Machine;
 
 /// Nanoseconds per tick of `/proc/stat`: the kernel reports 100 ticks a second to user space.
 const NANOS_PER_TICK: u64 = 10_000_000;
-/// Name prefixes of interfaces whose traffic other interfaces carry, so that it is not counted
-/// twice.
+/// Name prefixes of virtual network interfaces. Their traffic is left out of the host's total, so that traffic which also
+/// passes another interface is not counted twice.
 const VIRTUAL_INTERFACE_PREFIXES: [&str; 9] =
     ["lo", "veth", "docker", "br", "virbr", "ov", "vx", "bond", "tun"];
 
@@ -89,8 +89,8 @@ impl CgroupMounts {
         Some(if list.is_empty() { CgroupDir::V2(path) } else { CgroupDir::V1(path) })
     }
 
-    /// The control groups of a container; `None` if its process does not exist. If another process
-    /// has got the same PID, as after a reboot, its group has another name.
+    /// Finds the cgroups of a container; `None` if its process does not exist. A different process that has the same PID,
+    /// for example after a reboot, is detected because its cgroup name lacks the container's ID.
     pub(super) fn group(
         &self,
         machine: &dyn Machine,
@@ -113,7 +113,8 @@ impl CgroupMounts {
 }
 
 impl CgroupDir {
-    /// The corresponding directory of another container of the engine.
+    /// Derives the cgroup directory of the container with the ID `other` from this directory, which belongs to the
+    /// container `own`.
     fn sibling(&self, own: &str, other: &str) -> Option<Self> {
         let (Self::V1(path) | Self::V2(path)) = self;
         let (before, after) = path.rsplit_once(own)?;
@@ -224,9 +225,9 @@ pub(super) fn host(machine: &dyn Machine) -> Option<Usage> {
     })
 }
 
-/// The fullest file system that containers or this program write to: of the root directory, of
-/// `folder`, and of the engine's directory, which is found in the overlay mount of a running
-/// container.
+/// Returns the size and free space of the fullest file system that containers or the daemon write to. The candidates are
+/// the file systems of the root directory, of `folder`, and of the engine's data directory, which is found through the
+/// overlay mount of a running container.
 pub(super) fn disk(machine: &dyn Machine, folder: &Path) -> Option<Disk> {
     let mounts = machine.kernel_file("/proc/self/mountinfo").unwrap_or_default();
     let layer = mounts.split_once("upperdir=").and_then(|(_, rest)| rest.split([',', '\n']).next());
@@ -254,7 +255,7 @@ fn value(text: &str, name: &str) -> u64 {
     found.map_or(0, number)
 }
 
-/// The sum of the numbers after `mark`, one per line.
+/// Adds up the numbers that follow the text `mark`, taking one number from each line.
 fn sum(text: &str, mark: &str) -> u64 {
     let after = text.lines().filter_map(|line| line.split_once(mark));
     after.map(|(_, rest)| number(rest.split(' ').next().unwrap_or_default())).sum()

@@ -13,7 +13,7 @@ use super::tar_reader::{DISK_USAGE_PREFIX, TarEntry, TarReader};
 use super::tree::{ExistingPathKind, VolumeError, VolumeTree};
 use crate::wire::node::{VolumeFile, VolumeFileKind as Kind};
 
-/// The disk space that an entry of a directory may take without its content.
+/// Estimated disk space of one directory entry, without the file's content.
 const ENTRY_SIZE: u64 = 4 << 10;
 
 impl VolumeTree {
@@ -117,7 +117,7 @@ pub(super) fn verify_archive(source: impl Read) -> Result<(), VolumeError> {
     read_archive(source, |_, _| Ok(()))
 }
 
-/// Gives each file of an archive to `visit`, with its content.
+/// Reads a tar archive, and calls `visit` with each entry and its content.
 fn read_archive(
     source: impl Read,
     mut visit: impl FnMut(TarEntry, &mut dyn Read) -> Result<(), VolumeError>,

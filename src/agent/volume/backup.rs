@@ -33,12 +33,13 @@ use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeArchive, VolumeBackup};
 
-/// The timeout of dumps and hooks if the user sets none. The dump of a large database takes hours, but keeps writing.
+/// Timeout of a backup's dump command and hooks if the user sets none. It is an idle timeout, because the dump of a large
+/// database takes hours but keeps producing output.
 const DEFAULT_TIMEOUT: CommandTimeout = CommandTimeout::Idle(Duration::from_secs(3600));
 /// The resolution of the time in a backup's name.
 const NAME_RESOLUTION: Duration = Duration::from_secs(1);
 
-/// A backup that has passed its first checks.
+/// A volume backup in progress: the request, the volume's files, and the container for its commands.
 #[derive(Debug)]
 struct BackupJob<'a> {
     wanted: &'a VolumeBackup,
@@ -147,7 +148,8 @@ impl VolumeManager {
         Ok(BackupName::new(&wanted.volume, self.env.clock.now(), hostname, data_set, kind))
     }
 
-    /// Starts the dump or copies the files. Returns the blocking work that packs them.
+    /// Starts the dump command, or makes a consistent copy of the volume's files. Returns a blocking function that
+    /// compresses that content, encrypts it if there is a passphrase, and writes it to a writer.
     async fn packer(
         &self,
         job: &BackupJob<'_>,
@@ -164,7 +166,8 @@ impl VolumeManager {
         Ok(move |out: &mut dyn Write| content.pack(out, &passphrase, entropy))
     }
 
-    /// A consistent copy of the files, as they were at one moment between the two hooks.
+    /// Returns a consistent copy of the volume's files, taken at one point in time between the backup's `before` and
+    /// `after` hooks. Without hooks and without a container that uses the volume, returns the volume's own files.
     async fn consistent_files(&self, job: &BackupJob<'_>) -> Result<VolumeTree, VolumeError> {
         let BackupJob { wanted, tree, commands, .. } = job;
         let users = self.runtime.volume_users(&wanted.volume).await;
@@ -184,13 +187,13 @@ fn pipe_into(
     command: &str,
     pack: impl FnOnce(&mut dyn Write) -> Result<EncodedBackup, VolumeError>,
 ) -> Result<EncodedBackup, VolumeError> {
-    let failed = |error: std::io::Error| format!("`{command}`: {error}");
+    let failed = |error: std::io::Error| format!("cannot run the backup command `{command}`: {error}");
     let mut child = Command::new("sh");
     child.args(shell_arguments(command)).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut child = child.process_group(0).spawn().map_err(failed)?;
     let packed = match &mut child.stdin {
         Some(input) => pack(input),
-        None => Err("the command takes no input".to_owned()),
+        None => Err("cannot open the standard input of the backup command".to_owned()),
     };
     if let (Err(_), Ok(group)) = (&packed, i32::try_from(child.id())) {
         // At the end of its input, the command would store half a backup as a whole one.

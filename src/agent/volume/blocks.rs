@@ -14,7 +14,7 @@ use crate::env::crypto::{self, DigestKey};
 use crate::env::{BufferPool, PooledBuffer};
 use crate::wire::node::VolumeFile;
 
-/// The unit in which files are compared and sent.
+/// Size in bytes of a block, the unit in which the files of a volume are compared and sent to another node.
 pub(super) const BLOCK_SIZE: usize = 1 << 20;
 /// Maximum number of reader threads, and the number of blocks that each may read ahead.
 const MAX_THREADS: usize = 8;
@@ -32,7 +32,7 @@ pub(super) type BlockDigests = Vec<Digest>;
 pub(super) enum BlockHasher {
     /// SHA-256, which all releases support.
     Sha256,
-    /// A keyed hash with the key of this copy, which takes a fraction of the time.
+    /// A keyed hash whose key is specific to this volume copy. It is several times faster than SHA-256.
     Keyed(Box<DigestKey>),
 }
 
@@ -43,7 +43,7 @@ impl BlockHasher {
             .map_or(Self::Sha256, |key| Self::Keyed(DigestKey::new(key).into()))
     }
 
-    /// The digest of a block that is still needed. `scratch` is overwritten.
+    /// Computes the digest of a block without modifying the block. The buffer `scratch` is overwritten.
     fn digest(&self, block: &[u8], scratch: &mut Vec<u8>) -> Digest {
         if matches!(self, Self::Sha256) {
             return crypto::digest(block);
@@ -53,7 +53,7 @@ impl BlockHasher {
         self.digest_in_place(scratch)
     }
 
-    /// The digest of a block, which may be overwritten.
+    /// Computes the digest of a block, and may overwrite the block while doing so.
     pub(super) fn digest_in_place(&self, block: &mut [u8]) -> Digest {
         match self {
             Self::Sha256 => crypto::digest(block),
@@ -75,7 +75,7 @@ pub(super) const fn block_count(size: u64) -> u64 {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BlockSelection {
     pub(super) path: Bytes,
-    /// The size of the file: what is missing counts as zeros.
+    /// The expected size of the file in bytes. If the file is shorter, the missing part is read as zeros.
     pub(super) size: u64,
     pub(super) numbers: Vec<u64>,
 }
@@ -110,7 +110,7 @@ pub(super) struct BlockReader {
     buffers: BufferPool,
 }
 
-/// Blocks that are being read. Dropping it ends the reading.
+/// An ordered stream of the file blocks that the reader threads produce. Dropping the stream stops the threads.
 #[derive(Debug)]
 pub(super) struct BlockStream {
     threads: Vec<Receiver<BlockResult>>,
@@ -201,14 +201,15 @@ impl BlockReader {
 impl BlockStream {
     /// The next block; `None` if its file no longer exists.
     pub(super) fn next(&mut self) -> BlockResult {
-        let stopped = || "reading has stopped".to_owned();
+        let stopped = || "a thread that reads the volume's files has stopped unexpectedly".to_owned();
         let thread = self.threads.get(self.next).ok_or_else(stopped)?;
         self.next = (self.next + 1) % self.threads.len();
         thread.recv().unwrap_or_else(|_| Err(stopped()))
     }
 }
 
-/// The first block of a file that a thread reads under round-robin distribution, if `before` blocks preceded the file.
+/// Returns the index of the first block of a file that thread number `turn` of `count` reads, given that blocks are
+/// distributed round-robin and `before` blocks precede the file.
 const fn first_block_for_thread(before: usize, (turn, count): (usize, usize)) -> usize {
     (turn + count - before % count) % count
 }

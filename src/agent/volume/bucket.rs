@@ -26,8 +26,8 @@ use super::tree::VolumeError;
 use crate::domain::backup::name::UNVERIFIED;
 use crate::env::{Env, Scope};
 
-/// Part sizes and counts of multipart uploads: not all servers accept uneven parts, and some allow 1,000 parts, others
-/// 10,000.
+/// Minimum part size of a multipart upload. This and the following limits suit all common servers: not all accept parts
+/// of different sizes, and some allow only 1,000 parts, others 10,000.
 const MIN_PART_SIZE: u64 = 16 << 20;
 const PREFERRED_MAX_PART_SIZE: u64 = 64 << 20;
 const PREFERRED_MAX_PARTS: u64 = 900;
@@ -142,7 +142,7 @@ impl ObjectStore {
         format!("s3://{}/{}{name}", self.bucket.name(), self.prefix)
     }
 
-    /// Writes, reads and removes an empty object.
+    /// Checks that the object store is writable, by writing, reading and removing an empty object.
     pub(super) async fn check_writable(&self, name: &str) -> Result<(), VolumeError> {
         self.send(Method::Put, name, &[], RequestContent::new(Bytes::new())).await?;
         let read = self.send(Method::Get, name, &[], RequestContent::None).await.map(drop);
@@ -240,7 +240,8 @@ impl ObjectStore {
             // What is left after the end is smaller than a part.
             is_open |= !part.is_empty();
             let number = u16::try_from(tags.len() + 1).ok().filter(|it| *it <= MAX_PARTS);
-            let number = number.ok_or("the backup has more parts than an object may have")?;
+            let number = number.ok_or("the backup is too large for the object store: it exceeds the maximum number of \
+                 parts of a multipart upload")?;
             let query = [("partNumber", &*number.to_string()), ("uploadId", id)];
             let body = blocking(scope, move || Ok(RequestContent::new(body))).await?;
             let response = self.send(Method::Put, name, &query, body).await?;
@@ -359,13 +360,13 @@ impl ObjectStore {
     }
 }
 
-/// The size of the parts of a backup of about `size` bytes at most.
+/// Chooses the part size for the multipart upload of a backup that has at most about `size` bytes.
 fn part_size(size: u64) -> usize {
     let few = (size / PREFERRED_MAX_PARTS).clamp(MIN_PART_SIZE, PREFERRED_MAX_PART_SIZE);
     usize::try_from(few.max(size / (u64::from(MAX_PARTS) - 500))).unwrap_or(usize::MAX)
 }
 
-/// A variable of an environment file.
+/// Returns the value of the variable `name` in the text of an environment file.
 fn env_file_variable(text: &str, name: &str) -> Option<String> {
     let lines = text.lines().map(|line| line.trim().trim_start_matches("export "));
     let mut found = lines.filter_map(|line| line.split_once('='));

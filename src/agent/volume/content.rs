@@ -15,7 +15,7 @@ use crate::env::Entropy;
 use crate::env::crypto::Hasher;
 use crate::runtime::command::CommandEvent;
 
-/// No compressor produces more bytes than this for an empty input.
+/// Maximum number of bytes that a compression program produces for an empty input.
 const EMPTY_STREAM_MAX: usize = 64;
 
 /// The content of a backup: files or a dump.
@@ -27,7 +27,8 @@ pub(super) enum BackupContent {
     Dump(RunningCommand),
 }
 
-/// The directory of a volume that was the current copy when its backup began.
+/// Identifies a volume's data directory at the start of a backup, to detect whether a restore or a copy replaces the data
+/// during the backup.
 #[derive(Clone, Debug)]
 pub(super) struct CurrentVolume {
     volume: String,
@@ -36,18 +37,20 @@ pub(super) struct CurrentVolume {
 }
 
 impl CurrentVolume {
-    /// Refuses a standby, incomplete or superseded copy, whose backup would pass for the newest data.
+    /// Records the identity of the volume's directory. Fails for a standby, incomplete or outdated copy of the volume,
+    /// because a backup of it would be mistaken for the newest data.
     pub(super) fn new(volume: &str, root: &Path) -> Result<Self, VolumeError> {
         if root.join(MARKER_FILE).exists() {
             return Err(format!(
-                "volume {volume} on this node is a standby, incomplete or superseded copy: back up the current one, which `swarm volume ls` shows"
+                "volume {volume} on this node is a standby, incomplete or superseded copy, not \
+                 the current data: back up the current copy, which `swarm volume ls` shows"
             ));
         }
         let inode = root.metadata().map_err(failed_at(root))?.ino();
         Ok(Self { volume: volume.to_owned(), root: root.to_owned(), inode })
     }
 
-    /// Fails if a restore or a copy has replaced the data since.
+    /// Fails if a restore or a copy has replaced the volume's data since the backup began.
     fn check_not_replaced(&self) -> Result<(), VolumeError> {
         if Self::new(&self.volume, &self.root)?.inode == self.inode {
             return Ok(());
@@ -94,7 +97,8 @@ fn copy_dump(mut command: RunningCommand, out: &mut impl Write) -> Result<(), Vo
     }
 }
 
-/// Whether a short output is empty, or is compressed empty data: a script may hide a failure in its own pipeline.
+/// Whether the short output of a dump command is empty, or is the compressed form of empty data. This detects a script
+/// that hides a failure inside its own pipeline.
 fn is_empty_stream(output: &[u8]) -> bool {
     match output {
         // gzip ends with the checksum and the size of its input.
@@ -111,7 +115,8 @@ fn is_empty_stream(output: &[u8]) -> bool {
     }
 }
 
-/// Reads a stored backup as a restore does, and compares it with what was packed.
+/// Verifies a stored backup: reads it as a restore would, and compares its digest with the digest of the content that was
+/// written.
 pub(super) fn verify(
     stored: BackupReader,
     kind: BackupKind,

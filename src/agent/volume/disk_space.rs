@@ -4,7 +4,8 @@ use std::path::Path;
 
 use super::tree::VolumeError;
 
-/// The reserve is a twentieth of the disk, within these bounds.
+/// Lower bound of the disk space that a restore must leave free. The reserve is 5 % of the disk, but at least this and at
+/// most `MAX_RESERVE_BYTES`.
 const MIN_RESERVE_BYTES: u64 = 64 << 20;
 const MAX_RESERVE_BYTES: u64 = 1 << 30;
 /// Number of inodes that must stay free.

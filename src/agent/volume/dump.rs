@@ -22,7 +22,8 @@ use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout};
 use crate::transport::{Tunnel, TunnelError, TunnelSender};
 use crate::wire::node::{DumpOutput, DumpRestore};
 
-/// The timeout of the command if the user sets none. A database produces no output while it builds an index.
+/// Timeout of the command that loads a dump, if the user sets none. It is a total timeout, not an idle timeout, because a
+/// database produces no output while it builds an index.
 const DEFAULT_TIMEOUT: CommandTimeout = CommandTimeout::Total(Duration::from_secs(24 * 3600));
 /// Number of bytes that are forwarded at a time.
 const CHUNK_SIZE: u64 = 64 << 10;

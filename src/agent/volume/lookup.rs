@@ -99,7 +99,8 @@ impl VolumeManager {
             .await
     }
 
-    /// Finds the backup that a restore names. Managers of earlier releases leave the choice within a directory to the node.
+    /// Finds the backup that a restore request names. If the request names a directory, as those from managers of earlier
+    /// releases do, this node chooses the backup in it.
     pub(super) async fn find_backup(
         &self,
         wanted: &VolumeRestore,
@@ -133,7 +134,8 @@ impl VolumeManager {
         })
     }
 
-    /// The passphrase in a file of this node, as the command line reads it; none for an empty path.
+    /// Reads a passphrase from a file on this node, in the same way as the CLI does. Returns an empty passphrase if the
+    /// path is empty.
     pub(super) async fn read_passphrase(&self, file: &str) -> Result<Bytes, VolumeError> {
         if file.is_empty() {
             return Ok(Bytes::new());

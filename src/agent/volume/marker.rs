@@ -1,5 +1,5 @@
-//! The marker file of copies that are not the current one, and the node's own check of a task's volumes before it creates a
-//! container.
+//! The marker file, which marks a volume as a standby, incomplete or outdated copy instead of the current data. This
+//! module also checks a task's volumes before the node creates a container.
 
 use std::fs::File;
 use std::io;
@@ -21,14 +21,15 @@ use crate::wire::node::{VolumeAdoption, VolumeSupersession};
 
 /// Maximum size of a marker file that is read: a container may have put any file there.
 const MAX_MARKER_BYTES: u64 = 4 << 10;
-/// How many entries of a volume's top directory are examined to date its last change.
+/// Maximum number of entries in a volume's top directory that are examined to estimate when the volume last changed.
 const MAX_SAMPLED_ENTRIES: usize = 1_000;
 
 fn failed(root: &Path) -> impl Fn(io::Error) -> VolumeError {
     move |error| format!("{}: {error}", root.join(MARKER_FILE).display())
 }
 
-/// Reads the marker of a volume. An unreadable marker counts as that of an incomplete copy.
+/// Reads the marker file that marks a volume as a standby, incomplete or outdated copy; `None` if there is none. An
+/// unreadable marker file counts as marking an incomplete copy.
 pub(in crate::agent) fn read(root: &Path) -> Option<CopyMarker> {
     let path = root.join(MARKER_FILE);
     let found = std::fs::symlink_metadata(&path).ok()?;
@@ -38,7 +39,8 @@ pub(in crate::agent) fn read(root: &Path) -> Option<CopyMarker> {
     Some(CopyMarker::parse(&text, Timestamp::default().after(Duration::from_secs(seconds))))
 }
 
-/// Writes the marker of a volume to disk. If the marker has no time, the current time is used.
+/// Durably writes the marker file that marks a volume as a standby, incomplete or outdated copy. If `marker` has no time,
+/// the current time is used.
 pub(super) fn write(root: &Path, marker: CopyMarker) -> Result<(), VolumeError> {
     let write = |file: &mut File| {
         io::Write::write_all(file, marker.text().as_bytes())?;
@@ -50,14 +52,15 @@ pub(super) fn write(root: &Path, marker: CopyMarker) -> Result<(), VolumeError> 
     files::replace_with(&root.join(MARKER_FILE), write).map_err(failed(root))
 }
 
-/// Removes the marker of a volume durably.
+/// Durably removes a volume's marker file, so that the volume no longer counts as a standby, incomplete or outdated copy.
 pub(super) fn remove(root: &Path) -> Result<(), VolumeError> {
     files::remove(&root.join(MARKER_FILE))
         .and_then(|()| files::sync_dir(root))
         .map_err(failed(root))
 }
 
-/// Decides what to do with a volume's existing data when a copy arrives. `unmarked` classifies data without a marker.
+/// Decides what to do with a volume's existing data when a copy from another node arrives. `unmarked` says how to
+/// classify existing data that has no marker file.
 pub(super) fn action(
     root: &Path,
     incoming: Option<DataSet>,
@@ -73,8 +76,10 @@ pub(super) fn action(
     Ok(existing.action(incoming))
 }
 
-/// The time whose data a superseded copy has: when the cluster stopped using it, unless it has changed since. A cluster that was
-/// restored from a backup does not know of a later move to this node, and would date the newest copy as the oldest.
+/// Returns the time as of which an outdated copy of a volume has the data: the time `until` when the cluster stopped
+/// using the copy, or the time of its last change if that is later. The second case matters after the cluster state was
+/// restored from a backup: that state lacks a later move of the volume to this node, so the newest copy would be dated as
+/// the oldest.
 fn superseded_as_of(root: &Path, until: Timestamp) -> Timestamp {
     let entries = std::fs::read_dir(root).into_iter().flatten().flatten().take(MAX_SAMPLED_ENTRIES);
     // The directory itself changes when a move removes its marker. Unlike mtime, ctime is not copied.
@@ -86,7 +91,8 @@ fn superseded_as_of(root: &Path, until: Timestamp) -> Timestamp {
 }
 
 impl VolumeManager {
-    /// Promotes a copy so that containers may start on it, or only checks whether that is possible.
+    /// Makes this node's copy of a volume the current one by removing its marker file, so that containers may start on
+    /// it. If the request's `begin` is false, only checks whether that is possible.
     pub(in crate::agent) async fn adopt(
         &self,
         wanted: VolumeAdoption,
@@ -113,7 +119,7 @@ impl VolumeManager {
         tunnel.to.end().await
     }
 
-    /// Marks a volume as a superseded copy, unless it has a marker.
+    /// Marks this node's volume as an outdated copy, unless a marker file already marks it as a copy of any kind.
     pub(in crate::agent) async fn supersede(
         &self,
         wanted: VolumeSupersession,
@@ -125,7 +131,7 @@ impl VolumeManager {
             let data_set = wanted.data_set.parse().ok();
             write(&root, CopyMarker { kind: CopyKind::Superseded, as_of, data_set })
                 .map_err(TunnelError::Refused)?;
-            tracing::info!(volume = wanted.volume, "marked a superseded copy of a volume");
+            tracing::info!(volume = wanted.volume, "marked this node's copy of a volume as outdated (superseded)");
         }
         self.shared.volume_changes.send_modify(|count| *count += 1);
         tunnel.to.send(Bytes::new()).await?;
@@ -133,8 +139,8 @@ impl VolumeManager {
     }
 }
 
-/// Why no container of a task may be created now: a volume is not the current copy, or is missing, so that the engine would
-/// create an empty one.
+/// Returns the reason why no container of a task may be created now, if there is one: a volume is a standby, incomplete
+/// or outdated copy, or a volume that must exist is missing, so that the engine would create an empty one.
 pub(in crate::agent) async fn unusable_volume(
     runtime: &dyn Runtime,
     plan: &ContainerPlan,

@@ -1,11 +1,12 @@
 //! Transfers of volumes between nodes, and their backups, snapshots and restores.
 //!
-//! A manager connects the tunnels of both nodes and starts each pass of a transfer. The files go directly from node to
-//! node, if possible. Passes while the service runs transfer most of the data; the last one waits until no container uses
-//! the volume. After each pass, the data is read back from the target's disk and verified. An interrupted transfer
-//! resumes: the target first reports what it has.
+//! A transfer copies a volume in several incremental passes, like repeated runs of `rsync`. A manager connects the
+//! tunnels of both nodes and starts each pass. The files go directly from node to node, if possible. The passes that run
+//! while the service is up transfer most of the data; the final pass waits until no container uses the volume. After each
+//! pass, the data is read back from the target's disk and verified. An interrupted transfer resumes: the target first
+//! reports which files it has.
 //!
-//! A copy that is not the current one has a [`marker`]. Containers do not start on it.
+//! A standby, incomplete or outdated copy of a volume has a [`marker`] file. Containers do not start on such a copy.
 
 mod archive;
 mod backup;
@@ -65,10 +66,11 @@ const QUEUE_CAPACITY: usize = 4;
 /// How often to check whether containers still use a volume.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a last pass waits for containers that no manager stops.
+/// How long the final copy pass of a volume transfer waits for containers that still use the volume and that no manager
+/// will stop.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a copy waits while the containers are paused for another copy.
+/// How long a volume copy waits while the volume's containers are paused for another copy.
 const PAUSE_LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Number of attempts to unpause containers, and the delay between them.
 const MAX_UNPAUSE_ATTEMPTS: u32 = 120;
@@ -77,7 +79,7 @@ const UNPAUSE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a copy waits for an earlier, interrupted copy to release the volume.
 const VOLUME_LOCK_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The shortest sleep of a rate-limited copy.
+/// The shortest time for which a rate-limited volume transfer sleeps; shorter delays are added up first.
 const MIN_THROTTLE_DELAY: Duration = Duration::from_millis(50);
 
 /// Name prefix of the state files that list paused containers.
@@ -276,7 +278,7 @@ impl VolumeManager {
         let done = async {
             let (worked, written) =
                 tokio::join!(worked, traffic.write((&to, direct.as_ref()), outgoing));
-            let stopped = || Err("the copy was stopped".to_owned());
+            let stopped = || Err("the volume transfer was interrupted".to_owned());
             // The worker also fails if its frames are not delivered, which may be transient.
             written?;
             worked.unwrap_or_else(stopped).map_err(TunnelError::Refused)?;
@@ -398,7 +400,8 @@ impl VolumeManager {
     }
 }
 
-/// Relays the frames of one side of a transfer, limits their rate, and pauses containers for the passes that need it.
+/// Relays the frames (protocol messages) of one side of a volume transfer, and limits their rate. It also pauses the
+/// volume's containers during the copy passes that require it.
 #[derive(Debug)]
 struct FrameRelay<'a> {
     volume_manager: &'a VolumeManager,
@@ -409,7 +412,8 @@ struct FrameRelay<'a> {
 }
 
 impl FrameRelay<'_> {
-    /// Sends the worker's frames. When this function returns, the worker no longer blocks on its queue.
+    /// Sends the frames that the transfer's blocking worker thread produces. When this function returns, that thread no
+    /// longer blocks on its queue.
     async fn write(
         &self,
         route: (&TunnelSender, Option<&TunnelSender>),
@@ -435,7 +439,8 @@ impl FrameRelay<'_> {
         Ok(())
     }
 
-    /// Forwards incoming frames to the worker. A pass starts once the containers are stopped or paused as it requires.
+    /// Forwards incoming frames to the transfer's worker thread. A frame that starts a copy pass is held back until the
+    /// volume's containers are stopped or paused, if the pass requires that.
     async fn read(
         &self,
         (mut first, mut from): (Option<Bytes>, TunnelReceiver),

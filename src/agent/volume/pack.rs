@@ -21,9 +21,10 @@ use crate::env::crypto::{EncryptionKey, Hasher, derive_from_passphrase};
 /// Number of bytes that are compressed into one frame.
 const CHUNK_SIZE: usize = 4 << 20;
 const MAGIC: &[u8; 8] = b"swmvol1\n";
-/// Rounds of PBKDF2-HMAC-SHA-256: each guess of a passphrase costs a tenth of a second.
+/// Number of PBKDF2-HMAC-SHA-256 rounds that derive the key from a passphrase. With this number, each guess of a
+/// passphrase takes about a tenth of a second.
 const PBKDF2_ROUNDS: u32 = 600_000;
-/// Maximum number of rounds that a file may specify.
+/// Maximum number of PBKDF2 rounds that the header of a backup file may specify.
 const MAX_PBKDF2_ROUNDS: u32 = 10_000_000;
 
 /// Whether a chunk is the last one of its file.
@@ -181,7 +182,7 @@ impl<R: Read> Read for DecryptingReader<R> {
 
 /// A reader that decrypts and decompresses a backup, which another program may have compressed.
 pub(super) struct BackupDecoder {
-    /// Where the next frame begins; `None` while a frame is read.
+    /// The input, positioned at the start of the next Zstandard frame; `None` while a frame is being read.
     source: Option<BufReader<Box<dyn Read>>>,
     frame: Option<StreamingDecoder<BufReader<Box<dyn Read>>, FrameDecoder>>,
 }

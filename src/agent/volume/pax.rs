@@ -39,7 +39,8 @@ fn first_record(data: &[u8]) -> Option<(PaxRecord, &[u8])> {
     Some(((pair[..equals].to_vec(), pair[equals + 1..].to_vec()), rest))
 }
 
-/// The key for an extended attribute. A key cannot have `=`, which is escaped as GNU tar does it.
+/// Returns the PAX record key for an extended attribute. A key must not contain `=`, so that character is escaped as in
+/// GNU tar.
 pub(super) fn attribute_key(name: &[u8]) -> Vec<u8> {
     let mut key = XATTR_KEY_PREFIX.to_vec();
     for byte in name {

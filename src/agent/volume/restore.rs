@@ -26,7 +26,7 @@ const RESTORED_DIR: &str = "swarm-restored";
 #[derive(Debug)]
 enum RestoreSource {
     Backup(StoredBackup),
-    /// A volume of the same node.
+    /// A snapshot, which is another volume on the same node: its name and its files.
     Snapshot(String, VolumeTree),
 }
 

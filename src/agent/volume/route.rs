@@ -22,7 +22,8 @@ use crate::transport::{Tunnel, TunnelError, TunnelReceiver, TunnelSender};
 use crate::wire::node::VolumeFrame;
 use crate::wire::node::volume_frame::Kind as Frame;
 
-/// Timeout for the source's report of whether it has connected. Earlier releases never send one.
+/// How long the target node of a volume transfer waits for the source node to report whether the direct connection was
+/// established. Nodes of earlier releases never send that report.
 const CONNECT_REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for the target's first message on the direct connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);

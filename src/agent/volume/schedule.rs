@@ -24,8 +24,8 @@ use crate::wire::node::VolumeBackup;
 const POLL_INTERVAL: Duration = Duration::from_secs(20);
 /// The delay before a failed backup is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
-/// How long a backup waits for the one before. One at a time needs the least disk space, but one that hangs must not stop
-/// the others.
+/// How long a scheduled backup waits for the previous one to finish. Running one backup at a time needs the least disk
+/// space, but a backup that hangs must not block the others.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Name prefix of the state files that record the last backup of each volume.
 const LAST_BACKUP_FILE_PREFIX: &str = "backed-up-";
@@ -51,12 +51,14 @@ struct BackupQueue {
     last: BTreeMap<String, LastBackup>,
     failed: BTreeMap<String, (ScheduledVolume, Instant)>,
     running: BTreeMap<String, Instant>,
-    /// The volumes in the order of their last starts, so that a slow one that is always due does not starve the others.
+    /// The volumes, ordered by when their last backup started. The order keeps a slow backup that is always due from
+    /// starving the others.
     started: Vec<String>,
 }
 
 impl BackupQueue {
-    /// Starts a backup that is due, if its turn has come.
+    /// Picks the next backup that is due and marks it as running; `None` if none is due, or if a running backup started
+    /// less than `QUEUE_TIMEOUT` ago.
     fn start_next(
         &mut self,
         scheduled: Vec<ScheduledVolume>,
@@ -74,8 +76,9 @@ impl BackupQueue {
         Some(next)
     }
 
-    /// Whether the last backup is older than the last time of the schedule. The first of a data set is due at once, and so
-    /// is a retry with other labels.
+    /// Whether a volume's backup is due: its last backup is older than the latest scheduled time. The first backup of a
+    /// data set is due at once. A failed backup is retried after `RETRY_DELAY`, or without that delay if the backup
+    /// labels have changed.
     fn is_due(&self, it: &ScheduledVolume, now: Timestamp, instant: Instant) -> bool {
         let failure = self.failed.get(&it.volume).filter(|(failed, _)| failed == it);
         if self.running.contains_key(&it.volume)
@@ -165,7 +168,8 @@ impl VolumeManager {
         self.shared.backups.send_modify(|all| drop(all.insert(volume.to_owned(), state)));
     }
 
-    /// The volumes of running tasks that have a schedule. Among several tasks, the newest one has the valid labels.
+    /// Returns the volumes of running tasks that have a backup schedule. If several tasks use a volume, the labels of the
+    /// newest task apply.
     fn scheduled(&self) -> Vec<ScheduledVolume> {
         let set = self.shared.assignments.borrow().clone();
         let runs = |id| self.shared.status(id).is_some_and(|it| it.state == TaskState::Running);
@@ -231,7 +235,8 @@ impl VolumeManager {
         Ok(made)
     }
 
-    /// The content of the secret that a plan names.
+    /// Returns the content of the secret with object store credentials that a backup plan names; empty if the plan needs
+    /// none.
     fn credentials(&self, plan: &BackupPlan) -> Result<Bytes, VolumeError> {
         let name = &plan.credentials;
         if name.is_empty() || !is_bucket(&plan.to) {

@@ -17,14 +17,15 @@ use crate::env::crypto::DigestKey;
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeEnd, VolumePass};
 
-/// Maximum number of passes while containers write, and how short a pass must be for the next one to be the last.
+/// Maximum number of incremental copy passes of a local volume copy while its containers keep running. After them, or
+/// after a pass shorter than `SHORT_PASS_THRESHOLD`, the containers are paused for the final pass.
 const MAX_LIVE_PASSES: u32 = 5;
 const SHORT_PASS_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The purpose of a scratch directory next to a volume's files. Such a directory never holds the only copy of any data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ScratchPurpose {
-    /// The copy from which a backup is packed.
+    /// A temporary copy of the volume, from which the backup archive is written.
     Backup,
     /// A backup that is being unpacked, or a snapshot that is being copied.
     Restore,
@@ -84,8 +85,8 @@ impl VolumeManager {
         true
     }
 
-    /// Copies a volume to a scratch directory. Its containers are paused for the last pass only, so the copy is
-    /// crash-consistent.
+    /// Copies a volume to a scratch directory in incremental copy passes. The volume's containers are paused only for the
+    /// final pass, which makes the copy crash-consistent.
     pub(super) async fn copy_to_scratch(
         &self,
         volume: &str,
@@ -130,8 +131,8 @@ impl VolumeManager {
         if errors.is_empty() { Ok(copy) } else { Err(errors.join("; ")) }
     }
 
-    /// Forwards the source's frames to the target, and starts each pass. Containers are paused for the last pass, which
-    /// has little left to do.
+    /// Forwards the frames of a local volume copy from its source side to its target side, and starts each incremental
+    /// copy pass. The containers are paused for the final pass, which has little data left to copy.
     async fn coordinate_passes(
         &self,
         volume: &str,

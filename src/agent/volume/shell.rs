@@ -11,12 +11,14 @@ use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, Stream
 
 /// Maximum number of bytes of a command's standard error that an error message quotes.
 const MAX_STDERR_BYTES: usize = 500;
-/// The bytes of its input that a command may leave unread: `tar` may stop before the padding of its last record.
+/// Maximum number of input bytes that a command may leave unread without failing. Some are allowed because `tar` may stop
+/// before the padding of its last record.
 const MAX_UNREAD_BYTES: u64 = 10_240;
 
-/// Runs `$1`.
+/// Shell script that runs the command in `$1`, for commands without a pipeline.
 const PLAIN_SCRIPT: &str = r#"sh -c "$1""#;
-/// Runs `$1` with `pipefail`. Busybox has it; the `dash` of Debian 12 has not, but such images have `bash`.
+/// Shell script that runs the command in `$1` with the option `pipefail`. The shell of Busybox has that option. The
+/// `dash` of Debian 12 lacks it, so the script falls back to `bash`, which such images have.
 const PIPEFAIL_SCRIPT: &str = r#"if (set -o pipefail) 2>/dev/null; then sh -o pipefail -c "$1"
 elif command -v bash >/dev/null; then bash -o pipefail -c "$1"
 else echo 'no shell here has pipefail, so a failure within the pipeline would go unnoticed: use a command without a pipe' >&2; exit 126
@@ -41,7 +43,7 @@ fn reader_arguments(command: &str, size: u64) -> Vec<String> {
     arguments
 }
 
-/// The timeout that a user has set, in seconds; `default` for 0.
+/// Converts a timeout in seconds that a user has set; 0 selects `default`.
 pub(super) const fn timeout_or(seconds: u64, default: CommandTimeout) -> CommandTimeout {
     if seconds == 0 { default } else { CommandTimeout::Total(Duration::from_secs(seconds)) }
 }

@@ -44,7 +44,8 @@ impl VolumeManager {
         tunnel.to.end().await
     }
 
-    /// Fills a new volume with the files of another one. It is marked as incomplete until it has them all.
+    /// Fills a new volume with the files of another volume. The new volume is marked as an incomplete copy until it has
+    /// all files.
     async fn fill(
         &self,
         name: &str,

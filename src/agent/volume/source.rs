@@ -1,8 +1,9 @@
 //! The source side of a volume transfer: it tracks what the target has, and sends what differs.
 //!
-//! The time of a file's last change alone does not tell whether a mapped page was written again, so
-//! files are flushed before a live pass reads them: the next write then changes the time. A later
-//! pass reads what has changed since shortly before the pass before it began.
+//! A transfer copies the volume in incremental passes. A file's change time alone does not show whether a memory-mapped
+//! page was written again, so files are flushed before a pass reads them while containers run: the next write then
+//! updates the change time. Each later pass reads the files that have changed since shortly before the previous pass
+//! began.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,14 +28,15 @@ const PROGRESS_STEP: u64 = 32 << 20;
 /// Maximum size of a file. A sparse file can be so large that the list of its blocks does not fit into memory.
 const MAX_FILE_BYTES: u64 = 64 << 40;
 
-/// The state of a file on the target.
+/// The state of a file on the target node of a volume transfer, as the source node tracks it.
 #[derive(Debug, Default)]
 struct RemoteFile {
     file: VolumeFile,
     digests: BlockDigests,
     /// The inode of the local file that has this content; 0 if it was not compared yet.
     inode: u64,
-    /// The change time of that local file. The clock may have been set back since.
+    /// The change time (ctime) of the local file when its content was compared. It is stored because the clock may have
+    /// been set back since.
     changed: i64,
 }
 
@@ -45,7 +47,7 @@ pub(super) struct CopySource {
     reader: Arc<BlockReader>,
     clock: Arc<dyn Clock>,
     known: BTreeMap<Bytes, RemoteFile>,
-    /// When the last pass began, in nanoseconds since 1970; `None` before the first.
+    /// When the previous copy pass began, in nanoseconds since 1970; `None` before the first pass.
     began: Option<i64>,
     progress: VolumeProgress,
     reported: u64,
@@ -77,7 +79,8 @@ impl CopySource {
         Ok(())
     }
 
-    /// Compares what the target has with what it should have.
+    /// Records the state of a file that the target node has reported. Once copying has begun, a file that differs from
+    /// what was sent is counted as differing.
     fn record_target_file(&mut self, mut file: VolumeFile) {
         let digests = std::mem::take(&mut file.digests);
         let digests: BlockDigests = digests.as_chunks::<32>().0.to_vec();
@@ -102,7 +105,7 @@ impl CopySource {
         if let Some(it) = found.values().find(|it| it.file.size > MAX_FILE_BYTES) {
             let path = self.tree.display_path(&it.file.path);
             return Err(format!(
-                "{path}: a file of {} bytes is too large for a copy",
+                "{path}: a file of {} bytes is too large to be copied: the maximum is 64 TiB",
                 it.file.size
             ));
         }
@@ -138,7 +141,7 @@ impl CopySource {
         found.file.kind() == VolumeFileKind::Regular && !(is_same && found.changed < since)
     }
 
-    /// Sends what the target lacks of a file.
+    /// Sends the metadata and the blocks of a file that the target node does not have yet.
     fn send_file(
         &mut self,
         found: ScannedFile,

@@ -145,7 +145,7 @@ impl BackupStorage {
             .collect())
     }
 
-    /// Removes the backups that expire now that `made` is stored.
+    /// Removes the backups that the retention policy `keep` no longer retains, now that the backup `made` is stored.
     pub(super) async fn remove_expired(
         &self,
         made: &BackupName,
@@ -163,8 +163,8 @@ impl BackupStorage {
         Ok(())
     }
 
-    /// Removes the unfinished backups of the same data as `next` that crashes of this node left behind. Those of other
-    /// nodes may be in progress.
+    /// Removes the unfinished backups that crashes of this node left behind for the same data as the backup `next`.
+    /// Unfinished backups of other nodes are kept, since they may still be in progress.
     pub(super) async fn remove_unfinished(&self, next: &BackupName) -> Result<(), VolumeError> {
         for StoredFile { name: draft, .. } in self.files(&next.volume).await? {
             let Some(name) = draft.strip_suffix(UNVERIFIED) else { continue };
@@ -202,7 +202,7 @@ impl BackupStorage {
     }
 }
 
-/// Turns an error of a file into a failure with its path.
+/// Returns a function that converts an I/O error into an error message that names `path`.
 pub(super) fn failed_at(path: &Path) -> impl Fn(io::Error) -> VolumeError + use<> {
     let path = path.display().to_string();
     move |error| format!("{path}: {error}")

@@ -1,5 +1,6 @@
-//! Reads a `tar` archive as the files of a volume. The `tar` crate decodes single headers only: its reader gives up on
-//! [PAX records](super::pax) with line feeds, and takes an archive that was cut between two files for a whole one.
+//! Reads a `tar` archive as the files of a volume. The `tar` crate is used only to decode single headers, because its
+//! archive reader fails on [PAX records](super::pax) with line feeds, and does not notice when an archive is truncated
+//! between two files.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -10,7 +11,7 @@ use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 use super::pax::{PaxRecord, attribute_name, decode_records};
 use crate::wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
-/// The size of a header, to a multiple of which all content is padded.
+/// Size in bytes of a tar block. A header takes one block, and file content is padded to a multiple of this size.
 const TAR_BLOCK: u64 = 512;
 /// Maximum size of an extended header or a long name.
 const MAX_EXTENSION_BYTES: u64 = 64 << 20;
@@ -20,7 +21,7 @@ pub(super) const DISK_USAGE_PREFIX: &str = "swarm.disk-usage=";
 /// Iterates over the files of an archive, and implements [`Read`] for the content of the current file.
 pub(super) struct TarReader<R> {
     source: R,
-    /// The bytes of the source up to the next header.
+    /// Number of bytes that remain in the input before the next header.
     unread: u64,
     /// The unread extents of the current file.
     extents: VecDeque<FileExtent>,
@@ -50,7 +51,8 @@ impl<R: Read> TarReader<R> {
         Self { source, unread: 0, extents: VecDeque::new() }
     }
 
-    /// The next file of a kind that volumes have; `None` at the archive's end, when all of the source has been read.
+    /// Returns the next archive entry, skipping entry types that volumes cannot contain. At the end of the archive, reads
+    /// the rest of the input and returns `None`.
     pub(super) fn next_entry(&mut self) -> io::Result<Option<TarEntry>> {
         let mut records = PaxRecords::default();
         while let Some(header) = self.next_header()? {
@@ -248,7 +250,7 @@ fn file_from_header(
     }))
 }
 
-/// A path without `./` before it and `/` after it.
+/// Removes any leading `./` and trailing `/` from a path.
 fn normalized(mut path: &[u8]) -> Bytes {
     while let Some(rest) = path.strip_prefix(b"./") {
         path = rest;

@@ -1,8 +1,8 @@
 //! The target side of a volume transfer: it writes what the source sends, and reports the digests of the data that it
 //! reads back from disk.
 //!
-//! Whole blocks are [written and read back](super::writer) while more arrives; the rest is read back at
-//! the end of a pass. Later passes read only what they have written.
+//! Whole blocks are [written and read back](super::writer) while more data arrives; the rest is read back at the end of
+//! each copy pass. Later passes read back only what they have written.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -38,14 +38,14 @@ pub(super) struct CopyTarget {
     folders: BTreeMap<Bytes, VolumeFile>,
     /// Hard links, each with the first path of its file.
     links: BTreeMap<Bytes, Bytes>,
-    /// The files that this pass has changed.
+    /// The files that the current copy pass has changed.
     touched: BTreeMap<Bytes, VolumeFile>,
     /// The digests of the blocks of regular files, as read back from disk.
     digests: BTreeMap<Bytes, BlockDigests>,
     /// Written blocks that were not read back yet.
     written: BTreeMap<Bytes, Vec<u64>>,
     writer: Option<BlockWriter>,
-    /// The file that gets the next blocks.
+    /// The file to which the next received blocks are written.
     open: Option<Arc<TargetFile>>,
     /// The volume size for which free space has been checked.
     checked_size: u64,
@@ -71,7 +71,8 @@ impl CopyTarget {
         }
     }
 
-    /// Sets the data set that is being received, for the marker of the complete copy.
+    /// Sets the data set that is being received. It is recorded in the marker file if the complete copy becomes a standby
+    /// copy.
     pub(super) fn with_data_set(self, data_set: Option<DataSet>) -> Self {
         Self { data_set, ..self }
     }
@@ -203,7 +204,8 @@ impl CopyTarget {
         Ok(())
     }
 
-    /// Checks that the volume fits, with a tenth to spare. What is there already counts.
+    /// Checks that the disk has room for a volume of `bytes` plus 10 %. Data of the volume that is already on the disk
+    /// counts towards that.
     fn check_free_space(&mut self, bytes: u64) -> Result<(), VolumeError> {
         if bytes <= self.checked_size {
             return Ok(());
@@ -240,7 +242,7 @@ impl CopyTarget {
         Ok(())
     }
 
-    /// A directory's modification time changes with its entries.
+    /// Records the parent directory of `path` as changed, since a directory's modification time changes with its entries.
     fn touch_folder(&mut self, path: &[u8]) {
         if let Some(folder) = parent_of(path).and_then(|it| self.folders.get(it)) {
             self.touched.insert(folder.path.clone(), folder.clone());
@@ -262,7 +264,8 @@ impl CopyTarget {
         if goes_on { Ok(()) } else { self.end_writing() }
     }
 
-    /// Flushes this pass to disk, and reads it back from there.
+    /// Ends a copy pass: flushes the changed files to disk, reads them back, and reports their digests to the source
+    /// node.
     fn finish_pass(&mut self, out: &mpsc::Sender<Frame>) -> Result<(), VolumeError> {
         self.open = None;
         self.end_writing()?;
@@ -283,7 +286,8 @@ impl CopyTarget {
         self.report_files(&there, out)
     }
 
-    /// Removes the marker if containers may use the volume now; otherwise marks the volume as a complete standby copy.
+    /// Ends the transfer. If containers may use the volume now, removes the marker file that marks it as an incomplete
+    /// copy; otherwise marks the volume as a complete standby copy.
     fn end(&mut self, end: &VolumeEnd) -> Result<(), VolumeError> {
         let place = &self.tree.root;
         if end.usable {

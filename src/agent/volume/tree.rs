@@ -22,13 +22,16 @@ use super::blocks::BLOCK_SIZE;
 use crate::runtime::RootUserMapping;
 use crate::wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
-/// The file that marks a volume as a copy, which no container may use.
+/// Name of the marker file in a volume's root directory. The file marks the volume as a standby, incomplete or outdated
+/// copy, which no container may use.
 pub(super) const MARKER_FILE: &str = ".swarm-copy";
 /// The SELinux label of a file, which is specific to its host and is not copied.
 const SELINUX_XATTR: &[u8] = b"security.selinux";
-/// Up to this number of files are flushed one by one; more, by flushing their whole file system.
+/// Maximum number of files that are flushed one by one with `fsync`. For more files, the whole file system is flushed
+/// with `syncfs`.
 const MAX_INDIVIDUAL_FLUSHES: usize = 512;
-/// Number of threads that read file metadata, and the minimum number of files per thread.
+/// Maximum number of threads that read file metadata when a volume is scanned. Each thread gets at least
+/// `MIN_FILES_PER_THREAD` files.
 const SCAN_THREADS: usize = 4;
 const MIN_FILES_PER_THREAD: usize = 1_000;
 /// Number of files that are flushed concurrently.
@@ -62,7 +65,7 @@ pub(super) struct ScannedFile {
 #[derive(Clone, Debug)]
 pub(super) struct VolumeTree {
     pub(super) root: PathBuf,
-    /// The owner that containers see as root.
+    /// The host UID and GID that containers see as root.
     pub(super) owner: RootUserMapping,
 }
 
@@ -116,7 +119,8 @@ impl VolumeTree {
         move |error| format!("{path}: {error}")
     }
 
-    /// All files, by path. Among the hard links of one file, the first path represents the file.
+    /// Scans the volume and returns all its files by path. If a file has several hard links, the first path gets the
+    /// file's entry, and the other paths get link entries.
     pub(super) fn scan(&self) -> Result<BTreeMap<Bytes, ScannedFile>, VolumeError> {
         let (mut all, mut level) = (Vec::new(), vec![Bytes::new()]);
         while !level.is_empty() {

@@ -45,7 +45,8 @@ pub(super) struct WrittenBlock {
 type WriteRequest = (Arc<TargetFile>, VolumeBlock);
 type WriteResult = Result<Vec<WrittenBlock>, VolumeError>;
 
-/// A pool of threads that write the whole blocks of a pass, round-robin.
+/// A pool of threads that write the full-size blocks of a volume transfer to disk. Blocks are distributed over the
+/// threads round-robin.
 #[derive(Debug)]
 pub(super) struct BlockWriter {
     queues: Vec<SyncSender<WriteRequest>>,
@@ -73,7 +74,7 @@ impl BlockWriter {
         self.queues[self.next].send((file, block)).is_ok()
     }
 
-    /// Waits until all is written.
+    /// Waits until all queued blocks are written, and returns them.
     pub(super) fn end(self) -> WriteResult {
         drop(self.queues);
         let stopped = |_| Err("a thread that writes blocks has panicked".to_owned());
@@ -144,7 +145,7 @@ impl TargetFile {
         direct.read_exact_at(aligned, start)
     }
 
-    /// Writes a block into the page cache; one without data is a hole.
+    /// Writes a block through the page cache. A block without data becomes a hole in the file.
     pub(super) fn write(&self, block: &VolumeBlock) -> Result<(), VolumeError> {
         let (start, length) = self.extent(block);
         let write = |data| self.cached.write_all_at(data, start).map_err(|it| self.failed(&it));

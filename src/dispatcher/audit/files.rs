@@ -19,8 +19,8 @@ use crate::env::crypto::EncryptionKey;
 use crate::env::{AppendOnlyFile, Env};
 use crate::wire::manager::AuditReply;
 
-/// The size in bytes and the age at which a file is rotated: whole files are removed when the log is too old or too
-/// large.
+/// Size in bytes at which an audit log file is rotated; a file is also rotated at the age `MAX_FILE_AGE`. Only whole
+/// files are removed when the log is too old or too large.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 const MAX_FILE_AGE: u64 = 30 * DAY;
 /// The nanoseconds of a day.
@@ -48,7 +48,7 @@ pub(super) struct AuditFiles {
     tail: Arc<Mutex<Option<AuditTail>>>,
 }
 
-/// The end of the log.
+/// The end of the audit log on disk: its last record, and the file to which records are appended.
 #[derive(Debug)]
 struct AuditTail {
     last: Option<Arc<AuditRecord>>,
@@ -70,7 +70,7 @@ struct OpenFile {
 #[derive(Clone, Debug)]
 struct AuditFileName {
     number: u64,
-    /// The number of its first record.
+    /// The number of the first audit record in the file.
     first: u64,
     path: PathBuf,
 }

@@ -11,11 +11,10 @@ use crate::domain::TaskId;
 use crate::env::{Env, Instant};
 use crate::wire::node::{LogMessage, LogOptions};
 
-/// Missing logs are requested again after 1, 2, 4 and 8 s: within that time an agent finds another manager or restarts,
-/// or its tasks are replaced.
+/// Maximum number of times that missing logs are requested again, after 1, 2, 4 and 8 s. Within that time an agent finds
+/// another manager or restarts, or its tasks are replaced.
 const MAX_RETRIES: u32 = 4;
-/// How long a reader that does not follow waits for the agent of a task, which may have to
-/// reconnect to a manager.
+/// How long a log reader without `--follow` waits for the agent of a task, which may have to reconnect to a manager.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How far a reader has read the logs of its tasks.
@@ -23,7 +22,7 @@ pub(super) struct LogCursor {
     options: LogOptions,
     /// Tasks that may have more output.
     open: BTreeMap<TaskId, ReadProgress>,
-    /// Time from which lines are new, for tasks without a line read so far.
+    /// For tasks of which no line was read yet: the timestamp after which log lines count as new.
     from: u64,
     /// Whether the stream of a task was interrupted since the last request; which task is unknown.
     pub(super) is_interrupted: bool,
@@ -32,13 +31,14 @@ pub(super) struct LogCursor {
     planned: u32,
 }
 
-/// How far one task was read.
+/// How far the logs of one task have been read.
 #[derive(Clone, Copy, Default)]
 struct ReadProgress {
     /// The time of the task's last line.
     last: u64,
-    /// Lines up to this time were read before the last request. The value stays while lines arrive,
-    /// since the times of lines that arrive together need not be in order.
+    /// Log lines with a timestamp up to this one were already read before the last request, and are skipped as
+    /// duplicates. The value does not change while lines arrive, since lines that arrive together need not be in
+    /// timestamp order.
     floor: u64,
     /// Whether the task's agent has responded since the last request.
     is_acknowledged: bool,
@@ -73,8 +73,8 @@ impl LogCursor {
         self.planned += 1;
     }
 
-    /// When to check for missing output. A reader that does not follow may read slowly, so its time
-    /// counts from the last message.
+    /// Returns when to check for missing log output. A reader without `--follow` may read slowly, so its timeout counts
+    /// from the last message.
     pub(super) fn next_check(&self, now: Instant) -> Option<Instant> {
         let silent = || now.after(AGENT_TIMEOUT);
         self.due.map(|due| if self.options.follow { due } else { silent() })

@@ -6,8 +6,9 @@ use super::{AgentSession, ToAgent};
 use crate::wire::node::{Heard, Heartbeat};
 
 impl AgentSession {
-    /// Renews the agent's lease. On request, acknowledges the latest heartbeat that has reached the leader: a heartbeat
-    /// that only arrived at this manager proves nothing.
+    /// Renews the agent's lease. If the agent requests it, also acknowledges the latest heartbeat that has reached the
+    /// leader. A heartbeat that has only arrived at this manager is not acknowledged, since the leader may not have
+    /// renewed the lease.
     pub(super) async fn handle_heartbeat(
         &mut self,
         handle_heartbeat: Heartbeat,

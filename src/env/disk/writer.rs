@@ -1,5 +1,5 @@
-//! The thread that writes the log. It runs the queued jobs in order and in batches, so that they share one barrier (group
-//! commit).
+//! The thread that writes the Raft log. It runs the queued jobs in order and in batches, so that they share one disk sync
+//! (group commit).
 
 use std::io;
 

@@ -13,7 +13,7 @@ pub(super) const BOUNDS_MICROS: [u64; 14] = [
     5_000_000, 30_000_000,
 ];
 
-/// A number that only rises until the process ends.
+/// A Prometheus counter: a number that only increases until the process ends.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -35,7 +35,7 @@ impl Counter {
     }
 }
 
-/// A number that rises and falls.
+/// A Prometheus gauge: a number that can increase and decrease.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicI64);
 
@@ -52,7 +52,7 @@ impl Gauge {
     }
 }
 
-/// A distribution of durations.
+/// A Prometheus histogram of durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
     /// The number of durations in each bucket; the last bucket has those above all bounds.
@@ -86,7 +86,7 @@ impl Histogram {
     }
 }
 
-/// A label with a fixed set of values, so that a family has a known size.
+/// A metric label with a fixed set of values, so that a metric family has a known number of series.
 pub trait MetricLabel: Copy + Debug + 'static {
     /// The label's name.
     const KEY: &'static str;

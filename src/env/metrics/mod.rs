@@ -14,7 +14,7 @@ pub use page::MetricsPage;
 use kinds::label;
 
 label! {
-    /// The outcome of a proposal.
+    /// The outcome of a Raft proposal, as a metric label.
     ProposalOutcome "outcome" {
         /// The proposal was committed and applied.
         Applied = "taken",
@@ -34,7 +34,7 @@ label! {
         Won = "won",
         /// This manager lost leadership.
         Lost = "lost",
-        /// This manager gave up leadership because it was not fit to lead.
+        /// This manager stepped down because it was too impaired to lead.
         Resigned = "resigned",
     }
 }
@@ -52,7 +52,7 @@ label! {
 label! {
     /// The kind of a request to the container engine.
     EngineOperation "act" {
-        /// A query.
+        /// A read-only request, such as inspecting or listing.
         Query = "ask",
         /// The creation of a container.
         Create = "create",
@@ -68,7 +68,7 @@ label! {
 label! {
     /// The source of the response to a DNS query.
     DnsResponseSource "answer" {
-        /// The response came from the assignments.
+        /// The response came from the cluster's own DNS records in this node's assignments.
         Local = "own",
         /// The response came from an upstream DNS server of the host.
         Upstream = "upstream",
@@ -110,11 +110,12 @@ label! {
 pub struct Metrics {
     /// Time to write entries to the log's disk, without making them durable.
     pub raft_append: Histogram,
-    /// Time to make the log durable: the barrier and the floor.
+    /// Time to make the Raft log durable: syncing the log, and storing its last entry and vote in a separate file
+    /// (`raft/floor`).
     pub raft_sync: Histogram,
     /// Time from the proposal of an entry to its outcome, on the leader.
     pub raft_commit: Histogram,
-    /// Time to apply an entry.
+    /// Time to apply a Raft log entry to the cluster state.
     pub raft_apply: Histogram,
     /// Proposals on this manager, by outcome.
     pub raft_proposals: MetricFamily<ProposalOutcome, Counter>,
@@ -122,9 +123,9 @@ pub struct Metrics {
     pub raft_leadership_terms: MetricFamily<LeadershipChange, Counter>,
     /// Changes of the leader or the term that this manager has seen.
     pub raft_leader_changes: Counter,
-    /// Time of planning passes.
+    /// Duration of each run of the planner.
     pub plan_pass: Histogram,
-    /// Changes that planning passes proposed.
+    /// Number of state changes that the planner has proposed.
     pub plan_changes: Counter,
     /// Plans that were refused because the state had changed meanwhile.
     pub plan_overtaken: Counter,
@@ -148,9 +149,9 @@ pub struct Metrics {
     pub dns: MetricFamily<DnsResponseSource, Histogram>,
     /// DNS queries to which an upstream server of the host did not respond.
     pub dns_upstream_failures: Counter,
-    /// Time of passes that configure the overlay network.
+    /// Duration of each reconciliation of the overlay network, by outcome.
     pub overlay: MetricFamily<Outcome, Histogram>,
-    /// Changes that these passes made in the kernel.
+    /// Number of changes that reconciliations of the overlay network have made in the kernel.
     pub overlay_operations: Counter,
     /// Cluster networks that this node takes part in.
     pub overlay_networks: Gauge,
@@ -172,7 +173,8 @@ impl Metrics {
         );
         page.write_histogram(
             "swarm_raft_sync_duration_seconds",
-            "Time to make the log durable (fdatasync and floor).",
+            "Time to make the log durable (fdatasync of the log and of the file that records \
+             its last entry).",
             &self.raft_sync,
         );
         page.write_histogram(
@@ -192,7 +194,8 @@ impl Metrics {
         );
         page.write_counter_family(
             "swarm_raft_tenures_total",
-            "Leadership terms of this manager that were won, lost, or given up as unfit.",
+            "Leadership terms of this manager that were won, lost, or given up because the \
+             manager was impaired.",
             &self.raft_leadership_terms,
         );
         page.write_counter(

@@ -28,7 +28,7 @@ const PURGE: u8 = 3;
 const META: u8 = 4;
 const SEAL: u8 = 5;
 
-/// The id of the log that a segment belongs to.
+/// The random ID of a Raft log, which each of its segment files records so that files of another log are not accepted.
 pub(super) type SegmentLogId = [u8; 16];
 
 /// The header of a segment file.
@@ -38,7 +38,7 @@ pub(super) struct SegmentHeader {
     pub(super) number: u64,
     /// The sequence number of the segment's first frame.
     pub(super) first: u64,
-    /// The end of the frames that were written together with the header.
+    /// The file offset at which the checkpoint ends: the frames with metadata that were written together with the header.
     pub(super) checkpoint: u64,
 }
 
@@ -72,7 +72,7 @@ impl SegmentHeader {
     }
 }
 
-/// The header of a frame.
+/// The header of a frame, which is one checksummed change in a log segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FrameHeader {
     length: u32,
@@ -101,15 +101,15 @@ impl FrameHeader {
     }
 }
 
-/// A complete frame of a segment file.
+/// A complete frame (one checksummed change) that was read from a log segment file.
 pub(super) struct Frame {
     pub(super) sequence: u64,
     pub(super) change: SegmentChange,
-    /// The position of the next frame.
+    /// The file offset of the next frame.
     pub(super) end: usize,
 }
 
-/// The frame at a position in a segment; `None` if the frame is incomplete or missing.
+/// Parses the frame at an offset of a log segment file; `None` if the frame is incomplete or missing.
 pub(super) fn parse(log: &SegmentLogId, segment: &[u8], at: usize) -> Option<Frame> {
     let head = FrameHeader::parse(log, segment.get(at..)?)?;
     let begin = at + FRAME_HEADER_LEN;
@@ -122,7 +122,8 @@ pub(super) fn parse(log: &SegmentLogId, segment: &[u8], at: usize) -> Option<Fra
     Some(Frame { sequence: head.sequence, change, end: end.next_multiple_of(FRAME_ALIGNMENT) })
 }
 
-/// The change of the log that a frame describes.
+/// A change to the Raft log that one frame of a segment file records: an append, a truncation, a purge, a metadata value,
+/// or the end of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SegmentChange {
     /// Records were added.
@@ -137,7 +138,7 @@ pub(super) enum SegmentChange {
     Seal,
 }
 
-/// The location of a record in its segment.
+/// The key, file offset and length of a log record within its segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RecordLocation {
     pub(super) key: (u64, u16),
@@ -145,7 +146,7 @@ pub(super) struct RecordLocation {
     pub(super) length: u32,
 }
 
-/// A frame to be written, without its sequence number.
+/// A frame that is about to be written to a log segment file, and has no sequence number yet.
 pub(super) struct UnwrittenFrame {
     kind: u8,
     payload: Vec<u8>,
@@ -189,7 +190,7 @@ impl UnwrittenFrame {
         (FRAME_HEADER_LEN + self.payload.len()).next_multiple_of(FRAME_ALIGNMENT)
     }
 
-    /// The change that the frame describes when it is written at a position.
+    /// Returns the log change that this frame records if it is written at the file offset `at`.
     pub(super) fn change(&self, at: u64) -> Option<SegmentChange> {
         SegmentChange::parse(self.kind, &self.payload, at + FRAME_HEADER_LEN as u64)
     }
@@ -217,7 +218,7 @@ impl UnwrittenFrame {
 }
 
 impl SegmentChange {
-    /// Reads a payload; `at` is the payload's position in the segment.
+    /// Parses the body of a frame; `at` is the body's offset in the segment file.
     fn parse(kind: u8, payload: &[u8], at: u64) -> Option<Self> {
         match kind {
             RECORDS => record_locations(payload, at).map(Self::Records),

@@ -15,7 +15,7 @@ pub(super) struct IndexEntry {
     pub(super) length: u32,
 }
 
-/// An open segment.
+/// An open segment file of the Raft log, with the number of its records that are still part of the log.
 #[derive(Debug)]
 pub(super) struct OpenSegment {
     pub(super) file: Arc<File>,
@@ -23,7 +23,8 @@ pub(super) struct OpenSegment {
     live: usize,
 }
 
-/// The records, named values and segments of a log.
+/// The in-memory index of a Raft log in segment files: the location of each record, the named metadata values, and the
+/// open files.
 #[derive(Debug, Default)]
 pub(super) struct SegmentIndex {
     pub(super) records: BTreeMap<(u64, u16), IndexEntry>,
@@ -85,8 +86,8 @@ impl SegmentIndex {
         all.find(|(_, segment)| segment.live > 0).map_or(newest, |(number, _)| *number)
     }
 
-    /// The first frames of a new segment, so that earlier segments are needed only for their
-    /// records.
+    /// Returns the checkpoint frames with which a new segment file begins: the last purge and all named metadata values.
+    /// With them, earlier segment files are needed only for their log records.
     pub(super) fn checkpoint(&self) -> Vec<UnwrittenFrame> {
         let purge = self.purge.map(|(upto, oldest)| UnwrittenFrame::purge(upto, oldest));
         let meta = self.meta.iter().map(|(name, value)| UnwrittenFrame::meta(name, value));

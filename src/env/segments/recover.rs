@@ -25,9 +25,9 @@ const PREFIX: &str = "seg-";
 pub(super) struct RecoveredLog {
     pub(super) log: SegmentLogId,
     pub(super) index: SegmentIndex,
-    /// The segment to write to.
+    /// The number of the segment file to which the next frame is written.
     pub(super) number: u64,
-    /// The end of that segment's content.
+    /// The offset at which the valid content of the newest segment file ends.
     pub(super) at: u64,
     /// The sequence number of the next frame.
     pub(super) sequence: u64,
@@ -35,9 +35,9 @@ pub(super) struct RecoveredLog {
     pub(super) leftovers: Option<CrashLeftovers>,
 }
 
-/// Leftovers of a crash after the end of the log.
+/// Data that a crash has left after the end of the Raft log: a torn write, or an unused segment file.
 pub(super) struct CrashLeftovers {
-    /// The end of the bytes that are not zero.
+    /// The offset after the last non-zero byte in the segment file.
     pub(super) until: u64,
     /// A segment that was created and never used.
     pub(super) unused: Option<PathBuf>,
@@ -61,7 +61,7 @@ struct RecoveredSegment {
     at: usize,
     sequence: u64,
     is_sealed: bool,
-    /// The end of the bytes that are not zero.
+    /// The offset after the last non-zero byte in the segment file.
     until: usize,
 }
 

@@ -19,7 +19,8 @@ use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, Stream
 
 /// Capacity of the event queue; the command is blocked while the queue is full.
 const QUEUE_CAPACITY: usize = 16;
-/// How many times the exit status is polled, since it may arrive after the end of the output, and the interval.
+/// Maximum number of times that a command's exit status is polled, every `STATUS_POLL_INTERVAL`. Polling is needed
+/// because the status may arrive after the end of the output.
 const STATUS_POLLS: u32 = 40;
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 

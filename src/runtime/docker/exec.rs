@@ -12,7 +12,7 @@ use super::{Act, DockerRuntime, LONG_TIMEOUT, SHORT_TIMEOUT, is_process_of};
 use crate::domain::service::instance::CheckResult;
 use crate::runtime::Error;
 
-/// Maximum number of bytes of a check's output that are reported.
+/// Maximum number of output bytes of a probe or hook command that are included in its error message.
 const MAX_OUTPUT_BYTES: usize = 200;
 
 /// The exec configuration of a command whose output is attached.

@@ -30,7 +30,8 @@ impl DockerRuntime {
         pull::follow(response, &*self.env.clock, idle_timeout).await
     }
 
-    /// The image IDs of the tasks' running containers, and those that `names` refer to.
+    /// Returns the image IDs of the tasks' running containers, and the image IDs that the image names in `names`
+    /// currently refer to.
     pub(super) async fn images_of_tasks(
         &self,
         names: &BTreeSet<String>,

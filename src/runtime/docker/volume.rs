@@ -176,8 +176,8 @@ impl DockerRuntime {
     }
 }
 
-/// Whether a container has a volume: the engine's filter also finds those that mount something else
-/// at a path of this name.
+/// Whether a container mounts the volume `name`. This check is needed because the engine's `volume` filter also matches
+/// containers that mount something else at a path of this name.
 fn has_volume(it: &ContainerSummary, name: &str) -> bool {
     it.mounts.iter().flatten().any(|mount| mount.name.as_deref() == Some(name))
 }

@@ -82,7 +82,7 @@ fn decode_error_names_the_field() {
         })),
     };
     let text = decode_change(&change.encode_to_vec()).unwrap_err().to_string();
-    assert_eq!(text, "field node of a message is invalid: an id has 16 bytes, not 3");
+    assert_eq!(text, "field node of a message is invalid: an ID must have 16 bytes, not 3");
     assert!(decode_change(&[]).unwrap_err().to_string().contains("change.kind"));
     let known: BTreeMap<_, _> = KINDS.iter().map(|kind| (*kind, kind_named(kind))).collect();
     assert!(known.iter().all(|(name, kind)| name == kind));

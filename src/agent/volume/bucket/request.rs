@@ -32,7 +32,7 @@ pub(super) enum RequestContent {
     None,
     /// The offset at which a download resumes.
     ResumeAt(usize),
-    /// A body with its checksum, without which a bucket with Object Lock accepts no upload.
+    /// A request body with its MD5 checksum. A bucket with Object Lock refuses uploads without the checksum.
     Body {
         bytes: Bytes,
         md5: String,
