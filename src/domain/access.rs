@@ -44,7 +44,7 @@ pub const MAX_KEY_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 pub enum Permission {
     /// No permission is required: unauthenticated callers are allowed.
     Ask,
-    /// Requires any grant.
+    /// Requires an authenticated caller with at least one role grant, whatever its role and scope.
     Know,
     /// Allows reading logs, and objects without their sensitive fields.
     See,
@@ -140,7 +140,7 @@ pub enum AccountOrigin {
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Account {
-    /// The name: unique in the cluster, never changed.
+    /// The account's name, which is unique in the cluster and never changes.
     pub name: String,
     /// Whether this is a service account, used by a program instead of a person.
     pub program: bool,
@@ -167,7 +167,7 @@ pub struct PermissionDenied {
     origin: AccountOrigin,
     permission: Permission,
     stack: Option<String>,
-    /// The labels for which the account does have the permission.
+    /// The object labels (`KEY=VALUE`) to which the account's grants of this permission are limited.
     labels: Vec<String>,
 }
 
@@ -307,7 +307,7 @@ impl Account {
     /// Adds a key, and removes keys that expired more than 30 days ago.
     ///
     /// # Errors
-    /// When there are too many keys.
+    /// Fails if the account already has the maximum number of keys.
     pub fn add_key(&mut self, key: AccessKey) -> Result<(), String> {
         // An expired key is kept for a while so that its user gets a more helpful error.
         self.keys.retain(|it| {
@@ -332,7 +332,7 @@ const EXPIRED_KEY_RETENTION_NANOS: u64 = 30 * 24 * 3_600 * 1_000_000_000;
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AccessSpec {
-    /// The accounts, by name.
+    /// The accounts, sorted by name.
     #[serde(deserialize_with = "null_default")]
     pub accounts: Vec<Account>,
     /// The OIDC identity providers, sorted by name.

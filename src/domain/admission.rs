@@ -53,8 +53,8 @@ const CAPABILITIES_DEFAULT: [&str; 14] = [
 const BIND_MOUNTS_DEFAULT: [&str; 6] =
     ["/srv", "/data", "/mnt", "/media", "/etc/localtime:ro", "/etc/timezone:ro"];
 
-/// Kernel parameters that affect only the container's own namespaces: all of the network's (the
-/// engine refuses them with the host's network), and one harmless other.
+/// The kernel parameters that the restricted policy lets services set. They affect only the container's own namespaces:
+/// all network parameters (which the engine rejects with host networking) and `kernel.shm_rmid_forced`.
 const SYSCTLS_DEFAULT: [&str; 2] = ["net.*", "kernel.shm_rmid_forced"];
 
 /// A policy that limits the host privileges of services. The default is the restricted policy, which suits untrusted
@@ -169,8 +169,8 @@ impl SpecPolicy {
         let grants = |field, entries: &[String], kind: &str| {
             let checked = entries.iter().try_for_each(|entry| {
                 let grant: Grant = format!("{kind}={entry}").parse()?;
-                // An entry in another spelling would permit something that readers of the policy do
-                // not recognise.
+                // Require the canonical spelling. Otherwise an entry could permit something that is not obvious to
+                // readers of the policy.
                 let same = grant.entry() == Some(entry.as_str());
                 let reason = || format!("{entry:?}: write {:?}", grant.entry().unwrap_or_default());
                 if same { Ok(()) } else { Err(InvalidGrant(reason())) }
@@ -183,7 +183,7 @@ impl SpecPolicy {
         grants("Devices", self.devices.as_deref().unwrap_or_default(), "device")
     }
 
-    /// The requests of a spec that the policy does not permit, in the order of the spec's fields.
+    /// Lists the settings of a service spec that the policy does not permit, in the order of the spec's fields.
     #[must_use]
     pub fn violations(&self, spec: &ServiceSpec) -> Vec<Violation> {
         let template = &spec.task_template;

@@ -1,4 +1,4 @@
-//! The cluster object: its spec, CA, join tokens and data format.
+//! The cluster object: its spec, CA, join tokens and data format version.
 
 pub mod alert;
 pub mod format;
@@ -36,9 +36,9 @@ pub struct Cluster {
     pub authority: CertificateAuthority,
     /// Key of the join tokens: a token's secret is HMAC(key, role, generation).
     pub token_key: Sensitive,
-    /// Generation of the worker token; rotation raises it.
+    /// The generation of the worker join token, which increases with each token rotation.
     pub worker_token: u64,
-    /// Generation of the manager token; rotation raises it.
+    /// The generation of the manager join token, which increases with each token rotation.
     pub manager_token: u64,
     /// The address pool from which networks get their subnets.
     pub pool: AddressPool,
@@ -48,11 +48,11 @@ pub struct Cluster {
     pub default_network: NetworkId,
     /// UDP port on which nodes exchange VXLAN packets.
     pub data_path_port: u16,
-    /// The format of all replicated data; every manager can read it.
+    /// The data format version of the replicated state. Every manager supports this version.
     pub format: Format,
     /// The unlock key with which restarting managers decrypt their data.
     pub autolock: Autolock,
-    /// The root certificates that nodes are to trust.
+    /// The root certificates that nodes must trust.
     pub trust: TrustBundle,
     /// The alerts that are firing now.
     pub firing: Vec<FiringAlert>,
@@ -70,8 +70,8 @@ impl Cluster {
         std::iter::once(self.pool).chain(self.more_pools.iter().copied())
     }
 
-    /// The root certificates that nodes are to trust now, PEM: while the root is rotated, the old
-    /// one and the next.
+    /// The root certificates that nodes must currently trust, in PEM. During a root rotation, these are the old and the
+    /// new root.
     #[must_use]
     pub fn roots_pem(&self) -> String {
         let old = self.authority.root_pem.trim_end();
@@ -104,7 +104,7 @@ pub struct TrustBundle {
 /// A root rotation that is under way.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RootRotation {
-    /// The next root; it already signs certificates.
+    /// The new root CA, which already signs certificates.
     pub next: CertificateAuthority,
     /// The new root cross-signed by the old root, in PEM, so that clients that trust only the old root can build a chain.
     pub cross_pem: String,
@@ -146,7 +146,7 @@ pub struct ClusterSpec {
     /// Settings of the certificate authority.
     #[serde(rename = "CAConfig")]
     pub ca: CaSpec,
-    /// Defaults of tasks; stored and returned.
+    /// Docker's default settings for tasks. They are stored and returned, but have no effect.
     #[serde(deserialize_with = "null_default")]
     pub task_defaults: Extra,
     /// Whether managers are locked, so that they need an unlock key when they start.
@@ -240,7 +240,7 @@ impl Default for ClusterSpec {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Orchestration {
-    /// Ended tasks kept per slot; Docker's default is 5.
+    /// The number of ended tasks that are kept for each replica slot; Docker's default is 5.
     pub task_history_retention_limit: i64,
 }
 
@@ -299,7 +299,8 @@ impl Default for CaSpec {
 }
 
 impl CaSpec {
-    /// Default time for renewal after expiry: as long as a certificate is valid by default.
+    /// The default period after its expiry in which a node certificate can still be renewed. It equals the default
+    /// validity period.
     const DEFAULT_RENEWAL_GRACE: Nanos = Nanos::from_secs(90 * 24 * 3600);
 
     /// For how long after its expiry a certificate can still be renewed.
@@ -308,7 +309,7 @@ impl CaSpec {
         self.renewal_grace.unwrap_or(Self::DEFAULT_RENEWAL_GRACE).duration()
     }
 
-    /// The counter that users raise to get a new root certificate (Docker's `ForceRotate`).
+    /// The counter that users increase to request a new root certificate (Docker's `ForceRotate`).
     #[must_use]
     pub fn force_rotate(&self) -> u64 {
         let count = self.extra.get("ForceRotate").and_then(serde_json::Value::as_u64);

@@ -224,8 +224,8 @@ impl Healthcheck {
         self.test.first().is_some_and(|word| !word.is_empty() && word != "NONE")
     }
 
-    /// Makes zero values absent: both mean "inherit" for Docker, and clients omit zeros when they
-    /// write back a spec that they have read.
+    /// Replaces zero values in the health check with `None`. Docker treats both as "inherit from the image", and clients
+    /// omit zeros when they write back a spec that they have read.
     pub(super) fn inherit_zeros(&mut self) {
         let Self { interval, timeout, start_period, start_interval, retries, .. } = self;
         for time in [interval, timeout, start_period, start_interval] {
@@ -280,7 +280,7 @@ pub struct SecretReference {
     /// The secret's name when the reference was made; the API checks it against the id.
     #[serde(rename = "SecretName", default)]
     pub secret_name: String,
-    /// The environment variable that has the secret's content; the container gets no file then.
+    /// The environment variable that receives the secret's content. If it is set, the secret is not mounted as a file.
     #[serde(rename = "Env", default, skip_serializing_if = "Option::is_none")]
     pub env: Option<String>,
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Length of the text form: 36^25 > 2^128, so every id fits and has leading zeros where needed.
+/// The length of an ID in text form. Since 36^25 > 2^128, every ID fits; shorter ones are padded with leading zeros.
 pub const TEXT_LEN: usize = 25;
 
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
@@ -111,7 +111,7 @@ macro_rules! ids {
 }
 
 ids! {
-    /// The ID of a volume claim.
+    /// The ID of a volume claim, which records the node that holds a service's volume data.
     ClaimId;
     /// The ID of a cluster. It never changes.
     ClusterId;
@@ -133,8 +133,8 @@ ids! {
     TaskId;
 }
 
-/// A member of the Raft group. The first manager is 1; every later id is the log index of the
-/// committed join, so that an id is never used twice (openraft, "dynamic membership").
+/// The ID of a member of the Raft group. The first manager has ID 1. Every later ID is the Raft log index of the
+/// committed join, so that no ID is used twice (openraft, "dynamic membership").
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

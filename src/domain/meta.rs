@@ -10,7 +10,7 @@ use serde_json::Value;
 /// User labels, in the order of their keys.
 pub type Labels = BTreeMap<String, String>;
 
-/// Fields of a spec that this release does not know; kept and returned as they came.
+/// The JSON fields of a spec that this release does not know. They are stored and returned unchanged.
 pub type Extra = BTreeMap<String, Value>;
 
 /// Removes fields that are equivalent to being absent: `null`, `false`, 0 and empty values, at any depth.
@@ -32,7 +32,7 @@ fn prune_and_is_set(value: &mut Value) -> bool {
     }
 }
 
-/// The log index of an object's last change (Docker: `Version.Index`).
+/// The Raft log index of an object's last change (Docker: `Version.Index`).
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -45,9 +45,9 @@ impl fmt::Display for Revision {
     }
 }
 
-/// The log id of the last entry applied in a view of the state. Agents refuse messages with an
-/// older position. Committed entries are totally ordered, so positions from different managers can
-/// be compared.
+/// A Raft log position: the term and index of the last entry applied to a snapshot of the cluster state. Agents reject
+/// messages with an older position. Committed entries are totally ordered, so positions from different managers can be
+/// compared.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -67,7 +67,7 @@ pub struct Position {
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// The time `duration` later; saturates at the end of time (year 2554).
+    /// The time `duration` later. The result saturates at the largest timestamp, in the year 2554.
     #[must_use]
     pub fn after(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
@@ -109,7 +109,7 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// A length of time as Docker's JSON has it: whole nanoseconds.
+/// A duration in whole nanoseconds, as in Docker's JSON.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -117,13 +117,13 @@ impl fmt::Display for Timestamp {
 pub struct Nanos(pub u64);
 
 impl Nanos {
-    /// Nanoseconds of a number of seconds.
+    /// Converts a number of seconds to nanoseconds.
     #[must_use]
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1_000_000_000))
     }
 
-    /// The same length as a standard duration.
+    /// Converts the value to a standard `Duration`.
     #[must_use]
     pub const fn duration(self) -> Duration {
         Duration::from_nanos(self.0)
@@ -139,7 +139,7 @@ pub struct Meta {
     pub updated_at: Timestamp,
     /// The log index of the object's last change of any kind.
     pub revision: Revision,
-    /// The log index of the last change of the object's spec: clients name it as a precondition
+    /// The Raft log index of the last change of the object's spec. Clients pass it as a precondition of an update
     /// (`?version=`).
     pub spec_revision: Revision,
 }

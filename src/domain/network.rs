@@ -119,8 +119,7 @@ pub struct Network {
     /// The part of the subnet from which tasks and services get addresses; the whole subnet if
     /// absent.
     pub ip_range: Option<Subnet>,
-    /// The gateway address that the user asked for. It stays unused, since each node has a gateway
-    /// address of its own.
+    /// The gateway address that the user requested. It stays unused, since each node has its own gateway address.
     pub gateway: Option<Ipv4Addr>,
     /// Addresses that the user reserved, by name; no task or service gets them.
     pub reserved: BTreeMap<String, Ipv4Addr>,

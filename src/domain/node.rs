@@ -23,7 +23,7 @@ pub struct Node {
     pub id: NodeId,
     /// Times and revisions of the last changes.
     pub meta: Meta,
-    /// The role, availability and labels that the user wants.
+    /// The node's desired role, availability and labels, as set by the user.
     pub spec: NodeSpec,
     /// The machine's report about itself; absent until the node's agent has connected once.
     pub description: Option<Description>,
@@ -31,7 +31,7 @@ pub struct Node {
     pub status: NodeStatus,
     /// The node's membership in the Raft group; absent for workers.
     pub manager: Option<ManagerStatus>,
-    /// The role in the certificate that the node got last.
+    /// The role in the most recent certificate that was issued to the node.
     pub certified: Role,
     /// The generation of root certificates that the node has confirmed to trust (`Cluster::trust`).
     pub trust: u64,
@@ -48,7 +48,7 @@ impl Node {
         !is_silent && self.status.reachability != Reachability::Unreachable
     }
 
-    /// The name of the node for users: its own name, else its host name, else its id.
+    /// The node's display name: the name in its spec, or else its host name, or else its ID.
     #[must_use]
     pub fn title(&self) -> String {
         let hostname = self.description.as_ref().map_or("", |it| it.hostname.as_str());
@@ -56,13 +56,13 @@ impl Node {
         names.find(|name| !name.is_empty()).map_or_else(|| self.id.to_string(), str::to_owned)
     }
 
-    /// The volumes of the node, as it reported them last.
+    /// The node's volumes, according to its latest report.
     #[must_use]
     pub fn volumes(&self) -> &[ReportedVolume] {
         self.description.as_ref().map_or(&[], |it| it.volumes.as_slice())
     }
 
-    /// Whether the node takes new tasks at all.
+    /// Whether the node accepts new tasks: it is active, reachable and not degraded.
     #[must_use]
     pub fn takes_tasks(&self) -> bool {
         self.spec.availability == Availability::Active
@@ -76,7 +76,7 @@ impl Node {
         self.description.as_ref().is_some_and(|it| it.tunnel.is_some())
     }
 
-    /// A node that has just joined with a role: only its certificate is known yet.
+    /// Creates the record of a node that has just joined with the given role and has not reported anything yet.
     #[must_use]
     pub fn new(id: NodeId, role: Role) -> Self {
         Self {
@@ -176,7 +176,7 @@ pub struct Description {
     /// Version of the `swarm` program on the node.
     #[serde(rename = "AgentVersion")]
     pub agent_version: String,
-    /// Why the node cannot run tasks now (such as: no engine); empty if it can.
+    /// The reason why the node cannot currently run tasks, such as an unavailable engine; empty if it can.
     #[serde(rename = "Degraded", skip_serializing_if = "String::is_empty")]
     pub degraded: String,
     /// Published ports that are not open on the node, since other programs listen on them.
@@ -206,7 +206,7 @@ pub struct Description {
     /// The alarms that can only be detected on this node, such as a full disk.
     #[serde(rename = "Alarms", skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<ReportedAlarm>,
-    /// The `VOLUME`s of the images whose containers have a persistent mount on this node.
+    /// The `VOLUME` paths declared by the images whose containers have a persistent mount on this node.
     #[serde(rename = "ImageVolumes", skip_serializing_if = "ImageVolumes::is_empty")]
     pub image_volumes: ImageVolumes,
 }
@@ -225,8 +225,8 @@ pub struct ReportedAlarm {
 }
 
 impl Description {
-    /// The description without the fields that only placement and alarms use. Docker clients do not know them and should
-    /// not get events when they change.
+    /// Returns the node description without the fields that only placement and alarms use. Docker clients do not know
+    /// these fields and should not get events when they change.
     #[must_use]
     pub fn for_clients(&self) -> Self {
         let engine = EngineDescription { id: String::new(), ..self.engine.clone() };
@@ -241,7 +241,7 @@ impl Description {
     }
 }
 
-/// Images of a node by the name of the service that uses them.
+/// The local images of a node, keyed by the name of the service that uses each image.
 pub type LocalImages = BTreeMap<String, LocalImage>;
 
 /// The image that a tag stands for on one node.
@@ -256,10 +256,11 @@ pub struct LocalImage {
     pub is_outdated: bool,
 }
 
-/// Ports (`22/tcp`, `127.0.0.1:5432/tcp`) by the name of the service that publishes them.
+/// Published ports (`22/tcp`, `127.0.0.1:5432/tcp`) that another program already uses on a node, keyed by the name of the
+/// service that publishes them.
 pub type TakenPorts = BTreeMap<String, BTreeSet<String>>;
 
-/// Architecture and operating system, in Go's words (`amd64`, `linux`).
+/// A CPU architecture and operating system, named as in Go (`amd64`, `linux`).
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Platform {
@@ -278,7 +279,7 @@ pub struct Platform {
 pub struct EngineDescription {
     /// Version of the engine.
     pub engine_version: String,
-    /// The id that the engine keeps with its data.
+    /// The Docker Engine's own ID, which it stores in its data directory.
     #[serde(rename = "EngineID", skip_serializing_if = "String::is_empty")]
     pub id: String,
     /// Labels of the engine (`dockerd --label`).
@@ -311,14 +312,14 @@ pub struct NodeStatus {
     pub message: String,
     /// The address at which other nodes reach this node (advertise address).
     pub addr: Option<IpAddr>,
-    /// The revision up to which the node's agent has carried out its assignments.
+    /// The revision of the cluster state up to which the node's agent has applied its assignments.
     pub applied: Revision,
 }
 
 impl NodeStatus {
     /// The status message of a node whose daemon exited while its host kept running.
     pub const DAEMON_CLOSED: &str = "the node's agent closed its session and did not come back";
-    /// The message of a node whose containers have ended with its daemon.
+    /// The status message of a node that left the swarm or whose host went down, so that its containers have stopped too.
     pub const LEFT: &str = "the node left the swarm, or its host went down";
 }
 
@@ -359,7 +360,7 @@ pub struct ManagerStatus {
     pub silent: bool,
 }
 
-/// A manager's progress in the Raft group.
+/// A manager's membership state in the Raft group: not yet a member, learner, voter or removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Membership {
     /// The manager has joined the cluster and is not yet in the group.

@@ -131,7 +131,7 @@ pub enum ProxyProtocolVersion {
     V2,
 }
 
-/// A service whose tasks are in a pool.
+/// A service whose tasks belong to a backend pool of the reverse proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolMember {
     /// The name of the service.
@@ -145,11 +145,12 @@ pub struct PoolMember {
 }
 
 impl PoolMember {
-    /// The largest share.
+    /// The maximum value of a pool member's traffic share.
     pub const SHARE_MAX: u32 = 1_000_000;
 
-    /// The weight of one task, such that all `tasks` together get the member's share. `own` is the task's base weight: 1,
-    /// or, if the service has a canary, its part of the million that the tasks of both share.
+    /// The load-balancing weight of one task, such that all `tasks` together get the member's traffic share. `own` is the
+    /// task's base weight. It is 1, unless the service has a canary; then the base weights of the tasks of both services
+    /// add up to one million.
     #[must_use]
     pub fn weight(&self, own: u32, tasks: usize) -> u32 {
         let Some(share) = self.share.map(u64::from) else { return own };
@@ -196,7 +197,7 @@ pub struct PoolHealthCheck {
 pub enum Middleware {
     /// HTTP Basic authentication.
     BasicAuth {
-        /// `name:hash`, with bcrypt, `$apr1$` or `{SHA}`.
+        /// The allowed users as `name:hash` entries, hashed with bcrypt, `$apr1$` or `{SHA}`.
         users: Vec<String>,
         /// The realm that the browser shows.
         realm: String,
@@ -218,7 +219,7 @@ pub enum Middleware {
         regex: String,
         /// The new URL, with `$1` or `${1}` for capture groups.
         replacement: String,
-        /// As for [`Self::RedirectScheme`].
+        /// Whether the redirect is permanent: 301 or 308 instead of 302 or 307.
         permanent: bool,
     },
     /// Sets request and response headers; an empty value removes the header.
@@ -266,9 +267,9 @@ pub enum Middleware {
     ErrorPages {
         /// The first and the last status of each range.
         statuses: Vec<(u16, u16)>,
-        /// The pool with the pages.
+        /// The name of the backend pool that serves the error pages.
         pool: String,
-        /// The page's path, with `{status}` and `{url}`.
+        /// The error page's path, which may contain the placeholders `{status}` and `{url}`.
         path: String,
     },
 }

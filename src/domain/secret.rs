@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use super::container::null_default;
 use super::{ConfigId, Extra, Labels, Meta, SecretId};
 
-/// A secret is smaller than this, in bytes (Docker's limit).
+/// The size in bytes that a secret must stay below (Docker's limit).
 pub const SECRET_BYTES_MAX: usize = 500 * 1024;
-/// A config is smaller than this, in bytes (Docker's limit).
+/// The size in bytes that a config must stay below (Docker's limit).
 pub const CONFIG_BYTES_MAX: usize = 1000 * 1024;
 
 /// Bytes that must not be shown: `Debug` prints only their length.
@@ -26,7 +26,7 @@ impl Sensitive {
         Self(bytes.into())
     }
 
-    /// The bytes, for the few callers that need them.
+    /// Returns the sensitive bytes, for the few callers that need them.
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         &self.0

@@ -62,7 +62,7 @@ pub struct ServiceSpec {
     /// How a rollback replaces running tasks by tasks of the previous spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_config: Option<UpdatePolicy>,
-    /// Networks where clients of API < 1.25 write them; the API moves them to the task template.
+    /// The service's networks, as clients older than API 1.25 send them. The API moves them to the task template.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
     pub networks: Vec<NetworkAttachmentSpec>,
     /// Published ports, and what the service's name resolves to.
@@ -94,12 +94,12 @@ pub struct TaskTemplate {
     /// Logging driver of the containers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_driver: Option<LogDriver>,
-    /// A counter that users raise to have all tasks replaced although nothing else changed.
+    /// A counter that users increase to replace all tasks although nothing else has changed.
     pub force_update: u64,
     /// The init containers and sidecars of each task, in start order.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
     pub companions: Vec<Companion>,
-    /// Kind of the tasks: `container`, which an empty text means as well.
+    /// The runtime of the tasks. An empty string means `container`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub runtime: String,
     /// Unknown JSON fields, preserved for forward compatibility.
@@ -125,8 +125,8 @@ impl TaskTemplate {
 
     pub(super) const DEFAULT_STOP_GRACE_PERIOD: Nanos = Nanos::from_secs(10);
 
-    /// The template with all defaults filled in, for comparisons. Clients that read with `insertDefaults=true` write the
-    /// defaults back, which must not count as a change.
+    /// Returns the task template with all defaults filled in, for comparisons. Clients that read with
+    /// `insertDefaults=true` write the defaults back, which must not count as a change.
     #[must_use]
     pub fn settled(&self) -> Self {
         let mut all = self.clone();
@@ -180,7 +180,7 @@ pub struct LogDriver {
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSpec {
-    /// What the service's name resolves to.
+    /// Whether the service's DNS name resolves to a virtual IP or to the tasks' addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<EndpointMode>,
     /// Ports that are published outside of the cluster's networks.
@@ -191,7 +191,7 @@ pub struct EndpointSpec {
     pub extra: Extra,
 }
 
-/// What a service's name resolves to.
+/// Whether a service's DNS name resolves to a virtual IP or to the tasks' addresses (Docker: endpoint mode).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum EndpointMode {
@@ -254,16 +254,16 @@ impl Protocol {
     }
 }
 
-/// Where a published port is open.
+/// Whether a published port is open on every node or only on the nodes that run a task of the service.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum PublishMode {
-    /// On every node.
+    /// The port is open on every node.
     #[default]
     Ingress,
-    /// On the nodes that run a task of the service.
+    /// The port is open only on the nodes that run a task of the service.
     Host,
 }
 
@@ -311,7 +311,7 @@ pub struct Service {
     pub scaled: Option<AutoscaleState>,
     /// Addresses outside of the cluster that serve the service; empty for a service with tasks.
     pub instances: Vec<ExternalInstance>,
-    /// The users' commands for individual slots.
+    /// The users' commands for individual replicas (slots), such as stop, restart or move.
     pub slot_commands: Vec<SlotCommand>,
     /// The run history of a cron job.
     pub cron_history: CronJobHistory,
@@ -319,7 +319,7 @@ pub struct Service {
     pub rules: Vec<NetworkRule>,
 }
 
-/// A run of a job: all its tasks have the spec version `since` or a later one.
+/// One run of a job. Its tasks are those with the spec version `since` or a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JobRun {
     /// How many runs the job had before this one.
@@ -331,7 +331,7 @@ pub struct JobRun {
 }
 
 impl PortConfig {
-    /// Whether `found`, a port with an allocated number, fulfils this port of a spec.
+    /// Whether `found`, a port whose number has been allocated, satisfies this port request of a service spec.
     #[must_use]
     pub fn is_answered_by(&self, found: &Self) -> bool {
         let published_port = match self.published_port {
@@ -380,7 +380,8 @@ impl Service {
         }
     }
 
-    /// Number of tasks to run at all times, from autoscaling or the spec; `None` for jobs and with one task per node.
+    /// The number of replicas to keep running, as chosen by the autoscaler or else by the spec; `None` for jobs and
+    /// global services.
     #[must_use]
     pub fn replicas(&self, spec: &ServiceSpec) -> Option<u64> {
         let spec_replicas = spec.replicas()?;
@@ -392,7 +393,7 @@ impl Service {
     }
 }
 
-/// The progress of a rolling update or rollback: everything that the updater must remember.
+/// The progress of a rolling update or rollback, which holds all persistent state of the updater.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateStatus {
     /// State of the update, named as in Docker.
@@ -448,7 +449,7 @@ impl ServiceSpec {
         }
     }
 
-    /// Number of tasks that are to run at all times; `None` for jobs and with one task per node.
+    /// The number of replicas to keep running; `None` for jobs and global services.
     #[must_use]
     pub const fn replicas(&self) -> Option<u64> {
         self.mode.replicas()
@@ -473,7 +474,7 @@ impl ServiceSpec {
             .filter(|port| port.publish_mode == PublishMode::Ingress)
     }
 
-    /// What the service's name resolves to.
+    /// Whether the service's DNS name resolves to a virtual IP or to the tasks' addresses.
     #[must_use]
     pub fn endpoint_mode(&self) -> EndpointMode {
         self.endpoint_spec.as_ref().and_then(|it| it.mode).unwrap_or_default()

@@ -1,6 +1,6 @@
-//! An ordered, structurally shared map: O(1) to clone, O(log n) to change, whatever the number of
-//! clones. Comparing two states of one table takes time for the changes between them only. No other
-//! module uses the map crate.
+//! An ordered, structurally shared map: cloning takes O(1) and a change takes O(log n), whatever the number of clones.
+//! Comparing two versions of one table takes time proportional to the changes between them. No other module uses the
+//! underlying map crate.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -73,7 +73,7 @@ impl<K: Ord + Clone, V> Table<K, V> {
 
     /// Removes a row and returns it.
     pub fn remove(&mut self, key: &K) -> Option<Arc<V>> {
-        // The map would copy what it shares with clones even for a key that it does not have.
+        // Check for the key first, because `remove_cow` copies tree nodes shared with clones even if the key is absent.
         self.rows.get(key)?;
         self.rows.remove_cow(key)
     }
@@ -121,9 +121,9 @@ impl<K: Ord + Clone, V> Table<K, V> {
         rows.skip(skipped).take_while(move |(key, _)| keys.contains(key))
     }
 
-    /// The keys, in order, whose rows differ between two tables or exist in one of them only. Rows
-    /// are compared by pointer. For two states of one table this takes time for the changes, not
-    /// for the size: shared parts of the tree are skipped.
+    /// The keys, in order, whose rows differ between two tables or exist in only one of them. Rows are compared by
+    /// pointer. For two versions of one table, the time is proportional to the number of changes and not to the size,
+    /// because shared subtrees are skipped.
     #[must_use]
     pub fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a K> {
         let (mut here, mut there) =
@@ -155,8 +155,7 @@ impl<K: Ord + Clone, V> Table<K, V> {
 type MapNode<'a, K, V> = NodeRef<'a, K, Arc<V>, CHUNK>;
 type MapRow<'a, K, V> = (&'a K, &'a Arc<V>);
 
-/// The parts of a tree that a walk in key order has still to visit, as a stack: the last one comes
-/// next.
+/// An in-order traversal of a table's tree, stored as a stack of the parts that are still to be visited.
 struct TreeTraversal<'a, K: Ord + Clone, V>(Vec<UnvisitedEntry<'a, K, V>>);
 
 enum UnvisitedEntry<'a, K: Ord + Clone, V> {
@@ -168,7 +167,7 @@ enum UnvisitedEntry<'a, K: Ord + Clone, V> {
 }
 
 impl<'a, K: Ord + Clone, V> UnvisitedEntry<'a, K, V> {
-    /// How many times this part can be split into smaller ones.
+    /// How many times this unvisited part of the tree can be split into smaller parts.
     const fn layers(&self) -> u8 {
         match self {
             Self::Row(_) => 0,
@@ -196,8 +195,8 @@ impl<'a, K: Ord + Clone, V> TreeTraversal<'a, K, V> {
         Self(rows.root().map(UnvisitedEntry::Tree).into_iter().collect())
     }
 
-    /// The next row of each walk, after skipping the parts that both trees share; `None` at the end
-    /// of both.
+    /// The next row of each of the two traversals, after skipping the parts that both trees share; `None` when both have
+    /// ended.
     #[expect(clippy::type_complexity, reason = "a row of each")]
     fn next_pair(
         &mut self,
@@ -217,7 +216,7 @@ impl<'a, K: Ord + Clone, V> TreeTraversal<'a, K, V> {
                 (Some(UnvisitedEntry::Row(a)), None) => (Some(*a), None),
                 (None, Some(UnvisitedEntry::Row(b))) => (None, Some(*b)),
                 (a, b) => {
-                    // The larger part is split first, so that equal parts meet.
+                    // Split the larger part first, so that parts shared by both trees are compared with each other.
                     let layers = |it: Option<&UnvisitedEntry<'a, K, V>>| {
                         it.map_or(0, UnvisitedEntry::layers)
                     };

@@ -1,8 +1,8 @@
 //! A task: one attempt to run one container in one slot on one node.
 //!
-//! A record is small (about 200 bytes): it refers to the version of its service's spec and never
-//! copies the spec. `node` is set once; `status` only rises in the order of [`TaskState`]; a dead
-//! task is replaced, never restarted.
+//! A task record is small (about 200 bytes): it refers to the version of its service's spec and never copies the spec.
+//! `node` is set once, and `status` only advances in the order of [`TaskState`]. A task that has ended is replaced, never
+//! restarted.
 
 pub mod attachment;
 pub mod condition;
@@ -37,16 +37,16 @@ pub struct Task {
     pub service: ServiceId,
     /// The version of the service's spec that the task runs.
     pub spec: VersionNumber,
-    /// The position in the service that the task fills.
+    /// The slot that the task fills in its service: a replica number or, in a global service, a node.
     pub slot: Slot,
     /// The node that runs the task; set once.
     pub node: Option<NodeId>,
     /// The task's addresses, one per network; set once.
     pub addresses: Vec<TaskAddress>,
-    /// The state that the orchestrator wants the task to reach; only rises.
+    /// The task's desired state, set by the orchestrator. It only advances, in the order of [`TaskState`].
     pub desired: TaskState,
-    /// The earliest time at which the task may start (restart delay). Zero means at once; 1 ns
-    /// marks a task that was added to its service and that no update waits for.
+    /// The earliest time at which the task may start (restart delay). Zero means immediately. The special value of 1 ns
+    /// marks a task that was added to its service and that no rolling update waits for.
     pub not_before: Timestamp,
     /// The number of consecutive quick exits of the slot's earlier tasks.
     pub restarts: RestartStreak,
@@ -61,7 +61,7 @@ pub struct Task {
 }
 
 impl Task {
-    /// Whether the task occupies its slot: it is to run, and no report says that it has ended.
+    /// Whether the task occupies its slot: neither its desired state nor its observed state is past `Running`.
     #[must_use]
     pub fn is_live(&self) -> bool {
         self.desired <= TaskState::Running && self.status.state <= TaskState::Running
@@ -73,7 +73,7 @@ impl Task {
         self.not_before.max(self.meta.created_at)
     }
 
-    /// The restart streak that the task's replacement starts with.
+    /// The count of consecutive quick restarts that the task's replacement inherits.
     #[must_use]
     pub fn restarts_after(&self) -> RestartStreak {
         // A rejected task never ran.
@@ -131,7 +131,7 @@ impl Task {
 pub struct RestartStreak {
     /// The number of tasks that exited.
     pub count: u32,
-    /// When the first of them exited.
+    /// When the first task of the streak exited.
     pub since: Timestamp,
 }
 
@@ -172,12 +172,13 @@ pub struct TaskAddress {
     pub addr: IpAddr,
 }
 
-/// The stable position that a task fills in its service.
+/// The stable identity of a task within its service, which replacement tasks inherit: a replica number or, in a global
+/// service, a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Slot {
-    /// The number of the position in a replicated service: 1, 2, 3, …
+    /// The replica number in a replicated service: 1, 2, 3, …
     Number(u32),
-    /// The node of the position in a global service.
+    /// The node on which the task of a global service runs.
     Node(NodeId),
 }
 
@@ -316,8 +317,8 @@ impl TaskStatus {
     /// The message of a task that was paused by its user.
     pub const PAUSED: &str = "paused";
 
-    /// Whether the container runs and may get connections. Names do not resolve to a running task
-    /// that is about to end, or not ready.
+    /// Whether the container is running and may receive connections. DNS names do not resolve to a running task that is
+    /// unhealthy or not ready.
     #[must_use]
     pub fn serves(&self) -> bool {
         self.state == TaskState::Running

@@ -35,7 +35,7 @@ pub const MEMORY_MIN: i64 = 4 * 1024 * 1024;
 /// The engine's own networks that a service may name.
 pub const ENGINE_NETWORKS: [&str; 2] = ["host", "none"];
 
-/// A field of a request that cannot be accepted.
+/// A validation error: an invalid field of a request, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {field}: {reason}")]
 pub struct InvalidField {
@@ -71,7 +71,7 @@ impl ServiceSpec {
     /// Validates a service spec.
     ///
     /// # Errors
-    /// The first field that cannot be accepted.
+    /// Returns the first invalid field.
     pub fn validate(&self) -> ValidationResult {
         service_name(&self.name)?;
         mode(&self.mode)?;
@@ -101,7 +101,7 @@ impl ClusterSpec {
     /// Validates a cluster spec.
     ///
     /// # Errors
-    /// The first field that cannot be accepted.
+    /// Returns the first invalid field.
     pub fn validate(&self) -> ValidationResult {
         let named = self.name.is_empty() || self.name == "default";
         ensure!(named, "Name", "modification of cluster name is not allowed: it is \"default\"");
@@ -121,7 +121,7 @@ impl ClusterSpec {
         ensure!(
             is_share,
             "CleanAbove",
-            "a disk usage threshold is expected, from 1 to 100 percent, or 0 for never"
+            "the disk usage threshold must be from 1 to 100 percent, or 0 for never"
         );
         self.check_alerts().map_err(|reason| wrong("Alerts", reason))?;
         let checked = self.acme.as_ref().map_or(Ok(()), AcmeSpec::check);
@@ -135,9 +135,9 @@ impl NodeSpec {
     /// Validates a node spec. Whether the node may be demoted depends on the other nodes and is checked elsewhere.
     ///
     /// # Errors
-    /// The first field that cannot be accepted.
+    /// Returns the first invalid field.
     pub fn validate(&self) -> ValidationResult {
-        ensure!(!self.labels.contains_key(""), "Labels", "a label without a name");
+        ensure!(!self.labels.contains_key(""), "Labels", "each label must have a name");
         let plain = !self.name.chars().any(char::is_control);
         ensure!(plain, "Name", "control characters are not allowed");
         Ok(())
@@ -148,7 +148,7 @@ impl PayloadSpec {
     /// Validates the spec of a secret or config.
     ///
     /// # Errors
-    /// The first field that cannot be accepted.
+    /// Returns the first invalid field.
     pub fn validate(&self) -> ValidationResult {
         ensure!(!self.name.is_empty(), "Name", "name must be provided");
         ensure!(
@@ -169,7 +169,7 @@ impl PayloadSpec {
     /// Validates the size of a secret.
     ///
     /// # Errors
-    /// When the secret is empty or too long.
+    /// Fails if the secret is empty or too long.
     pub fn validate_secret_size(bytes: usize) -> ValidationResult {
         let reason =
             format!("secret data must be larger than 0 and less than {SECRET_BYTES_MAX} bytes");
@@ -180,7 +180,7 @@ impl PayloadSpec {
     /// Validates the size of a config.
     ///
     /// # Errors
-    /// When the config is empty or too long.
+    /// Fails if the config is empty or too long.
     pub fn validate_config_size(bytes: usize) -> ValidationResult {
         let reason =
             format!("config data must be larger than 0 and less than {CONFIG_BYTES_MAX} bytes");
@@ -225,11 +225,11 @@ fn service_name(name: &str) -> ValidationResult {
 
 fn mode(mode: &Mode) -> ValidationResult {
     let replicas = mode.replicas().unwrap_or_default();
-    let reason = format!("{replicas} replicas are more than {REPLICAS_MAX}");
+    let reason = format!("{replicas} replicas exceed the maximum of {REPLICAS_MAX}");
     ensure!(replicas <= REPLICAS_MAX, "Mode.Replicated.Replicas", reason);
     let extent = mode.extent().unwrap_or(JobSize { at_once: 0, total: 0 });
     for (field, count) in [("MaxConcurrent", extent.at_once), ("TotalCompletions", extent.total)] {
-        let reason = format!("{count} tasks are more than {REPLICAS_MAX}");
+        let reason = format!("{count} tasks exceed the maximum of {REPLICAS_MAX}");
         ensure!(count <= REPLICAS_MAX, format!("Mode.ReplicatedJob.{field}"), reason);
     }
     Ok(())
@@ -306,7 +306,7 @@ fn endpoint(it: &EndpointSpec) -> ValidationResult {
             "EndpointSpec: port published with ingress mode can't be used with dnsrr mode"
         );
         let is_ipv4 = port.host_ip.is_none_or(|addr| addr.is_ipv4());
-        let reason = "an IPv4 address of the hosts is expected: others are not supported yet";
+        let reason = "the host address must be an IPv4 address: IPv6 is not supported yet";
         ensure!(is_ipv4, "EndpointSpec.Ports.HostIP", reason);
         let key = (port.published_port, port.protocol, port.host_ip);
         let fresh = port.published_port == 0 || published.insert(key);
@@ -324,9 +324,9 @@ fn networks(spec: &ServiceSpec) -> ValidationResult {
     let named = if template.is_empty() { &spec.networks } else { template };
     let field = "TaskTemplate.Networks.Target";
     let targets: BTreeSet<&str> = named.iter().map(|it| it.target.as_str()).collect();
-    ensure!(!targets.contains(""), field, "a network without a name");
+    ensure!(!targets.contains(""), field, "each network must have a name");
     let twice = targets.len() == named.len();
-    ensure!(twice, field, "a network is named twice");
+    ensure!(twice, field, "each network must be listed only once");
     let engines = targets.iter().any(|it| ENGINE_NETWORKS.contains(it));
     let alone = targets.len() < 2 || !engines;
     ensure!(alone, field, "host and none cannot be combined with another network");

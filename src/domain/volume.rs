@@ -32,7 +32,7 @@ pub const VOLUMES_MAX: usize = 1_000;
 pub struct ReportedVolume {
     /// The volume's name.
     pub name: String,
-    /// When a task of the cluster used the volume last; zero if never or not known.
+    /// When a task of the cluster last used the volume; zero if never or unknown.
     #[serde(skip_serializing_if = "is_never")]
     pub last_use: Timestamp,
     /// A digest of the driver and the options with which the volume was created.
@@ -47,7 +47,8 @@ pub struct ReportedVolume {
     /// Whether the volume disappeared without being removed, as with an unmounted disk or a reinstalled engine.
     #[serde(skip_serializing_if = "is_false")]
     pub missing: bool,
-    /// The marker of a copy that is not the current one.
+    /// The content of the marker file that flags this copy of the volume as a standby, incomplete or outdated copy;
+    /// `None` if the copy has no such file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub marker: Option<CopyMarker>,
     /// The status of the volume's scheduled backups.
@@ -61,7 +62,7 @@ pub struct ReportedVolume {
 pub struct BackupState {
     /// When the last successful backup began; zero if there was none on this node.
     pub last: Timestamp,
-    /// The error of the attempts since then; empty if none failed.
+    /// The error of the backup attempts since the last successful one; empty if none failed.
     pub error: String,
 }
 
@@ -90,7 +91,8 @@ pub enum DataNodeUnavailable {
 }
 
 impl DataNodeUnavailable {
-    /// Checks the node that holds the data; `None` if it accepts tasks, or only lacks its engine temporarily.
+    /// Returns the reason why the node that holds a volume's data cannot run tasks; `None` if it accepts tasks, or only
+    /// lacks its engine temporarily.
     #[must_use]
     pub fn of(node: Option<&Node>) -> Option<Self> {
         let Some(node) = node else { return Some(Self::Removed) };

@@ -43,7 +43,7 @@ impl Severity {
 
 macro_rules! names {
     ($($(#[$doc:meta])* $name:ident = $word:literal, $severity:ident, $delay:literal;)+) => {
-        /// The condition of an alarm; the most urgent first.
+        /// The condition that an alarm reports. The variants are ordered from most to least urgent.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum AlarmName { $($(#[$doc])* $name),+ }
 
@@ -92,7 +92,7 @@ names! {
     DataBlocked = "data-blocked", Critical, 3;
     /// A certificate should have been renewed long ago.
     CertificateExpiring = "certificate-expiring", Critical, 0;
-    /// This manager is not fit to lead.
+    /// This manager is not healthy enough to be the Raft leader, for example because of its disk or load.
     LeaderUnfit = "manager-unfit", Warning, 0;
     /// A manager does not respond.
     ManagerUnreachable = "manager-unreachable", Warning, 0;
@@ -186,7 +186,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
 pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let HealthInputs { local, now, .. } = facts;
     let mut found = Vec::new();
-    // The name from the state, so that an alarm from both sources appears only once.
+    // Use the node's name from the cluster state, so that an alarm found both locally and in the state appears only once.
     let known = local.node.and_then(|id| facts.state?.node(id));
     let subject = known.map_or_else(|| local.name.clone(), |node| name_of(node));
     let mut alarm = |name, text: String| {

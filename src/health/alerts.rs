@@ -169,7 +169,7 @@ fn findings(
         if alert.unhealthy {
             add(AlertMetric::Health, node_problem(node));
         }
-        // The node's own report also covers disks that its usage does not, and a node that sends none.
+        // A node's own disk-full alarm also covers disks that its usage metrics omit, and nodes that send no metrics.
         let full = reported::of_node(node).find(|alarm| alarm.name == AlarmName::DiskFull);
         let full = full.filter(|_| alert.disk.is_some_and(|limit| limit < 100));
         let disk_limit = alert.disk.filter(|_| full.is_none());

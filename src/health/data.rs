@@ -93,7 +93,7 @@ fn problem(
         ),
         (Some(VolumePlacementError::OtherCopy(volume, copy)), _) => {
             let name = format!("{}/{volume}", host(data, copy.node));
-            // `volume use` would replace the data of another slot.
+            // Do not suggest `volume use` if it would replace the data of another replica.
             let is_current_data =
                 |it: &CurrentCopy| it.data_set().is_some() && it.data_set() == copy.data_set;
             let is_of_others = data.is_written(volume)
@@ -103,11 +103,13 @@ fn problem(
                 CopyKind::Incomplete => String::new(),
                 _ if is_of_others => String::new(),
                 CopyKind::Standby | CopyKind::Superseded => {
-                    format!("to go on with it, `swarm volume use {name}`; ")
+                    format!("to continue with that copy, `swarm volume use {name}`; ")
                 }
             };
             let text = format!(
-                "it needs a new volume {volume}, and where it may run there is {name} ({}): {way}to delete that and begin empty, `swarm volume rm {name}`",
+                "it needs a new volume {volume}, but the node where it may run already has \
+                 {name} ({}): {way}to delete that copy and start with an empty volume, `swarm \
+                 volume rm {name}`",
                 described(copy.kind, copy.as_of)
             );
             Some((AlarmName::DataBlocked, text))
@@ -189,8 +191,8 @@ fn missing(data: VolumeClaimView<'_>, spec: &ServiceSpec, copy: &CurrentCopy) ->
     (AlarmName::DataMissing, text)
 }
 
-/// The alarm for a marker that contradicts the claims: the cluster was restored from an older backup, or a command was
-/// interrupted.
+/// The alarm for a volume that is current according to its volume claims, but has a marker file saying that it is not.
+/// This happens if the cluster was restored from an older backup, or a command was interrupted.
 fn contradicted(
     data: VolumeClaimView<'_>,
     spec: &ServiceSpec,
@@ -200,11 +202,12 @@ fn contradicted(
     let (name, host) = (data.title(copy), data.host(copy));
     let as_of = data.other_copy(copy.node(), copy.volume()).and_then(|it| it.as_of);
     let own = (kind != CopyKind::Incomplete)
-        .then(|| format!("; or go on with this one: `swarm volume use {name}`"));
+        .then(|| format!("; or continue with this copy: `swarm volume use {name}`"));
     let ways = [with_copy(data, copy), own, with_backup(data, spec, copy), Some(empty(data, copy))];
     let ways: String = ways.into_iter().flatten().collect();
     let text = format!(
-        "{host} says that its volume {} is not the current one ({}): see `swarm volume ls`{ways}",
+        "{host} reports that its volume {} is not the current one ({}): see `swarm volume \
+         ls`{ways}",
         copy.volume(),
         described(kind, as_of)
     );
@@ -266,7 +269,8 @@ fn split(
         )
     } else {
         format!(
-            "{}; or, to give one of them up, `swarm volume detach {second}` or `swarm volume detach {first}`",
+            "{}; or, to abandon the data of one of them, `swarm volume detach {second}` or \
+             `swarm volume detach {first}`",
             moves.join("; or ")
         )
     };
@@ -319,7 +323,7 @@ fn excluded(
             .find(|it| refusal_to_run(state, it, &group.members).is_none());
         let way = target.map(|it| {
             format!(
-                "; or take the data along: `swarm volume move {} {}`",
+                "; or move the data to another node: `swarm volume move {} {}`",
                 data.title(copy),
                 it.title()
             )
@@ -370,7 +374,7 @@ fn with_copy(data: VolumeClaimView<'_>, copy: &CurrentCopy) -> Option<String> {
     };
     let nodes = nodes.filter(|it| !is_of_other_slot(it.id));
     let candidates = nodes.filter_map(|node| Some((node, usable(node, copy.volume())?)));
-    // Data without a marker is the result of a move that the restored cluster state has no record of.
+    // Prefer data without a marker file: it is the result of a move that the restored cluster state has no record of.
     let (node, other) = candidates
         .max_by_key(|(_, other)| other.map_or(Some(Timestamp(u64::MAX)), |it| it.as_of))?;
     let volumes =
@@ -382,7 +386,7 @@ fn with_copy(data: VolumeClaimView<'_>, copy: &CurrentCopy) -> Option<String> {
         .map(|it| format!(" ({it})"))
         .unwrap_or_default();
     Some(format!(
-        "; or go on with the {what} on {}{loss}{refusal}: `swarm volume use {}`",
+        "; or continue with the {what} on {}{loss}{refusal}: `swarm volume use {}`",
         node.title(),
         names.join(" ")
     ))
@@ -411,12 +415,12 @@ fn with_backup(
             "; or restore {which}: `swarm volume restore {node}/{volume} --from {}`",
             plan.to
         ),
-        false => format!("; or begin empty and restore {which}, a dump in {}", plan.to),
+        false => format!("; or start with an empty volume and restore {which}, a dump in {}", plan.to),
     })
 }
 
 fn empty(data: VolumeClaimView<'_>, copy: &CurrentCopy) -> String {
-    format!("; or, to give the data up and begin empty, `swarm volume detach {}`", data.title(copy))
+    format!("; or, to abandon the data and start with an empty volume, `swarm volume detach {}`", data.title(copy))
 }
 
 #[cfg(test)]

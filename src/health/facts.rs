@@ -100,7 +100,8 @@ pub struct LocalStatus {
     pub log_disk: Option<LogDiskSpace>,
     /// Free space for containers and volumes, once it is measured.
     pub data_disk: Option<DataDisk>,
-    /// Why the node is not fit to lead, as texts for users; empty if it is fit.
+    /// The reasons why this manager is not healthy enough to be the Raft leader, as messages for users; empty if there
+    /// are none.
     pub unfit_reasons: Vec<String>,
     /// Whether the node's clock has jumped by more than the accepted step.
     pub has_clock_stepped: bool,
@@ -108,7 +109,7 @@ pub struct LocalStatus {
     pub certificate: Option<CertificateValidity>,
     /// Nodes whose identity is used by two agents; only on the leader.
     pub duplicate_identities: BTreeSet<NodeId>,
-    /// The newest state format that each connected node's release supports; only on the leader.
+    /// The newest data format version that each connected node's release supports; only known on the leader.
     pub formats: Option<BTreeMap<NodeId, Format>>,
     /// The message about an overdue backup, if backups are scheduled.
     pub backup_overdue: Option<String>,

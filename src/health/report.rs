@@ -24,29 +24,32 @@ pub struct HealthReport {
     pub verdict: String,
     /// Cluster statistics; present on a manager whose store is open.
     pub cluster: Option<ClusterSummary>,
-    /// The pending upgrade of the state format, if a manager supports a newer format than the one in use.
+    /// The pending upgrade of the cluster's data format version, if a manager supports a newer version than the one in
+    /// use.
     pub upgrade: Option<FormatUpgrade>,
 }
 
-/// A pending upgrade of the state format, which takes effect once all managers support it (docs/decisions.md#formats).
+/// A pending upgrade of the cluster's data format version, which takes effect once all managers support it
+/// (docs/decisions.md#formats).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormatUpgrade {
-    /// The format in use.
+    /// The data format version in use.
     pub used: Format,
-    /// The newest format that any manager supports.
+    /// The newest data format version that any manager supports.
     pub known: Format,
-    /// The managers that do not support the new format yet; only the leader has this list.
+    /// The managers that do not support the new data format version yet; only the leader has this list.
     pub blockers: Option<Vec<FormatUpgradeBlocker>>,
 }
 
-/// A manager that blocks a format upgrade because it does not support the new format yet.
+/// A manager that blocks an upgrade of the cluster's data format version, because its release does not support the new
+/// version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FormatUpgradeBlocker {
     /// The manager's name.
     pub node: String,
     /// The manager's node ID.
     pub id: NodeId,
-    /// The newest format that the manager supports; `None` if the manager does not respond.
+    /// The newest data format version that the manager supports; `None` if the manager does not respond.
     pub supported: Option<Format>,
 }
 
@@ -88,7 +91,7 @@ pub struct ClusterSummary {
 /// Advice for a service that is otherwise in its desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceHint {
-    /// The service, or the host.
+    /// The name of the service, or of the host, that the hint is about.
     pub service: String,
     /// What could be better, and how.
     pub text: String,
@@ -137,7 +140,8 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
     HealthReport { is_healthy: problems.is_empty(), verdict, cluster, upgrade }
 }
 
-/// Returns the pending format upgrade and the managers that block it; `planner/format` waits for the same managers.
+/// Returns the pending upgrade of the data format version and the managers that block it; `planner/format` waits for the
+/// same managers.
 fn upgrade(state: &State, formats: Option<&BTreeMap<NodeId, Format>>) -> Option<FormatUpgrade> {
     let used = state.format();
     let is_manager =

@@ -26,13 +26,14 @@ pub struct VolumeRow {
     pub last_use: Option<Timestamp>,
     /// The volume's state.
     pub state: VolumeState,
-    /// Whether it is the copy on which tasks run; `None` if it holds no data that the cluster tracks.
+    /// Whether this is the current copy of the volume, or a standby, incomplete or outdated one; `None` if it holds no
+    /// data that the cluster tracks.
     pub standing: Option<CopyStatus>,
     /// The slots that can run only on this volume's node, excluding those of global services.
     pub tied: Vec<String>,
 }
 
-/// Whether a copy of a volume is the current one, or a standby, superseded or incomplete copy.
+/// Whether a copy of a volume is the current one, or a standby, outdated or incomplete copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyStatus {
     /// The copy that tasks use.
@@ -52,12 +53,12 @@ impl CopyStatus {
     }
 }
 
-/// The state of a volume; the first that applies.
+/// The state of a volume, as `swarm volume ls` shows it. If several states apply, only the most significant one is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VolumeState {
     /// A task runs with the volume.
     InUse,
-    /// Its node was removed from the cluster.
+    /// The volume's node was removed from the cluster.
     Removed,
     /// The volume's node is unreachable.
     Down,
@@ -73,7 +74,7 @@ pub enum VolumeState {
     Empty,
     /// A service has its data in a volume of this name on another node.
     UnusedCopy,
-    /// No task uses it now.
+    /// No task currently uses the volume.
     Unused,
 }
 
@@ -96,14 +97,14 @@ impl VolumeState {
     }
 }
 
-/// A node's report about a volume, together with the claims on that volume.
+/// A node's report about a volume, together with the volume claims on it.
 #[derive(Default)]
 struct VolumeWithClaims<'a> {
     held: Option<&'a ReportedVolume>,
     claims: Vec<&'a Arc<VolumeClaim>>,
 }
 
-/// All volumes that nodes report or that services claim, by name and node.
+/// All volumes that nodes report or that have a volume claim, sorted by name and node.
 #[must_use]
 pub fn volumes(state: &State) -> Vec<VolumeRow> {
     let mut found: BTreeMap<(&str, NodeId), VolumeWithClaims<'_>> = BTreeMap::new();
@@ -112,7 +113,7 @@ pub fn volumes(state: &State) -> Vec<VolumeRow> {
             found.entry((&volume.name, node.id)).or_default().held = Some(volume);
         }
     }
-    // Skip claims that were detached before their volume existed or after it was removed.
+    // Skip volume claims that were detached before their volume existed or after it was removed.
     for claim in
         state.claims.values().filter(|it| !it.detached || it.presence > VolumePresence::Reserved)
     {
@@ -146,7 +147,7 @@ fn copy_status(state: &State, node: NodeId, name: &str) -> Option<CopyStatus> {
     let data = state.data();
     let current = data.current_copy(node, name);
     match data.other_copy(node, name) {
-        // Ignore the marker of a copy that is about to be released.
+        // Ignore the marker file of a copy that is being moved or restored, since the file is about to be removed.
         Some(other) if !current.as_ref().is_some_and(|it| it.is_in_maintenance()) => {
             Some(CopyStatus::Other(other.kind, other.as_of))
         }

@@ -15,12 +15,13 @@ use crate::domain::task::TaskAddress;
 use crate::domain::{Network, NetworkId};
 use crate::state::View;
 
-/// The addresses that this planning pass has allocated, by network.
+/// Allocates IP addresses during one planning pass, and records the allocated addresses by network.
 #[derive(Debug, Default)]
 pub(super) struct AddressAllocator {
     networks: BTreeMap<NetworkId, AddressPool>,
-    /// Whether another round may place more tasks: a task got no address because the last ones were reserved for gateways
-    /// that may not be needed, or a task lost its node because no gateway address was left there.
+    /// Whether another round of allocation and scheduling may place more tasks. This is the case if a task got no address
+    /// because the last ones were reserved for gateways that may not be needed, or if a task lost its node because no
+    /// gateway address was left there.
     pub(super) try_again: bool,
 }
 
@@ -30,7 +31,7 @@ struct AddressPool {
     network: Arc<Network>,
     /// The network's new cursor, if an address was allocated.
     cursor: Option<u64>,
-    /// The addresses that were allocated in this pass, sorted.
+    /// The addresses that were allocated in this planning pass, sorted.
     allocated: Vec<Ipv4Addr>,
     /// The range around the search position in which no stored object has an address.
     gap: Range<u32>,
@@ -48,7 +49,7 @@ pub(super) fn next(pass: &mut PlanningPass<'_>, id: NetworkId) -> Option<Ipv4Add
     pass.allocator.pool(pass.view, id)?.next(pass.view, pass.usage.as_ref())
 }
 
-/// Releases an address that this pass allocated to a task whose creation it undoes.
+/// Releases an address that this planning pass allocated to a task whose creation is being undone.
 pub(super) fn release(pass: &mut PlanningPass<'_>, it: &TaskAddress) {
     let (IpAddr::V4(addr), Some(pool)) = (it.addr, pass.allocator.networks.get_mut(&it.network))
     else {
@@ -85,7 +86,7 @@ pub(super) fn free_count(pass: &mut PlanningPass<'_>, id: NetworkId) -> u64 {
 }
 
 impl AddressAllocator {
-    /// The networks whose cursor moved.
+    /// The networks whose address allocation cursor has moved in this planning pass, with the new cursor.
     pub(super) fn moved(&self) -> impl Iterator<Item = Network> + '_ {
         let moved = |it: &AddressPool| {
             it.cursor.map(|cursor| Network { cursor, ..Network::clone(&it.network) })

@@ -91,8 +91,8 @@ fn allocate_default_gateways(pass: &mut PlanningPass<'_>) {
     }
 }
 
-/// Whether a network has an address for one more task or service besides those reserved for the
-/// gateways of waiting tasks, and of `more` tasks.
+/// Whether a network has a free address for one more task or service, after reserving gateway addresses for the waiting
+/// tasks and for `more` additional tasks.
 fn has_room(
     pass: &mut PlanningPass<'_>,
     id: NetworkId,

@@ -1,9 +1,9 @@
 //! Maintains volume claims: when a task is assigned to a node, its slot is bound to the volumes on that node.
 //!
-//! A claim is created with the assignment, so that the next task that shares the volume finds it, and is released if no task
-//! ever ran. Tasks of earlier releases get their claims on the node where they run, without a restart. Claims outlive their
-//! service, which finds its data when it is created again. The effects of claims are in `state/data` and
-//! [`data`](super::data).
+//! A volume claim is created when the task is assigned, so that the next task that shares the volume finds it. It is
+//! released if no task ever ran. Tasks of earlier releases get their claims on the node where they run, without a
+//! restart. Claims outlive their service, which finds its data when it is created again. The effects of claims are in
+//! `state/data` and [`data`](super::data).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::state::{Precondition, View};
 #[derive(Debug)]
 pub(super) struct PlannedVolumeClaims {
     pub(super) table: VolumeClaimTable,
-    /// The claims that the pass has touched; `None` for those that it deletes.
+    /// The volume claims that the planning pass has changed; `None` for those that it deletes.
     touched: BTreeMap<ClaimId, Option<Arc<VolumeClaim>>>,
     format: Format,
 }
@@ -45,7 +45,7 @@ impl PlannedVolumeClaims {
         self.touched.insert(claim.id, None);
     }
 
-    /// The stored claims to delete.
+    /// The stored volume claims that the planning pass deletes.
     pub(super) fn deleted<'a>(
         &'a self,
         view: &'a View,
@@ -54,7 +54,7 @@ impl PlannedVolumeClaims {
         ids.filter_map(|(id, _)| view.claims.get(id))
     }
 
-    /// The claims to write, with their preconditions.
+    /// The volume claims that the planning pass writes, with their preconditions.
     pub(super) fn written<'a>(
         &'a self,
         view: &'a View,
@@ -72,7 +72,7 @@ fn own_claims(pass: &PlanningPass<'_>, plan: &ServicePlan) -> Vec<Arc<VolumeClai
     pass.claims.table.of_service(&plan.service.name).cloned().collect()
 }
 
-/// Brings the claims of a service up to date with its tasks and their nodes.
+/// Brings the volume claims of a service up to date with its tasks and their nodes.
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if !plan.has_volumes {
         return;
@@ -98,7 +98,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     drop_stray_claims(pass, plan);
 }
 
-/// Creates the claims of a task that was just assigned to a node.
+/// Creates the volume claims of a task that was just assigned to a node.
 pub(super) fn reserve(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, member: usize) {
     let task = Arc::clone(&plan.members[member].task);
     claim_volumes(pass, plan, &task, DataOrigin::Empty);
@@ -106,8 +106,8 @@ pub(super) fn reserve(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, membe
     assign_task_volumes(pass, plan, member);
 }
 
-/// Creates the claims of a task's slot on the volumes of the task's node. `origin` is [`DataOrigin::Empty`] for a task that
-/// is being assigned now, which may replace a detached claim.
+/// Creates the volume claims of a task's slot on the volumes of the task's node. `origin` is [`DataOrigin::Empty`] for a
+/// task that is being assigned now, which may replace a detached claim.
 fn claim_volumes(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -126,14 +126,15 @@ fn claim_volumes(
         }
         let has_data =
             held.is_some_and(|it| !it.empty) && data.other_copy(node.id, &volume.name).is_none();
-        // The claim of a reader depends on the stored claims, regardless of which services this pass examines.
+        // Whether a reader gets a volume claim depends on the stored claims, so that the result does not depend on which
+        // services this planning pass examines.
         let is_written =
             pass.view.data().is_written(&volume.name) || is_new && data.is_written(&volume.name);
         let role = match volume.tie {
             VolumeAffinity::Shared | VolumeAffinity::Binds => VolumeClaimRole::Writer,
             VolumeAffinity::Guessed | VolumeAffinity::Reads if is_written => continue,
             VolumeAffinity::Reads if has_data => VolumeClaimRole::Reader,
-            // A claim would let tasks start on a copy that was detached.
+            // Create no volume claim on a copy that was detached, because the claim would let tasks start on it.
             VolumeAffinity::Guessed | VolumeAffinity::Prefers
                 if task.status.state == TaskState::Running
                     && data.other_copy(node.id, &volume.name).is_none() =>
@@ -192,7 +193,7 @@ fn put_claim(
         None => first,
         Some(own) if own.detached => own.moved(node, pass.now),
         Some(own) if own.node == node.id => own.clone(),
-        // The slot's copy on the other node was not the volume's current data, so nothing is superseded.
+        // The slot's copy on the other node was not the volume's current data, so it is not recorded as an outdated copy.
         Some(own) => VolumeClaim {
             meta: own.meta,
             source: own.source.clone(),
@@ -214,21 +215,22 @@ fn put_claim(
             }
         }
     }
-    // A cache with a standby copy has no data set yet, either.
+    // A volume that was a cache has no data set ID yet, even if it has a standby copy.
     if role > VolumeClaimRole::Replaceable && claim.data_set.is_none() {
         claim.data_set = Some(DataSet::new(origin, pass.ids.bytes()));
     }
     pass.claims.put(claim);
 }
 
-/// Gives a claim the data set, presence and standby copy of the other claims on the same copy.
+/// Copies the data set ID, presence and standby copy to a volume claim from the other claims on the same copy of the
+/// volume.
 fn join(claim: &mut VolumeClaim, copy: &CurrentCopy) {
     claim.data_set = copy.data_set();
     claim.presence = copy.presence();
     claim.standby = copy.standby().cloned();
 }
 
-/// Completes a claim of an earlier format.
+/// Fills in the fields that a volume claim of an earlier data format version lacks.
 fn upgrade_claim(pass: &mut PlanningPass<'_>, claim: &VolumeClaim) {
     if claim.role.is_some() || !pass.view.format().has(Format::DATA_SETS) {
         return;
@@ -245,7 +247,7 @@ fn upgrade_claim(pass: &mut PlanningPass<'_>, claim: &VolumeClaim) {
     pass.claims.put(VolumeClaim { role: Some(role), data_set, standby, ..claim.clone() });
 }
 
-/// Records in a slot's claims that the node of its tasks has their volumes.
+/// Records in a slot's volume claims how certain it is that the node of its tasks has the volumes.
 fn confirm(pass: &mut PlanningPass<'_>, service: &str, members: &[PlannedTask]) {
     let Some(slot) = members.first().map(|it| it.task.slot) else { return };
     let claims = pass.claims.table.of_slot(service, slot);
@@ -281,7 +283,7 @@ fn confirm(pass: &mut PlanningPass<'_>, service: &str, members: &[PlannedTask]) 
     }
 }
 
-/// Records in a live task the data sets of its volumes, which its node receives with the task.
+/// Records the data set IDs of a live task's volumes in the task, so that its node receives them.
 fn assign_task_volumes(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, member: usize) {
     let task = Arc::clone(&plan.members[member].task);
     let Some(node) = task.node.filter(|_| plan.members[member].is_live()) else { return };
@@ -299,7 +301,7 @@ fn assign_task_volumes(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, memb
     }
 }
 
-/// Deletes the claims that a reader made on other nodes before the volume had a writer.
+/// Deletes the volume claims that a read-only service made on other nodes before the volume had a writer.
 fn drop_stray_claims(pass: &mut PlanningPass<'_>, plan: &ServicePlan) {
     for claim in own_claims(pass, plan) {
         let stored = pass.view.data();
@@ -319,7 +321,8 @@ fn drop_stray_claims(pass: &mut PlanningPass<'_>, plan: &ServicePlan) {
     }
 }
 
-/// Releases the claims whose tasks have not run and cannot have run, so that the next task may be placed on any node.
+/// Releases the volume claims whose tasks have not run and cannot have run, so that the next task may be placed on any
+/// node.
 pub(super) fn release(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if !plan.has_volumes {
         return;
@@ -352,7 +355,8 @@ pub(super) fn release(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     }
 }
 
-/// Moves claims to the new node ID of a host that has left the cluster and joined again, or was a manager before a restore.
+/// Moves volume claims to the new node ID of a host that has left the cluster and joined again, or was a manager before a
+/// restore.
 fn follow_rejoined_hosts(pass: &mut PlanningPass<'_>, plan: &ServicePlan) {
     let is_gone = |node: NodeId| pass.nodes.index_of(node).is_none();
     let find = |host: &str, engine: &str| {
@@ -368,7 +372,7 @@ fn follow_rejoined_hosts(pass: &mut PlanningPass<'_>, plan: &ServicePlan) {
         if is_gone(claim.node)
             && let Some(node) = find(&claim.host, &claim.engine).filter(has_volume)
         {
-            // The claims of other services on the same copy move too.
+            // The volume claims of other services on the same copy move too.
             let all = pass.claims.table.on_copy(claim.node, &claim.volume);
             found.extend(all.map(|it| VolumeClaim { node: node.id, ..VolumeClaim::clone(it) }));
         } else if let Some(standby) = claim.standby.as_ref().filter(|it| is_gone(it.node))

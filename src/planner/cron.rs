@@ -17,7 +17,7 @@ use crate::domain::{TaskState, Timestamp};
 
 /// The maximum number of concurrent runs of a job; further runs are skipped.
 const MAX_CONCURRENT_RUNS: usize = 10;
-/// The number of runs that a job's log keeps.
+/// The number of runs that a cron job's history keeps.
 const RUN_HISTORY_LIMIT: usize = 20;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {

@@ -16,7 +16,7 @@ use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Format, NodeId, Service, ServiceSpec, Task, TaskState};
 use crate::state::data::copies::VolumeClaimView;
 
-/// Whether a service has claims, or a stored version with volumes.
+/// Whether a service has volume claims, or a stored spec version with volumes that bind tasks to nodes.
 pub(super) fn has_volumes(
     pass: &PlanningPass<'_>,
     service: &Service,
@@ -106,7 +106,8 @@ pub(super) fn must_leave(pass: &PlanningPass<'_>, plan: &mut ServicePlan, task: 
         }
         match volume.tie {
             VolumeAffinity::Free | VolumeAffinity::Prefers => false,
-            // A task that is assigned in this pass was placed by the claims of this pass.
+            // Check both the stored and the planned volume claims, because a task assigned in this planning pass was
+            // placed by the planned ones.
             VolumeAffinity::Guessed | VolumeAffinity::Reads => {
                 is_outdated_copy(pass.view.data(), task, (node, volume))
                     && is_outdated_copy(data, task, (node, volume))
@@ -140,7 +141,7 @@ fn is_outdated_copy(
         }
         _ => data.copies_in_role(&volume.name, VolumeClaimRole::Writer),
     };
-    // An upgrade does not stop a reader whose copy a user may be synchronizing manually.
+    // Upgrading the cluster must not stop a read-only task whose copy of the volume a user may be synchronizing manually.
     let is_as_found = |claim: &std::sync::Arc<crate::domain::VolumeClaim>| {
         claim.generation == 1 && claim.data_set.is_none_or(|it| it.origin == DataOrigin::Existing)
     };
@@ -185,7 +186,8 @@ fn mounts(pass: &PlanningPass<'_>, task: &Task, source: &str) -> bool {
     })
 }
 
-/// Whether the slots of a service may have data of their own, so that it matters which are removed when it is scaled down.
+/// Whether the replicas of a service may have their own volume data, so that it matters which are removed when it is
+/// scaled down.
 pub(super) fn has_data_in_slots(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
     let mut claims = pass.claims.table.of_service(&plan.service.name);
     plan.has_volumes && claims.any(|it| pass.data().role(it) == VolumeClaimRole::Writer)

@@ -13,7 +13,7 @@ use crate::state::{Event, EventKind, Object, ObjectKey, View};
 /// The objects that a planning pass must examine.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum DirtyObjects {
-    /// All objects. Always correct; needed for the first pass of a leader.
+    /// All objects. This is always correct, and is needed for a new leader's first planning pass.
     #[default]
     All,
     /// These objects and those that depend on them.
@@ -30,13 +30,13 @@ pub struct DirtySet {
 }
 
 impl DirtyObjects {
-    /// The empty set: the pass only reacts to time and to leases.
+    /// The empty dirty set, with which a planning pass only reacts to time and to node leases.
     #[must_use]
     pub fn none() -> Self {
         Self::Some(DirtySet::default())
     }
 
-    /// The objects that a pass must examine after these events.
+    /// The objects that a planning pass must examine after these state change events.
     #[must_use]
     pub fn from_events(view: &View, events: &[Event]) -> Self {
         let mut dirty = Self::none();
@@ -76,7 +76,7 @@ impl DirtyObjects {
             ObjectKey::Node(id) | ObjectKey::NetworkNode(_, id) => {
                 set.nodes.insert(id);
             }
-            // A claim's key does not identify its service; `from_events` marks the service instead.
+            // A volume claim's key does not identify its service; `from_events` marks the service instead.
             ObjectKey::Claim(_) => *self = Self::All,
             ObjectKey::Secret(_) | ObjectKey::Config(_) | ObjectKey::Audit(_) => {}
         }
@@ -95,7 +95,8 @@ impl DirtyObjects {
     }
 }
 
-/// The services that may mount a volume whose claims have changed: readers have no claims of their own.
+/// The services that may mount a volume whose volume claims have changed. They must be looked up, because services that
+/// only read a volume may have no claims of their own.
 fn readers_of_changed_volumes<'a>(
     view: &'a View,
     events: &'a [Event],
@@ -129,10 +130,9 @@ fn is_cursor_move(event: &Event) -> bool {
         && Network { cursor: now.cursor, meta: now.meta, ..Network::clone(before) } == **now
 }
 
-/// Loads the services that this pass examines, in the order of their ids.
+/// Loads the services that this planning pass examines, in the order of their IDs.
 pub(super) fn plans(pass: &mut PlanningPass<'_>, dirty: &DirtyObjects) -> Vec<ServicePlan> {
-    // Any task that is placed or ends may change whether a task without a node finds one, or the
-    // reason why not.
+    // Whenever any task is placed or ends, a pending task may become schedulable, or the reason why it is not may change.
     if matches!(dirty, DirtyObjects::Some(_))
         && pass.view.tasks.len() > pass.view.tasks_by_node.len()
     {

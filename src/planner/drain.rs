@@ -1,6 +1,6 @@
 //! Stops tasks that may not stay on their node because the node is lost, removed, drained or no longer qualifies. The
-//! orchestrators replace them in the same pass (Docker skips the restart delay then, too). Tasks on a node that was
-//! removed or has been down for too long become orphaned.
+//! orchestrators replace them in the same planning pass (Docker skips the restart delay then, too). Tasks on a node that
+//! was removed or has been down for too long become orphaned.
 //!
 //! A task whose data is on an unreachable node stays there: see `data`.
 //!

@@ -1,4 +1,4 @@
-//! Properties that the planner derives from a spec version, computed once per pass.
+//! Properties that the planner derives from a spec version, computed once per planning pass.
 
 use std::sync::Arc;
 

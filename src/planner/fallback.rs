@@ -3,7 +3,7 @@
 //! monitor period.
 //!
 //! The replacement runs wherever there is room, alongside the attempts to update the slot; `update` stops it like any old
-//! task. It is created in the pass that finds the old task ended, so no extra state is needed.
+//! task. It is created in the planning pass that finds the old task ended, so no extra state is needed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,8 +51,8 @@ pub(super) fn is_rolling_back_failed_update(plan: &ServicePlan) -> bool {
     })
 }
 
-/// Returns the outdated task of a slot that should be running but has ended since the last pass; `None` if another
-/// outdated task is still live.
+/// Returns the outdated task of a slot that should be running but has ended since the last planning pass; `None` if
+/// another outdated task is still live.
 fn ended(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slot: Range<usize>) -> Option<usize> {
     let mut ended = None;
     for index in slot {

@@ -39,7 +39,7 @@ impl Fences {
     }
 }
 
-/// Finds the tasks that may still run.
+/// Finds the at-most-once tasks of a service that may still be running on unreachable nodes.
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     plan.fences = Fences::default();
     if plan.service.removing || !plan.spec.is_once() {

@@ -1,9 +1,9 @@
-//! Raises the format version in which replicated data is written, once all managers support a newer one.
+//! Increases the data format version of the replicated state once all managers support a newer one.
 //!
-//! Every manager counts: voters, learners and managers that are about to join. Each node's session reports the formats
-//! that its running binary supports; an unreachable manager might come back with any release. The format is raised when
-//! all managers have supported it for `Timing::format_hold`, and is never lowered: until then each manager can be
-//! downgraded by one release, afterwards none can.
+//! Every manager counts: voters, learners and managers that are about to join. Each node's session reports the data
+//! format versions that its running binary supports; an unreachable manager might come back with any release. The version
+//! is increased when all managers have supported it for `Timing::format_hold`, and is never decreased. Until then each
+//! manager can be downgraded by one release; afterwards none can.
 
 use super::pass::PlanningPass;
 use super::{Lease, RaftMembers};
@@ -27,12 +27,12 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
                 pass.edit_cluster(|cluster| cluster.format = known);
             }
         }
-        Err(why) => pass.note(ObjectKey::Cluster, format!("the format stays {used}: {why}")),
+        Err(why) => pass.note(ObjectKey::Cluster, format!("the cluster's data format version stays {used}: {why}")),
     }
 }
 
-/// Returns the newest format that all managers support and since when, or a message naming the manager that prevents the
-/// upgrade.
+/// Returns the newest data format version that all managers support and since when, or a message naming the manager that
+/// prevents the upgrade.
 fn supported_by_all(
     pass: &PlanningPass<'_>,
     raft: &RaftMembers,
@@ -47,14 +47,14 @@ fn supported_by_all(
         let lease = pass.observed.leases.get(&node).filter(|lease| is_lease_valid(pass, lease));
         let lease = lease.ok_or_else(|| format!("manager {node} is not sending heartbeats"))?;
         if lease.format < Format::NEWEST {
-            return Err(format!("the release of manager {node} supports only {}", lease.format));
+            return Err(format!("the release of manager {node} supports only data format version {}", lease.format));
         }
         all = (all.0.min(lease.format), all.1.max(lease.since));
     }
     Ok(all)
 }
 
-/// The managers that are in the Raft group or about to join, including this pass's changes.
+/// The managers that are in the Raft group or about to join, including the changes of this planning pass.
 fn managers<'a>(pass: &'a PlanningPass<'_>) -> impl Iterator<Item = (NodeId, ManagerStatus)> + 'a {
     pass.nodes.iter().filter_map(|node| {
         let manager = node.manager.filter(|it| it.membership != Membership::Removed)?;

@@ -57,7 +57,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
     }
 }
 
-/// Undoes this pass's placement of tasks on nodes that got no gateway. The tasks become pending again.
+/// Undoes this planning pass's placement of tasks on nodes that got no gateway address. The tasks become pending again.
 fn undo_placements(
     pass: &mut PlanningPass<'_>,
     plans: &mut [ServicePlan],
@@ -90,7 +90,7 @@ fn undo_placements(
     }
 }
 
-/// Whether a node has a gateway in a network, or gets one in this pass.
+/// Whether a node has a gateway in a network, or gets one in this planning pass.
 fn has_gateway(pass: &PlanningPass<'_>, gateway_key: GatewayKey) -> bool {
     pass.view.network_nodes.get(&gateway_key).is_some()
         || pass.new_gateways.contains_key(&gateway_key)

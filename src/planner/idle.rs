@@ -1,6 +1,5 @@
-//! Recognises services that need no change, which are most of them most of the time, so that a full
-//! pass skips them without building a plan. Only clear cases count as idle; the steps decide the
-//! others.
+//! Recognises services that need no change, which are most of them most of the time, so that a full planning pass skips
+//! them without building a plan. Only clear cases count as idle; the planning steps decide the others.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -33,9 +32,9 @@ impl<'a> IdleServiceFilter<'a> {
         Self { specs: specs.peekable(), tasks: tasks.peekable() }
     }
 
-    /// Whether no step has anything to do for a service: the wanted number of tasks, all of the
-    /// current version and running on suitable nodes, no history, no update under way, no version
-    /// to delete. Must be called for services in the order of their ids.
+    /// Whether no planning step has anything to do for a service. That is the case if it has the desired number of tasks,
+    /// all of the current version and running on suitable nodes, and has no task history, no update in progress and no
+    /// spec version to delete. This must be called for services in the order of their IDs.
     pub(super) fn is_idle(&mut self, pass: &PlanningPass<'_>, service: &Service) -> bool {
         let (mut versions, mut current) = (0, None);
         while let Some(((_, number), version)) = self.specs.next_if(|it| it.0.0 <= service.id) {

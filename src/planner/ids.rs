@@ -5,7 +5,7 @@
 
 use crate::domain::{ClaimId, TaskId};
 
-/// A deterministic generator of task and claim ids.
+/// A deterministic generator of IDs for tasks and volume claims.
 #[derive(Debug)]
 pub(super) struct IdGenerator {
     high: u64,

@@ -38,7 +38,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     fill(pass, plan, &[0]);
 }
 
-/// Creates the tasks that runs lack, up to the number that may run at a time.
+/// Creates the missing tasks of a replicated job's runs, up to the number that may run concurrently.
 pub(super) fn fill(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, runs: &[u64]) {
     let Some(extent) = plan.spec.mode.extent() else { return };
     let mut vacancies = VacantSlots::default();

@@ -33,7 +33,7 @@ struct NodeLiveness {
 }
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>) {
-    // Every pass examines every node, so one timer, for the earliest deadline, is enough.
+    // Every planning pass examines every node, so one timer for the earliest deadline is enough.
     let mut next: Option<(Timestamp, NodeId)> = None;
     let mut leases = SortedCursor::new(pass.observed.leases.iter());
     for index in 0..pass.nodes.len() {

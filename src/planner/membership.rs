@@ -144,7 +144,7 @@ fn remove(pass: &mut PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftEffect>
     None
 }
 
-/// The effect by which a member leaves the group, or the reason why the member cannot leave.
+/// The Raft membership change that removes a member from the group, or the reason why the member cannot be removed.
 fn removal(raft: &RaftMembers, raft_id: RaftId) -> Result<RaftEffect, String> {
     if !raft.voters.contains(&raft_id) {
         return Ok(RaftEffect::Remove { raft_id });

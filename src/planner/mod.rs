@@ -1,13 +1,13 @@
-//! Decides how the replicated state should change: pure functions, run as steps of one pass over
-//! one view.
+//! The planner, which decides how the replicated state should change. It consists of pure functions that run as the steps
+//! of one planning pass over one snapshot of the cluster state.
 //!
 //! [`plan`] is a function of the replicated state and of the observations that only the leader holds ([`ObservedState`]). It
 //! is defined as a full pass; [`DirtyObjects`] only lets a pass skip objects that cannot need a change. A pass is a fixpoint:
 //! planning again after its changes finds nothing more to do.
 //!
-//! Order: first the nodes (liveness, membership) and the format; then, service by service, the
-//! tasks that should exist (drain before the orchestrators, so that one pass replaces the tasks
-//! that it stops); then addresses and nodes for waiting tasks; then the removal of ended tasks.
+//! The order of the steps is: first the nodes (liveness, membership) and the data format version; then, service by
+//! service, the tasks that should exist (drain before the orchestrators, so that one pass replaces the tasks that it
+//! stops); then addresses and nodes for waiting tasks; then the removal of ended tasks.
 //!
 //! The planner has no side effects: no async, no clock, no randomness. Ids come from
 //! `ObservedState::seed`.
@@ -72,7 +72,7 @@ use crate::state::{Change, ObjectKey, View};
 pub struct ObservedState {
     /// Cluster time.
     pub now: Timestamp,
-    /// The seed for the ids that this pass creates; every pass needs another one.
+    /// The seed for the IDs that this planning pass creates. Every planning pass needs a different seed.
     pub seed: [u8; 32],
     /// The time at which this manager became the leader.
     pub leader_since: Timestamp,
@@ -99,7 +99,7 @@ pub struct ObservedState {
 pub struct ServiceLoad {
     /// The current load.
     pub load: ServiceUsage,
-    /// The time since which fewer tasks would suffice, and how many.
+    /// The time since which fewer replicas would have been sufficient, and that number of replicas.
     pub low: Option<(Timestamp, u64)>,
 }
 
@@ -114,7 +114,7 @@ pub struct Lease {
     pub closed_at: Option<Timestamp>,
     /// Whether the node is leaving the cluster, or has left if the session is closed.
     pub left: bool,
-    /// The newest format that the node's binary supports.
+    /// The newest data format version that the node's binary supports.
     pub format: Format,
     /// The time at which the leader first saw this session. The node has run the same binary since then.
     pub since: Timestamp,
@@ -176,11 +176,11 @@ pub struct Plan {
     /// The changes to propose, in this order. Every batch is applied whole, and the state is valid
     /// after each of them. A batch is at most about 80 KiB encoded.
     pub changes: Vec<Vec<Change>>,
-    /// The effect to carry out when the changes are committed, if any.
+    /// The Raft membership or leadership change to make once the changes are committed, if any.
     pub effect: Option<RaftEffect>,
     /// Messages for users about decisions that could not be carried out.
     pub notes: Vec<(ObjectKey, String)>,
-    /// The time of the next pass even if nothing changes: the earliest of `timers`.
+    /// The time of the next planning pass even if nothing changes, which is the earliest of `timers`.
     pub wake_at: Option<Timestamp>,
     /// The times at which objects must be examined again. A due timer marks its object dirty: [`DirtyObjects::due`].
     pub timers: Vec<(Timestamp, ObjectKey)>,
@@ -228,9 +228,9 @@ const TASK_STEPS: [fn(&mut PlanningPass<'_>, &mut [ServicePlan]); 4] =
 const NETWORK_STEPS: [fn(&mut PlanningPass<'_>, &[ServicePlan]); 2] =
     [gateways::decide, networks::decide];
 
-/// Assigns addresses and nodes to waiting tasks. Repeats if the last addresses of a network were reserved for gateways
-/// that are not needed, a chosen node got no gateway, or there is room for more tasks; also if tasks were preempted, so
-/// that their services need new ones.
+/// Assigns addresses and nodes to waiting tasks. This repeats if the last addresses of a network were reserved for
+/// gateways that are not needed, if a chosen node got no gateway, if there is room for more tasks, or if tasks were
+/// preempted, so that their services need new ones.
 fn allocate_and_schedule(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
     let progress = |pass: &PlanningPass<'_>, plans: &[ServicePlan]| {
         (allocate::waiting(pass, plans), pass.new_gateways.len())
@@ -258,21 +258,21 @@ fn allocate_and_schedule(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan])
     }
 }
 
-/// Decides what should change. A pure function: equal arguments, equal plans.
+/// Decides how the cluster state should change. This is a pure function: equal arguments give equal plans.
 #[must_use]
 pub fn plan(view: &View, observed: &ObservedState, dirty: &DirtyObjects) -> Plan {
     Planner::default().plan(view, observed, dirty)
 }
 
-/// An incremental planner. It plans as [`plan`] does, but caches indexes between passes, so that the cost of a pass
-/// depends on what has changed and not on the number of services and tasks.
+/// An incremental planner. It plans as [`plan`] does, but caches indexes between planning passes, so that the cost of a
+/// pass depends on what has changed and not on the number of services and tasks.
 #[derive(Clone, Debug, Default)]
 pub struct Planner {
     memory: PlannerCache,
 }
 
 impl Planner {
-    /// Decides what should change.
+    /// Decides how the cluster state should change.
     pub fn plan(&mut self, view: &View, observed: &ObservedState, dirty: &DirtyObjects) -> Plan {
         let facts = (view, observed);
         if let Some(plan) = run(PlanningPass::new(facts, dirty, &mut self.memory), dirty) {
@@ -284,7 +284,7 @@ impl Planner {
     }
 }
 
-/// Runs all steps. `None` if they need services that the dirty set does not name.
+/// Runs all planning steps. Returns `None` if they need services that are not in the dirty set.
 fn run(mut pass: PlanningPass<'_>, dirty: &DirtyObjects) -> Option<Plan> {
     for step in CLUSTER_STEPS {
         step(&mut pass);

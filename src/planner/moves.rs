@@ -35,7 +35,7 @@ fn remove_finished_moves(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let is_in_progress = |order: &SlotCommand| {
         let takes = |id| pass.nodes.get(id).is_some_and(|node| node.takes_tasks());
         let live = plan.members.iter().filter(|it| it.is_live() && it.task.slot == order.slot);
-        // Two tasks of such a service must not run at a time.
+        // A move starts the new task first, which is not possible if two tasks of one slot must never run concurrently.
         let may_move = order.to.is_some_and(takes) && !plan.is_exclusive;
         may_move && live.filter(|it| is_leaving(plan, &it.task)).count() > 0
     };

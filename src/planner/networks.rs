@@ -22,7 +22,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
     }
 }
 
-/// The tasks and services that free their addresses in this pass.
+/// The tasks and services that release their IP addresses in this planning pass.
 struct ReleasedAddressOwners {
     tasks: BTreeSet<TaskId>,
     services: BTreeSet<ServiceId>,

@@ -1,9 +1,9 @@
 //! One planning pass: the data that the steps read, and the changes that they collect.
 //!
-//! Several steps may change one object (a task is created, addressed and placed); the plan has one
-//! change for it, with the first precondition and the last value. Changes are ordered so that the
-//! state is valid after any prefix: the cluster, versions, nodes and networks, then services, claims, then
-//! tasks in the order in which they were touched, then removals, referring objects first.
+//! Several steps may change one object (a task is created, gets its addresses and is placed); the plan has one change for
+//! it, with the first precondition and the last value. Changes are ordered so that the state is valid after any prefix:
+//! the cluster, spec versions, nodes and networks, then services, volume claims, then tasks in the order in which they
+//! were changed, then removals, with referring objects first.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -37,7 +37,7 @@ const MAX_BATCH_BYTES: usize = 80 * 1024;
 /// The approximate number of new tasks that fill a batch; used to preallocate.
 const BATCH_CAPACITY: usize = MAX_BATCH_BYTES / 200;
 
-/// The indexes that a planner caches between passes. All of them are derived from the view.
+/// The indexes that the planner caches between planning passes. All of them are derived from the cluster state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlannerCache {
     pub(super) services: ServiceIndex,
@@ -53,11 +53,11 @@ pub(super) struct PlanningPass<'a> {
     pub(super) cache: &'a mut PlannerCache,
     /// The cluster time, never earlier than the state's clock.
     pub(super) now: Timestamp,
-    /// The cluster, if this pass changed it.
+    /// The cluster object, if this planning pass changed it.
     cluster: Option<Arc<Cluster>>,
-    /// All nodes, including this pass's changes.
+    /// All nodes, including the changes of this planning pass.
     pub(super) nodes: NodeTable<'a>,
-    /// All claims, including this pass's changes.
+    /// All volume claims, including the changes of this planning pass.
     pub(super) claims: PlannedVolumeClaims,
     pub(super) placer: VolumePlacer,
     /// Removed networks that no task or service uses any more, with their last revision.
@@ -66,13 +66,14 @@ pub(super) struct PlanningPass<'a> {
     pub(super) new_gateways: BTreeMap<(NetworkId, NodeId), NetworkNode>,
     /// Gateways that are not needed any more, with their last revision.
     pub(super) deleted_gateways: BTreeMap<(NetworkId, NodeId), Revision>,
-    /// The addresses that this pass has allocated.
+    /// The IP addresses that this planning pass has allocated.
     pub(super) allocator: AddressAllocator,
-    /// Whether this is a full pass, which skips no object.
+    /// Whether this is a full planning pass, which skips no object.
     pub(super) is_full_pass: bool,
-    /// Whether the pass has a plan for every service.
+    /// Whether the planning pass has loaded a plan for every service.
     pub(super) has_all_services: bool,
-    /// Whether the pass must restart with all services loaded, because some of their tasks may have to be preempted.
+    /// Whether the planning pass must restart with all services loaded, because some of their tasks may have to be
+    /// preempted.
     pub(super) needs_all_services: bool,
     /// Spec versions made by a rollback.
     pub(super) versions: Vec<SpecVersion>,
@@ -82,7 +83,7 @@ pub(super) struct PlanningPass<'a> {
     pub(super) deleted_services: Vec<(ServiceId, Revision)>,
     /// Spec versions that no service or task refers to any more.
     pub(super) deleted_versions: Vec<(ServiceId, u64)>,
-    /// The effect, if one was chosen.
+    /// The Raft membership or leadership change that this planning pass has chosen, if any.
     pub(super) effect: Option<RaftEffect>,
     pub(super) ids: IdGenerator,
     /// The resources in use on each node; computed once a task waits for a node.
@@ -132,7 +133,7 @@ impl<'a> PlanningPass<'a> {
             timers: Vec::new(),
             touches: 0,
         };
-        // A cache that is not updated for long would keep an old view in memory.
+        // A cache that is not updated for a long time would keep an old state snapshot in memory.
         if pass.is_full_pass && pass.cache.tasks.is_initialized() {
             pass.update_task_cache();
         }
@@ -144,7 +145,7 @@ impl<'a> PlanningPass<'a> {
         self.cache.tasks.update(self.view, self.now, self.observed.timing.address_quarantine);
     }
 
-    /// The cluster, including this pass's changes.
+    /// The cluster object, including the changes of this planning pass.
     pub(super) fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.as_ref().or(self.view.cluster.as_ref())
     }
@@ -167,18 +168,19 @@ impl<'a> PlanningPass<'a> {
         self.view.networks.len() <= 1
     }
 
-    /// The format in force when this pass's changes are applied; it limits their features.
+    /// The data format version in force when the changes of this planning pass are applied. It limits the features that
+    /// they may use.
     pub(super) fn format(&self) -> Format {
         self.cluster().map_or(Format::FIRST, |cluster| cluster.format)
     }
 
-    /// Whether any node is drained. Only users drain nodes, so this does not change during a pass.
+    /// Whether any node is drained. Only users drain nodes, so this does not change during a planning pass.
     pub(super) fn has_drained_node(&self) -> bool {
         let is_drained = |node: &Arc<Node>| node.spec.availability == Availability::Drain;
         *self.has_drained_node.get_or_init(|| self.nodes.iter().any(is_drained))
     }
 
-    /// The volumes and their copies, with the claims of this pass.
+    /// The cluster state with the volume claims of this planning pass, for queries about volumes and their copies.
     pub(super) fn data(&self) -> VolumeClaimView<'_> {
         VolumeClaimView { state: self.view, claims: &self.claims.table }
     }
@@ -212,7 +214,7 @@ impl<'a> PlanningPass<'a> {
         }
     }
 
-    /// Removes a node; the later steps of this pass no longer see the node.
+    /// Removes a node, so that the later steps of this planning pass no longer see it.
     pub(super) fn remove_node(&mut self, id: NodeId) {
         if let Some(index) = self.nodes.index_of(id) {
             self.nodes.ids.remove(index);
@@ -221,7 +223,7 @@ impl<'a> PlanningPass<'a> {
         }
     }
 
-    /// The position of the next changed object in the order of changes.
+    /// Returns the next sequence number, which determines the order in which changed objects are written.
     pub(super) fn touch(&mut self) -> u32 {
         self.touches += 1;
         self.touches
@@ -250,7 +252,8 @@ impl<'a> PlanningPass<'a> {
     pub(super) fn finish(mut self, plans: Vec<ServicePlan>) -> Plan {
         let mut batches = ChangeBatches::default();
         if let Some(cluster) = self.cluster.take() {
-            // The cluster comes first, as it may raise the format of the other objects.
+            // The cluster object is written first, because it may increase the data format version that the other objects
+            // need.
             let expect = Precondition::At(cluster.meta.revision);
             batches.put(Object::Cluster(cluster), expect);
         }
@@ -276,7 +279,7 @@ impl<'a> PlanningPass<'a> {
             let expect = Precondition::At(plan.service.meta.revision);
             batches.put(Object::Service(Arc::clone(&plan.service)), expect);
         }
-        // A slot may get a new claim that replaces a deleted one.
+        // Deletions come first, because a slot may get a new volume claim that replaces a deleted one.
         for claim in self.claims.deleted(self.view) {
             batches.delete(ObjectKey::Claim(claim.id), Precondition::At(claim.meta.revision));
         }
@@ -351,9 +354,9 @@ impl ChangeBatches {
         let mut touched = Vec::with_capacity(plans.iter().map(|plan| plan.members.len()).sum());
         let members = plans.into_iter().flat_map(|plan| plan.members);
         touched.extend(members.filter(|member| member.touched.is_some() && is_changed(member)));
-        // A task and its replacement have the same order: the older one comes first.
+        // A task and its replacement have the same sequence number, and the stable sort keeps the older one first.
         touched.sort_by_key(|member| member.touched);
-        // Read all tasks first: in so short a loop, the processor prefetches many.
+        // Read all tasks in a separate short loop first, so that the processor can prefetch many of them.
         let mut last = None;
         let read = |member: &PlannedTask| {
             let slot_key = Some((member.task.service, member.task.slot));
@@ -432,12 +435,12 @@ fn task_size(task: &Task) -> usize {
         + container
 }
 
-/// All nodes in the order of their ids, including this pass's changes.
+/// All nodes in the order of their IDs, including the changes of the current planning pass.
 #[derive(Debug)]
 pub(super) struct NodeTable<'a> {
     /// The ids, stored separately so that a search does not read the nodes.
     ids: Vec<NodeId>,
-    /// The nodes; those that the pass has changed are `Cow::Owned`.
+    /// The nodes. Those that the planning pass has changed are `Cow::Owned`.
     rows: Vec<Cow<'a, Arc<Node>>>,
 }
 
@@ -481,7 +484,7 @@ impl<'a> NodeTable<'a> {
         self.ids.iter().copied()
     }
 
-    /// Nodes that this pass changed.
+    /// The nodes that this planning pass has changed.
     pub(super) fn touched(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.rows.iter().filter(|row| matches!(row, Cow::Owned(_))).map(|row| row.id)
     }

@@ -105,8 +105,8 @@ fn scale_down_victims(
     // low numbers below.
     let mut order: Vec<usize> = (0..slots.len()).collect();
     order.sort_by_key(|slot| (ranks[*slot], slots[*slot].number));
-    // Level by level, from the nodes up, the groups take turns, each in the order that the level
-    // below has given.
+    // Interleave the slots of the groups in round-robin order, one spread level at a time, starting with the nodes.
+    // Within a group, slots keep the order from the level below.
     let levels = paths.iter().flatten().map(Vec::len).max().unwrap_or_default();
     for level in (1..=levels).rev() {
         let mut counts: BTreeMap<&[SpreadKey<'_>], usize> = BTreeMap::new();

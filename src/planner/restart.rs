@@ -37,13 +37,13 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 /// Whether a slot needs a new task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SlotTaskNeed {
-    /// No new task: the slot has a live one.
+    /// The slot needs no new task, because it has a live one.
     Live,
-    /// No new task: the last one ended and is not to be replaced, or not yet.
+    /// The slot needs no new task, because its last task ended and must not be replaced, or not yet.
     Held,
     /// The slot needs a new task, which may not start before this time.
     Vacant(Timestamp),
-    /// No new task: all tasks of the slot are being removed.
+    /// The slot needs no new task, because all its tasks are being removed.
     Leaving,
 }
 
@@ -77,8 +77,9 @@ pub(super) fn slot_need(
         if runs_once && task.node.is_some() && !is_outdated && !is_interrupted {
             return SlotTaskNeed::Held;
         }
-        // A task that replaces an added task on a lost node counts as added too. So does the successor of a task that was
-        // running when its node was lost: no update created it, and no update must wait until it finds a node.
+        // The replacement of a task that was added outside an update also counts as added. So does the successor of a
+        // task that was running when its node was lost: no update created it, and no update must wait until it finds a
+        // node.
         let is_added = task.not_before == ADDED && !is_outdated;
         let is_added = is_added || task.status.state == TaskState::Running;
         return SlotTaskNeed::Vacant(if is_added { ADDED } else { Timestamp::default() });
@@ -259,7 +260,8 @@ pub(super) fn has_stopping_task<'m>(
     })
 }
 
-/// Starts tasks whose time has come, and marks tasks that ended by themselves as no longer wanted.
+/// Starts prepared tasks whose start time has come, and sets the desired state of tasks that exited on their own to
+/// `Shutdown`.
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     for slot in plan.slots() {
         for index in slot.clone() {
@@ -288,7 +290,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
                         predecessor_timeout(pass, plan, slot.clone()),
                         key,
                     );
-            // A node starts a task early whose preparation it had refused, when the cause is gone.
+            // If a node failed to prepare a task and the cause has gone, the node may start the task early on its own.
             let has_begun = task.status.state >= TaskState::Starting;
             if has_begun || task.not_before <= pass.now && !waits {
                 plan.raise_desired_state(pass, index, TaskState::Running);

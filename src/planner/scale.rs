@@ -1,8 +1,8 @@
 //! Chooses the number of tasks of a service with autoscaling.
 //!
-//! The number rises as soon as the load requires more tasks, then not again within a cooldown; it falls when fewer tasks
-//! would have been enough for a while. It is stored apart from the user's replicas: a new leader or image leaves it
-//! unchanged, and new replicas from the user reset it.
+//! The number increases as soon as the load requires more tasks, and then not again within a cooldown. It decreases when
+//! fewer tasks would have been enough for a while. It is stored separately from the user's replica count: a new leader or
+//! image leaves it unchanged, and a new replica count from the user resets it.
 
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;

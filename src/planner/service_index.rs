@@ -1,5 +1,5 @@
-//! An index of the services that affect other services or nodes, cached between passes so that a pass need not scan all
-//! services.
+//! An index of the services that affect other services or nodes. It is cached between planning passes, so that a pass
+//! need not scan all services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::state::{State, View};
 /// ingress traffic.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceIndex {
-    /// The view that the index reflects.
+    /// The state snapshot that the index reflects.
     view: Option<View>,
     /// The spec versions that have an affinity to other services, or a low priority.
     affinity_versions: BTreeSet<(ServiceId, VersionNumber)>,
@@ -29,7 +29,7 @@ pub(super) struct ServiceIndex {
 }
 
 impl ServiceIndex {
-    /// Updates the index to reflect `view`.
+    /// Updates the index to reflect the state snapshot `view`.
     pub(super) fn update(&mut self, view: &View) {
         let Some(before) = self.view.replace(view.clone()) else {
             for (key, _) in view.specs.iter().filter(|(_, it)| ServiceAffinity::concerns(&it.spec))

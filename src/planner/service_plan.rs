@@ -18,8 +18,8 @@ use crate::domain::{
 };
 use crate::state::ObjectKey;
 
-/// The `not_before` of a task that was added and replaces no other. The value delays nothing but marks the task
-/// permanently, so that no update waits for the task, however short the task history is.
+/// The special `not_before` value of a task that was added to its service and replaces no other task. The value causes no
+/// delay, but marks the task permanently, so that no rolling update waits for it, however short the task history is.
 pub(super) const ADDED: Timestamp = Timestamp(1);
 
 /// The length of the longest message that a new task gets.
@@ -46,7 +46,7 @@ pub(super) struct ServicePlan {
     /// Whether any stored version starts new tasks first. A rollback then does so too, unless the
     /// spec sets an order.
     pub(super) has_started_first: bool,
-    /// Whether the service has claims, or a version with volumes.
+    /// Whether the service has volume claims, or a spec version with volumes that bind tasks to nodes.
     pub(super) has_volumes: bool,
     /// Whether two tasks of one slot must never run at the same time, because both would write to its volume or the
     /// service is at-most-once.
@@ -55,24 +55,24 @@ pub(super) struct ServicePlan {
     pub(super) fences: Fences,
     /// The run of a job that new tasks belong to; 0 for services without a schedule.
     pub(super) run: u64,
-    /// The facts about each version in use; the current one first.
+    /// The derived properties of each spec version in use, starting with the current version.
     facts: Vec<Rc<SpecProperties>>,
 }
 
 /// The working copy of a task during a planning pass.
 #[derive(Debug)]
 pub(super) struct PlannedTask {
-    /// Changed through [`ServicePlan::edit`], which keeps `summary` up to date.
+    /// The task. Change it only through [`ServicePlan::edit`], which keeps `summary` up to date.
     pub(super) task: Arc<Task>,
     pub(super) origin: TaskOrigin,
-    /// The task's position in the order of changes, if the task changed.
+    /// The sequence number that determines the order in which the task's change is written, if the task changed.
     pub(super) touched: Option<u32>,
     /// Whether only the desired state changed.
     pub(super) only_desired: bool,
     /// Whether the task is to be deleted.
     pub(super) deleted: bool,
     pub(super) summary: TaskSummary,
-    /// Whether the member is the first one of its slot, if the members are sorted.
+    /// Whether this is the first task of its slot. Only valid while the plan's tasks are sorted.
     begins_slot: bool,
 }
 
@@ -117,17 +117,17 @@ impl TaskSummary {
     }
 }
 
-/// Whether a planned task is already stored or was created in this pass.
+/// Whether a planned task is already stored or was created in this planning pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TaskOrigin {
-    /// The task is stored in the view.
+    /// The task is already stored in the cluster state.
     Stored,
-    /// The task was created in this pass.
+    /// The task was created in this planning pass.
     New,
 }
 
 impl PlannedTask {
-    /// The key by which the members of a plan are sorted.
+    /// The key by which the tasks of a service plan are sorted.
     fn order(&self) -> impl Ord + use<> {
         let task = &self.task;
         (
@@ -161,8 +161,8 @@ impl PlannedTask {
     }
 }
 
-/// Whether a task ended by itself, so that the restart policy applies. `Shutdown` and `Orphaned`
-/// are ends that the manager has caused or declared.
+/// Whether a task ended on its own, so that the restart policy applies. The states `Shutdown` and `Orphaned` do not
+/// count, because a manager caused or declared them.
 pub(super) fn ended_itself(task: &Task) -> bool {
     match task.status.state {
         TaskState::Complete | TaskState::Failed | TaskState::Rejected => true,
@@ -237,7 +237,7 @@ impl ServicePlan {
             .all(|it| it.begins_slot && it.is_live() && it.summary.version == current)
     }
 
-    /// The members of each slot, oldest first. Each run of a job has its own slots.
+    /// The index range of each slot's tasks, which are ordered oldest first. Each run of a job has its own slots.
     pub(super) fn slots(&mut self) -> Vec<Range<usize>> {
         self.sort();
         let mut slots = Vec::with_capacity(self.members.len());
@@ -251,8 +251,7 @@ impl ServicePlan {
         slots
     }
 
-    /// The facts about a version of the spec; if the version is missing, those about the current
-    /// one.
+    /// The derived properties of a spec version, or those of the current version if that version is missing.
     pub(super) fn facts(
         &mut self,
         pass: &PlanningPass<'_>,
@@ -269,7 +268,7 @@ impl ServicePlan {
         facts
     }
 
-    /// The facts about the current version.
+    /// The derived properties of the service's current spec version.
     pub(super) fn facts_of_current(&self) -> &SpecProperties {
         &self.facts[0]
     }
@@ -337,7 +336,7 @@ impl ServicePlan {
         }
     }
 
-    /// Raises the desired state of a task; does nothing if the state is already as high.
+    /// Advances the desired state of a task; does nothing if it is already at or past that state.
     pub(super) fn raise_desired_state(
         &mut self,
         pass: &mut PlanningPass<'_>,
@@ -371,7 +370,7 @@ impl ServicePlan {
             return;
         }
         let meta = Meta { created_at: pass.now, updated_at: pass.now, ..Meta::default() };
-        // Preallocated, so that the messages that follow in this pass fit.
+        // The capacity is preallocated, so that later status messages of this planning pass fit.
         let mut message = String::with_capacity(STATUS_MESSAGE_CAPACITY);
         message.push_str("created");
         let status = TaskStatus { at: pass.now, message, ..TaskStatus::default() };
@@ -404,8 +403,8 @@ impl ServicePlan {
         self.members.push(created);
     }
 
-    /// Creates another task of a member's slot and version. If the member is stopped in this pass,
-    /// both changes go into one batch.
+    /// Creates a replacement for the task at index `member`, with the same slot and spec version. If that task is stopped
+    /// in this planning pass, both changes go into one batch.
     pub(super) fn recreate(
         &mut self,
         pass: &mut PlanningPass<'_>,

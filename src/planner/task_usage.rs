@@ -1,5 +1,5 @@
-//! The resource usage of the stored tasks on each node, cached between passes: an update examines only the tasks that
-//! have changed since the previous one.
+//! The resource usage of the stored tasks on each node, cached between planning passes. An update of the cache examines
+//! only the tasks that have changed since the previous update.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +15,7 @@ const MEASUREMENT_DELAY: Duration = Duration::from_secs(20);
 /// A cache of the resources that the stored tasks use on each node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskUsageCache {
-    /// The view that the cache reflects.
+    /// The state snapshot that the cache reflects.
     view: Option<View>,
     now: Timestamp,
     address_quarantine: Duration,
@@ -52,7 +52,7 @@ impl TaskUsageCache {
         self.view.is_some()
     }
 
-    /// Updates the cache to reflect `view`.
+    /// Updates the cache to reflect the state snapshot `view`.
     pub(super) fn update(&mut self, view: &View, now: Timestamp, address_quarantine: Duration) {
         let is_reusable = now >= self.now && address_quarantine == self.address_quarantine;
         let before = self.view.take().filter(|_| is_reusable);

@@ -159,8 +159,8 @@ fn failure(plan: &ServicePlan, slots: &[SlotUpdate]) -> Option<String> {
         .collect();
     let total = slots.iter().filter(|it| it.is_due || it.attempt.is_some()).count();
     let (failures, total) = (as_f64(failed.len()), as_f64(total));
-    // A failure is evaluated once, in the pass that finds it (`restart` then marks the task as unwanted): older attempts
-    // disappear with the task history, which must not change the outcome.
+    // A failure is evaluated only once, in the planning pass that finds it (`restart` then sets the task's desired state
+    // to `Shutdown`). Older attempts disappear with the task history, which must not change the outcome.
     let is_new_failure = failed.iter().any(|task| task.desired <= TaskState::Running);
     let first = failed.iter().min_by_key(|task| (task.meta.updated_at, task.id))?;
     (is_new_failure && failures / total > policy.max_failure_ratio).then(|| cause(first))
@@ -328,9 +328,9 @@ fn longest_serving(plan: &ServicePlan, old: &[usize]) -> Option<usize> {
         .max_by_key(|index| (task(index).status.serves(), Reverse(task(index).meta.created_at)))
 }
 
-/// Whether a task that an earlier update created still keeps its slot busy. A task without a node
-/// does not, as it may never find one, unless the slot waits for a task to stop. (A task that a
-/// restart created has a `not_before`.)
+/// Whether a slot still counts against the update parallelism because of a task that an earlier update created. A task
+/// without a node does not count, since it may never find one, unless the slot is waiting for a task to stop. Tasks
+/// created by a restart are told apart by their `not_before`.
 fn is_busy_from_earlier_update(
     pass: &PlanningPass<'_>,
     plan: &ServicePlan,

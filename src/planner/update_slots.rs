@@ -109,8 +109,7 @@ pub(super) fn classify_slots(pass: &PlanningPass<'_>, plan: &mut ServicePlan) ->
     let mut slot_updates = Vec::new();
     for range in plan.slots() {
         let slot = plan.members[range.start].task.slot;
-        // The slot of a removed node is deleted in the same pass (`reap`), so the update does not
-        // wait for it.
+        // The slot of a removed node is deleted in the same planning pass (`reap`), so the update does not wait for it.
         if matches!(slot, Slot::Node(id) if pass.nodes.index_of(id).is_none()) {
             continue;
         }
@@ -176,9 +175,9 @@ fn attempt(
     })
 }
 
-/// The task of a slot that the history must keep because it decides the update's outcome, and the number of old tasks
-/// that run alongside the attempts to replace them (start-first). After the update both count only if old tasks were left
-/// because the attempts failed too often.
+/// Returns the task of a slot that the task history must keep because it decides the update's outcome, and the number of
+/// old tasks that run alongside their replacements (start-first). After the update has ended, both only apply if old
+/// tasks remain because their replacements failed too often.
 pub(super) fn retained_for_update(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,

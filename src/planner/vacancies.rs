@@ -13,8 +13,8 @@ use super::update_slots::starts_first;
 use crate::domain::TaskState;
 use crate::domain::task::Slot;
 
-/// The maximum number of tasks that a pass creates for a service, unless `MAX_NEW_TASKS_PER_NODE` allows more. The
-/// changes trigger the next pass, which creates more, so that no replica count makes a pass long.
+/// The maximum number of tasks that one planning pass creates for a service, unless `MAX_NEW_TASKS_PER_NODE` allows more.
+/// The changes trigger the next pass, which creates more, so that no replica count makes a single pass slow.
 const MAX_NEW_TASKS_PER_PASS: usize = 5_000;
 const MAX_NEW_TASKS_PER_NODE: usize = 20;
 
@@ -24,11 +24,12 @@ type VacantSlot = (u64, u32);
 /// The slots of a service that wait for a task.
 #[derive(Debug, Default)]
 pub(super) struct VacantSlots {
-    /// The next slots to fill, the lowest numbers last; for each run, no more than one pass creates.
+    /// The next slots to fill, with the lowest numbers last. For each job run, the list holds at most as many as one
+    /// planning pass creates.
     next: Vec<VacantSlot>,
     /// The total number of vacant slots.
     count: u64,
-    /// The slots that this pass gave a task, in order.
+    /// The slots for which this planning pass has created a task, in order.
     filled: Vec<VacantSlot>,
 }
 
@@ -131,11 +132,11 @@ pub(super) fn adjust_to_capacity(pass: &mut PlanningPass<'_>, plans: &mut [Servi
     has_grown || is_returned && plans.iter().flat_map(|it| &it.members).any(lacks_address)
 }
 
-/// Discards tasks that this pass has added and that found no node; one stays if no other task of the service waits.
-/// Returns whether any addresses were released.
+/// Discards the tasks that this planning pass has added and that found no node. One is kept if no other task of the
+/// service is pending. Returns whether any addresses were released.
 fn discard_unplaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> bool {
     let waiting = waiting(pass, plan);
-    // Stored tasks are kept: whether such a task has a history may change with this very pass.
+    // Stored tasks are never discarded, because this same planning pass may change whether such a task has a history.
     let is_ours = |index: &usize| {
         let PlannedTask { task, origin, .. } = &plan.members[*index];
         let filled = &plan.vacancies.filled;

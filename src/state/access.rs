@@ -277,8 +277,8 @@ impl Authorizer<'_> {
         self.check_stack_prefix(kind, name, stack)
     }
 
-    /// Only admins may choose a subnet outside the address pools, since every node routes it into the network, even if
-    /// the addresses are in use elsewhere.
+    /// Authorizes a new network's subnet. Only admins may choose one outside the address pools, because every node routes
+    /// the subnet into the network, even if its addresses are in use elsewhere.
     fn subnet(&self, network: &Network) -> AuthorizationResult {
         let pools = self.state.cluster.iter().flat_map(|cluster| cluster.pools());
         let mut pools = pools

@@ -30,7 +30,8 @@ impl ServiceAffinity {
         Self::from_versions(state, state.specs.values())
     }
 
-    /// Whether a spec may contribute to the index. Hardly any does.
+    /// Whether a service spec may contribute to the affinity index, through a negative priority or constraints on other
+    /// services. Few specs do.
     #[must_use]
     pub fn concerns(spec: &ServiceSpec) -> bool {
         priority_of(&spec.labels) < 0 || may_have_service_constraints(spec)

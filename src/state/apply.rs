@@ -1,8 +1,8 @@
-//! The only code that writes the replicated state: total, deterministic, all-or-nothing, without
-//! policy.
+//! The only code that writes the replicated state. It handles every input, is deterministic and atomic, and makes no
+//! policy decisions.
 //!
-//! A command is applied to a clone (O(1)) that replaces the state only if every change passed. The
-//! position and the clock advance either way.
+//! A command is applied to a clone (O(1)) that replaces the state only if every change succeeded. The Raft log position
+//! and the cluster clock advance either way.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::domain::{
     Meta, Node, NodeId, Position, RaftId, Revision, Task, TaskId, TaskState, TaskStatus,
 };
 
-/// Applies a command that was committed at a position.
+/// Applies a command that was committed at a Raft log position.
 ///
-/// On success the outcome is the log index at which the command took effect, with an event for
-/// every object that really changed. On a rejection only the position and the clock change.
+/// On success, the outcome is the log index at which the command took effect, with an event for every object that
+/// actually changed. On a rejection, only the Raft log position and the cluster clock change.
 pub fn apply(state: &mut State, command: &Command, position: Position) -> (Outcome, Vec<Event>) {
     state.position = position;
     state.clock = state.clock.max(command.proposed_at);
@@ -42,7 +42,8 @@ pub fn apply(state: &mut State, command: &Command, position: Position) -> (Outco
     }
 }
 
-/// The state as it becomes if every change passes, with the events so far.
+/// A working copy of the cluster state to which a command's changes are applied, with the events so far. It replaces the
+/// state only if every change succeeds.
 struct StateDraft {
     state: State,
     revision: Revision,

@@ -1,7 +1,7 @@
 //! Derives a node's assignments in two parts: its own tasks with their secrets and configs, and the items that it shares
-//! with all nodes of its networks. The shared part is the larger one and is never copied per node: two versions are
-//! compared by the rows that changed between their views, so a change costs little per session, however many nodes there
-//! are.
+//! with all nodes of its networks. The shared part is the larger one and is never copied per node. Two versions of it are
+//! compared by the rows that changed between their state snapshots, so a change costs little per session, however many
+//! nodes there are.
 //!
 //! Changes that do not matter to the node are left out, so that its own reports do not come back to
 //! it: a task is sent without revisions, and with the status `Assigned` until it has ended.
@@ -18,21 +18,21 @@ use crate::domain::{
     AssignmentSet, Meta, NetworkId, NodeId, Position, SpecVersion, Task, TaskState, TaskStatus,
 };
 
-/// The assignments of one node as of a view.
+/// The assignments of one node, derived from one snapshot of the cluster state.
 #[derive(Clone, Debug)]
 pub struct Assignments {
     node: NodeId,
-    /// The last log entry applied in the view, or in an earlier view with the same assignments.
+    /// The Raft log position of the state snapshot, or of an earlier snapshot with the same assignments.
     position: Position,
-    /// The view from which `own` was derived.
+    /// The state snapshot from which `own` was derived.
     view: View,
     /// The node's tasks with their spec versions, secrets and configs.
     own: Arc<AssignmentSet>,
     shared: SharedAssignments,
 }
 
-/// The items that a node shares with the other nodes of its networks. The view of the index may be
-/// a little older than that of the node's own tasks.
+/// The assignment items that a node shares with the other nodes of its networks, such as endpoints and peers. They may
+/// come from a slightly older state snapshot than the node's own tasks.
 #[derive(Clone, Debug)]
 pub struct SharedAssignments {
     /// The networks in which the node takes part, in order.
@@ -42,8 +42,8 @@ pub struct SharedAssignments {
     index: EndpointIndex,
 }
 
-/// The changes to shared items. Equal for all nodes that are in the same networks and have received
-/// the same state before.
+/// The changes to the assignment items that nodes share. The diff is the same for all nodes that are in the same networks
+/// and last received the same state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SharedAssignmentDiff {
     /// Items that are new or different.
@@ -54,7 +54,7 @@ pub struct SharedAssignmentDiff {
     pub endpoints: Vec<EndpointsChange>,
 }
 
-/// Computes a node's assignments from a view, and from the endpoint index of that view or an earlier one.
+/// Computes a node's assignments from a state snapshot, and from the endpoint index of that snapshot or an earlier one.
 #[must_use]
 pub fn for_node(node: NodeId, view: &View, index: &EndpointIndex) -> Assignments {
     Assignments::new(node, Arc::new(own(view, node)), view, index)
@@ -89,7 +89,7 @@ impl Assignments {
         Self { node, position: view.position, view: view.clone(), own, shared }
     }
 
-    /// Recomputes the node's assignments for a later view and index.
+    /// Recomputes the node's assignments for a later state snapshot and endpoint index.
     #[must_use]
     pub fn updated(&self, view: &View, index: &EndpointIndex) -> Self {
         let (before, now) = (&self.view, view);
@@ -119,7 +119,8 @@ impl Assignments {
         diff.put.extend_from_slice(&others.put);
         diff.remove.extend_from_slice(&others.remove);
         diff.endpoints.extend_from_slice(&others.endpoints);
-        // A secret can be in both parts: a task and the reverse proxy may need the same one.
+        // A secret can be in both the node's own and the shared assignments, if a task and the reverse proxy both need
+        // it.
         diff.remove.retain(|key| !self.own.items.contains_key(key) && !self.shares(key));
         AssignmentDiff { from: earlier.map(|it| it.position), to: self.position, ..diff }
     }
@@ -134,7 +135,8 @@ impl Assignments {
         diff
     }
 
-    /// The same assignments under an earlier position, for an agent that received all of them then.
+    /// Returns these assignments with the Raft log position of `earlier`, for an agent that already received the same
+    /// items at that position.
     #[must_use]
     pub fn with_position_of(self, earlier: &Self) -> Self {
         Self { position: earlier.position, ..self }
@@ -147,7 +149,8 @@ impl Assignments {
     }
 }
 
-/// Equal if the networks and the position of the view are equal.
+/// Two values are equal if they have the same networks and encryption support, and their state snapshots have the same
+/// Raft log position.
 impl PartialEq for SharedAssignments {
     fn eq(&self, other: &Self) -> bool {
         let position = |it: &Self| it.index.view.position;
@@ -162,8 +165,8 @@ impl SharedAssignments {
         (&self.networks, self.has_key) == (&other.networks, other.has_key)
     }
 
-    /// The changes since an earlier state, or all items if there is none. For an endpoint set in
-    /// which only tasks changed, the change alone.
+    /// The changes to the shared items since an earlier state, or all items if there is none. If only the tasks of an
+    /// endpoint set changed, the diff holds just that incremental change.
     #[must_use]
     pub fn since(&self, earlier: Option<&Self>) -> SharedAssignmentDiff {
         let index = EndpointIndex::default();
@@ -228,8 +231,8 @@ impl SharedAssignments {
     }
 }
 
-/// Whether the agent receives a task: from its placement until its record is deleted. Ended tasks
-/// stay, so that their containers and logs remain available for as long.
+/// Whether a task is sent to its node's agent, which it is from its placement until its record is deleted. Ended tasks
+/// are still sent, so that their containers and logs remain available until then.
 fn concerns_agent(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned
 }

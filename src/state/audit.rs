@@ -14,7 +14,7 @@ impl State {
     /// The newest record of the audit log.
     #[must_use]
     pub fn last_record(&self) -> Option<&Arc<AuditRecord>> {
-        // The numbers have no gaps.
+        // Audit records are numbered consecutively, so the last number follows from the first.
         let first = self.audit.values().next()?.number;
         self.audit.get(&(first + self.audit.len() as u64 - 1))
     }

@@ -13,8 +13,8 @@ use crate::domain::{
     Timestamp, VolumeClaim,
 };
 
-/// Changes that are applied all or none. The leader sets `proposed_at` when it forms the
-/// group-commit entry; followers propose without a time.
+/// A command in the Raft log: a list of changes that are applied atomically. The leader sets `proposed_at` when it forms
+/// the group-commit entry; followers propose without a time.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Command {
     /// Cluster time of the proposal.
@@ -42,8 +42,8 @@ pub enum Change {
         /// The precondition.
         expect: Precondition,
     },
-    /// An agent's report on a task. The reported status is joined with the stored one (a status
-    /// only rises); a report is ignored if the task is gone or is on another node.
+    /// An agent's report on a task. The reported status is merged with the stored one, so that the task's state only
+    /// advances. The report is ignored if the task no longer exists or is on another node.
     ReportTask {
         /// The task.
         task: TaskId,
@@ -56,21 +56,21 @@ pub enum Change {
     ReportNode {
         /// The node.
         node: NodeId,
-        /// Its description.
+        /// The node's description of itself.
         description: Box<Description>,
         /// The address at which the other nodes reach it.
         addr: std::net::IpAddr,
     },
-    /// A node confirms that it has stored the root certificates of a generation and trusts them.
-    /// The confirmed generation only rises; one above the cluster's own is ignored.
+    /// A node confirms that it has stored the root certificates of a generation and trusts them. The confirmed generation
+    /// only increases, and one above the cluster's own is ignored.
     ReportTrust {
         /// The node.
         node: NodeId,
         /// The generation of roots (`Cluster::trust`).
         trust: u64,
     },
-    /// A node is to join the Raft group; its raft id is the log index of this entry (1 for the
-    /// first manager). Refused beyond [`crate::domain::cluster::MANAGERS_MAX`] managers.
+    /// Adds a node to the Raft group. Its Raft ID is the log index of this entry (1 for the first manager). The change is
+    /// rejected beyond [`crate::domain::cluster::MANAGERS_MAX`] managers.
     JoinManager {
         /// The node.
         node: NodeId,
@@ -106,7 +106,7 @@ pub enum Object {
     Secret(Arc<Secret>),
     /// A config.
     Config(Arc<Config>),
-    /// A claim on a volume.
+    /// A volume claim, which records the node that holds a service's volume.
     Claim(Arc<VolumeClaim>),
     /// A record of the audit log; only [`Change::Note`] makes one.
     Audit(Arc<AuditRecord>),
@@ -133,7 +133,7 @@ pub enum ObjectKey {
     Secret(SecretId),
     /// A config.
     Config(ConfigId),
-    /// A claim on a volume.
+    /// A volume claim, which records the node that holds a service's volume.
     Claim(ClaimId),
     /// A record of the audit log, by its number.
     Audit(u64),
@@ -162,16 +162,16 @@ impl Object {
 /// The precondition of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precondition {
-    /// The object does not exist. Finding the very same object is a success (a retry).
+    /// The object must not exist. If an identical object exists, the change counts as a successful retry.
     Absent,
-    /// A user's precondition (`?version=`): the spec last changed at this revision. Such a put
-    /// changes only the fields that users set; those that the system has recorded since the user
-    /// read the object stay (a service's `update` is taken from the put if `current` changes).
+    /// The object's spec must have last changed at this revision. This is the precondition of users' updates
+    /// (`?version=`). Such a write changes only the fields that users set, and keeps those that the system has recorded
+    /// since the user read the object. A service's `update` is taken from the write if `current` changes.
     SpecAt(Revision),
-    /// The system's precondition: the object last changed at this revision.
+    /// The object must have last changed at this revision. This is the precondition of the system's own writes.
     At(Revision),
-    /// The object exists. A task's desired state and status then only rise, so that such a write
-    /// never fails because an agent has reported in the meantime.
+    /// The object must exist. A task's desired state and status are merged so that they only advance; such a write
+    /// therefore never fails because an agent has reported in the meantime.
     Present,
     /// No precondition. Only for derived objects that the system maintains.
     Any,
@@ -241,7 +241,7 @@ pub enum Rejection {
     },
 }
 
-/// Docker's text has "services" where several are listed.
+/// The plural suffix for Docker's message, which says "services" if several are listed.
 fn plural(by: &str) -> &'static str {
     if by.contains(", ") { "s" } else { "" }
 }

@@ -18,7 +18,7 @@ fn wanted_options(mount: &Mount) -> Option<String> {
 }
 
 impl State {
-    /// The claims on a volume of a node.
+    /// The volume claims on one node's copy of a volume.
     pub fn claims_on<'a>(
         &'a self,
         node: NodeId,
@@ -27,8 +27,8 @@ impl State {
         self.claim_table.on_copy(node, volume)
     }
 
-    /// Whether a task is on an unreachable node. Most such tasks are replaced at once; those with data on the node are
-    /// left as they are.
+    /// Whether a task is on an unreachable node. Most such tasks are replaced immediately, but tasks whose volume data is
+    /// on that node are not.
     #[must_use]
     pub fn is_on_unreachable_node(&self, task: &Task) -> bool {
         let node = task.node.and_then(|id| self.node(id));

@@ -1,6 +1,6 @@
 //! Derives the items that the assignments of several nodes share: endpoint sets (one per network and service), networks,
-//! peers, and the reverse proxy's secrets and configs. They are computed once per view, and only for objects that
-//! changed; unchanged items keep their pointer, which makes comparing them cheap.
+//! peers, and the reverse proxy's secrets and configs. They are computed once per state snapshot, and only for objects
+//! that changed. Unchanged items keep their pointer, which makes comparing them cheap.
 
 mod pages;
 mod reachability;
@@ -26,10 +26,11 @@ use crate::domain::{
     ServiceId, ServiceSpec, Task, TaskId, TaskState,
 };
 
-/// The shared items of the assignments that are derived from one view. O(1) to clone.
+/// The assignment items that several nodes share, such as endpoint sets, networks and peers, derived from one state
+/// snapshot. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct EndpointIndex {
-    /// The view from which the index was computed.
+    /// The state snapshot from which the index was computed.
     pub view: View,
     /// The endpoint set of each service on each network.
     pub sets: Table<(NetworkId, ServiceId), EndpointSet>,
@@ -59,7 +60,7 @@ impl EndpointIndex {
     }
 }
 
-/// Computes the index of a view, starting from the index of an earlier view if there is one.
+/// Computes the endpoint index of a state snapshot, starting from the index of an earlier snapshot if there is one.
 ///
 /// Every service has a set on each network that it joins, even without tasks, so that its name
 /// exists.
@@ -155,7 +156,7 @@ fn set<K: Ord + Clone, V: PartialEq>(table: &mut Table<K, V>, key: K, row: Optio
     }
 }
 
-/// The services whose endpoint sets may have changed since an earlier view.
+/// The services whose endpoint sets may have changed since an earlier state snapshot.
 fn touched(view: &View, before: &View) -> BTreeSet<ServiceId> {
     if network_names_changed(view, before) || proxy_spec(view) != proxy_spec(before) {
         return all_services(view, before);

@@ -31,11 +31,12 @@ pub struct NodeRequirements {
     pub labels: PlacementLabels,
     /// The existing services that affinity constraints name.
     affinity_targets: BTreeMap<String, ServiceId>,
-    /// Whether the tasks need an agent that supports format 3.
+    /// Whether the tasks need an agent that supports data format version 3.
     needs_format_3: bool,
     /// Whether one of the networks is encrypted.
     is_encrypted: bool,
-    /// Whether the tasks need an agent that supports format 4. An older agent would silently ignore unknown settings.
+    /// Whether the tasks need an agent that supports data format version 4. An older agent would silently ignore unknown
+    /// settings.
     needs_format_4: bool,
     /// The placement constraints, or the text of an invalid one, in which case no node qualifies.
     constraints: Result<Vec<Constraint>, String>,
@@ -67,7 +68,7 @@ pub struct CandidateNode<'a> {
 /// A callback that receives the reasons that a filter finds.
 type ReasonSink<'s> = &'s mut dyn FnMut(UnfitReason<'_>);
 
-/// A filter reports every reason that it finds against a node.
+/// A scheduler filter: a function that reports every reason that it finds why a node cannot take a task.
 type Filter = fn(&NodeRequirements, &CandidateNode<'_>, ReasonSink<'_>);
 
 /// A bit set of the inputs that a filter depends on.
@@ -257,7 +258,7 @@ fn has_recent_agent(
     candidate: &CandidateNode<'_>,
     report: ReasonSink<'_>,
 ) {
-    // Every agent that supports format 4 reports a tunnel endpoint.
+    // Every agent that supports data format version 4 reports a tunnel endpoint.
     let needs_tunnel = requirements.is_encrypted || requirements.needs_format_4;
     if candidate.is_old && requirements.needs_format_3
         || needs_tunnel && !candidate.node.has_tunnel()

@@ -348,7 +348,7 @@ impl ServiceCapacity {
 pub struct NodeCapacity {
     /// The number of the service's live tasks on the node.
     pub own: u64,
-    /// The number of those tasks that are running.
+    /// The number of the service's live tasks on the node that are running and ready.
     pub running: u64,
     /// The number of additional tasks that the node can run.
     pub more: u64,
@@ -370,7 +370,7 @@ pub struct CapacityEstimator<'a> {
 }
 
 impl<'a> CapacityEstimator<'a> {
-    /// Prepares the comparison; `None` if the service has no spec.
+    /// Creates a capacity estimator for a service; `None` if the service has no spec.
     #[must_use]
     pub fn new(state: &'a State, service: &'a Service) -> Option<Self> {
         state.current_spec(service).map(|spec| Self::for_spec(state, service.id, spec))

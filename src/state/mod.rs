@@ -1,8 +1,7 @@
 //! The replicated state machine, as a pure value.
 //!
-//! [`State`] holds the data that all managers agree on; [`apply()`] is the only function that
-//! writes it: total, deterministic and without policy. A [`View`] is an O(1) snapshot of the state
-//! for readers.
+//! [`State`] holds the data that all managers agree on. [`apply()`] is the only function that writes it; it handles every
+//! input, is deterministic, and makes no policy decisions. A [`View`] is an O(1) snapshot of the state for readers.
 //!
 //! Determinism: `apply` computes from the state, the command and its log position alone. No clock
 //! (time is `Command::proposed_at`, made monotonic by `clock`), no randomness, no hash order.
@@ -56,12 +55,13 @@ use crate::domain::{
     Secret, SecretId, Service, ServiceId, SpecVersion, Task, TaskId, Timestamp, VolumeClaim,
 };
 
-/// The data that all managers agree on. Cloning is O(1): tables share their structure.
+/// The replicated cluster state: the data that all managers agree on through Raft. Cloning is O(1), because the tables
+/// share their structure.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// The position of the last log entry that was applied.
+    /// The Raft log position of the last entry that was applied.
     pub position: Position,
-    /// The highest time proposed so far: cluster time never goes back.
+    /// The cluster time: the latest time of any applied proposal, so that it never goes backwards.
     pub clock: Timestamp,
     /// The cluster; absent before the first manager has written it.
     pub cluster: Option<Arc<Cluster>>,
@@ -81,26 +81,26 @@ pub struct State {
     pub secrets: Table<SecretId, Secret>,
     /// Configs.
     pub configs: Table<ConfigId, Config>,
-    /// Claims on volumes.
+    /// The volume claims, which record the nodes that hold the volumes of services.
     pub claims: Table<ClaimId, VolumeClaim>,
     /// The newest records of the audit log, by number, without gaps.
     pub audit: Table<u64, AuditRecord>,
-    /// Derived: services by name. Names are in lower case here and in the other indexes of names.
+    /// An index of the services by name. Names are in lower case here and in the other name indexes.
     pub service_names: Table<String, ServiceId>,
-    /// Derived: secrets by name.
+    /// An index of the secrets by name.
     pub secret_names: Table<String, SecretId>,
-    /// Derived: configs by name.
+    /// An index of the configs by name.
     pub config_names: Table<String, ConfigId>,
-    /// Derived: networks by name, without those that are being removed.
+    /// An index of the networks by name, without those that are being removed.
     pub network_names: Table<String, NetworkId>,
-    /// Derived: tasks by service.
+    /// An index of the tasks by service.
     pub tasks_by_service: Table<(ServiceId, TaskId), Task>,
-    /// Derived: tasks by node.
+    /// An index of the tasks by node.
     pub tasks_by_node: Table<(NodeId, TaskId), Task>,
-    /// Derived: claims by slot and by volume.
+    /// An index of the volume claims by slot and by volume.
     pub claim_table: data::VolumeClaimTable,
-    /// Derived: addresses of gateways, of services and of tasks that have not ended.
+    /// An index of the IP addresses in use by gateways, services, and tasks that have not ended.
     pub addresses: Table<(NetworkId, IpAddr), AddressOwner>,
-    /// Derived: fixed host ports of tasks that have a node and have not ended.
+    /// An index of the fixed host ports in use by tasks that have a node and have not ended.
     pub host_ports: Table<(NodeId, Protocol, u16), TaskId>,
 }

@@ -148,8 +148,8 @@ impl Object {
         }
     }
 
-    /// The object to store for `Expect::Present`: a task keeps the higher of both desired states
-    /// and the join of both statuses, so that no agent's report is lost.
+    /// The object to store for `Precondition::Present`. A task keeps the later of both desired states and the newer of
+    /// both statuses, so that no agent's report is lost.
     pub(super) fn merge_monotonic(&self, current: &Self) -> Self {
         match (self, current) {
             (Self::Task(new), Self::Task(old)) => Self::Task(Arc::new(Task {

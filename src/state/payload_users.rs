@@ -1,7 +1,7 @@
 //! Finds the users of a secret or config, through any reference in a spec, a label or the cluster's settings.
 //!
-//! `apply` only enforces references by ID, which managers of all releases must evaluate alike. The other references are
-//! policy, which the use cases check here.
+//! `apply` only enforces references by ID, which managers of all releases must evaluate alike. The application layer
+//! checks the other references with this module.
 
 use std::fmt;
 
@@ -10,7 +10,8 @@ use crate::domain::certificate::{ACME_SERVER, AcmeSecretKind, AcmeStateKind, Sit
 use crate::domain::secret::reference::PayloadReference;
 use crate::domain::{Config, Secret, Timestamp};
 
-/// A user of a secret or config, which would stop working if it were removed.
+/// A consumer of a secret or config, such as a service's containers or backups, which would stop working if it were
+/// removed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SecretOrConfigUser {
     /// The containers of the service of this name.
@@ -37,7 +38,7 @@ pub enum SecretOrConfigUser {
 }
 
 impl SecretOrConfigUser {
-    /// Whether another secret can replace this one without changing the user.
+    /// Whether another secret can take this one's place without any change to its consumer.
     #[must_use]
     pub const fn takes_any_replacement(&self) -> bool {
         matches!(self, Self::Certificate(_))
@@ -134,8 +135,8 @@ impl State {
         users
     }
 
-    /// The users among the current specs. Services that are being removed are ignored, so that a stack can be removed in
-    /// one pass.
+    /// The consumers of a secret or config among the current service specs. Services that are being removed are ignored,
+    /// so that a stack can be removed in one step.
     fn service_users(
         &self,
         user: impl Fn(&str, PayloadReference) -> Option<SecretOrConfigUser>,

@@ -4,8 +4,7 @@ use super::State;
 use crate::domain::service::{PortConfig, PublishMode};
 use crate::domain::{Service, ServiceId, ServiceSpec};
 
-/// The ports that a service holds: those that its spec sets by number and those that were chosen
-/// for it.
+/// The published ports that a service holds: those that its spec sets by number, and those that were allocated for it.
 fn held<'a>(
     service: &'a Service,
     spec: &'a ServiceSpec,
@@ -60,7 +59,7 @@ impl State {
         specs.flat_map(|(service, spec)| held(service, spec).map(move |port| (service, port)))
     }
 
-    /// Checks in the same way all ports that a service holds with a spec.
+    /// Checks that no other service holds any of the ports that this service would hold with the given spec.
     ///
     /// # Errors
     /// As [`Self::ports_are_free`].

@@ -136,7 +136,7 @@ impl<'a> TaskDistribution<'a> {
         self.move_task(from, to)
     }
 
-    /// Moves a task from one node to another unless that makes the service's spread less even.
+    /// Moves one of the service's tasks from one node to another, unless that makes the service's spread less even.
     fn relieve(&mut self, from: usize, to: usize) -> Option<TaskMove> {
         let depth = self.rows[from].path.len();
         let tasks = |path: &[String]| -> u64 {

@@ -41,7 +41,7 @@ pub(super) fn check(
         (Object::NetworkNode(new), Some(Object::NetworkNode(old)))
             if new.gateway != old.gateway =>
         {
-            broken("the gateway of a node in a network never changes")
+            broken("the gateway of a node in a network must not change")
         }
         (Object::NetworkNode(new), _) => network_node(state, new),
         (Object::Secret(new), Some(Object::Secret(old))) => check_secret_immutable(new, old),
@@ -94,31 +94,31 @@ fn name_in_use(kind: &'static str, name: &str) -> Result<(), Rejection> {
 }
 
 fn cluster(new: &Cluster, old: &Cluster) -> Result<(), Rejection> {
-    ensure!(new.id == old.id, "the id of the cluster never changes");
-    ensure!(new.format >= old.format, "the format of the cluster never decreases");
+    ensure!(new.id == old.id, "the ID of the cluster must not change");
+    ensure!(new.format >= old.format, "the data format version of the cluster must not decrease");
     let rises = new.worker_token >= old.worker_token && new.manager_token >= old.manager_token;
-    ensure!(rises, "the generation of a join token never decreases");
+    ensure!(rises, "the generation of a join token must not decrease");
     roots(new, old)?;
     let (new, old) = (&new.autolock, &old.autolock);
     let counts = new.generation > old.generation || new == old;
-    ensure!(counts, "an unlock key changes with its generation, which never decreases");
+    ensure!(counts, "a change of the unlock key must increase its generation");
     Ok(())
 }
 
-/// The root certificates change one step at a time, each counted by the generation, and only to a
-/// root that was announced.
+/// Checks a change of the cluster's root certificates. Each step must increase the trust generation by one, and the root
+/// may only change to the one that the current rotation announced.
 fn roots(new: &Cluster, old: &Cluster) -> Result<(), Rejection> {
     let awaited = old.trust.rotation.as_ref().map(|rotation| &rotation.next);
     let switched = new.authority != old.authority;
     let expected = awaited == Some(&new.authority) && new.trust.rotation.is_none();
-    ensure!(!switched || expected, "the root certificate changes only to the one it is rotated to");
+    ensure!(!switched || expected, "the root certificate may only change to the new root of the current rotation");
     let changed = switched || new.trust.rotation != old.trust.rotation;
     let counted = new.trust.generation == old.trust.generation + u64::from(changed);
     ensure!(counted, "the root certificate was changed at the same moment: try again");
     Ok(())
 }
 
-/// The generation of roots that a node has confirmed never exceeds the cluster's and never falls.
+/// Checks that the generation of root certificates that a node has confirmed neither exceeds the cluster's nor decreases.
 fn node(state: &State, new: &Node, old: Option<&Node>) -> Result<(), Rejection> {
     let known = state.cluster.as_ref().map_or(0, |cluster| cluster.trust.generation);
     ensure!(
@@ -126,19 +126,19 @@ fn node(state: &State, new: &Node, old: Option<&Node>) -> Result<(), Rejection> 
         "a node cannot trust root certificates that the cluster does not have"
     );
     let kept = old.is_none_or(|old| new.trust >= old.trust);
-    ensure!(kept, "the generation of roots that a node trusts never decreases");
+    ensure!(kept, "the generation of root certificates that a node trusts must not decrease");
     Ok(())
 }
 
-/// A slot has at most one claim per volume, and a claim's service, slot and source never change.
+/// Checks that a slot has at most one volume claim per volume, and that a claim's service, slot and source never change.
 fn claim(state: &State, new: &VolumeClaim, old: Option<&Object>) -> Result<(), Rejection> {
     let is_same = |it: &VolumeClaim| {
         (&it.service, it.slot, &it.source) == (&new.service, new.slot, &new.source)
     };
     match old {
         Some(Object::Claim(old)) => {
-            ensure!(is_same(old), "the service, slot and source of a claim never change");
-            ensure!(new.generation >= old.generation, "the generation of a claim never decreases");
+            ensure!(is_same(old), "the service, slot and volume source of a volume claim must not change");
+            ensure!(new.generation >= old.generation, "the generation of a volume claim must not decrease");
             Ok(())
         }
         _ if state.claim_table.of_slot(&new.service, new.slot).any(|it| is_same(it)) => {
@@ -148,19 +148,19 @@ fn claim(state: &State, new: &VolumeClaim, old: Option<&Object>) -> Result<(), R
     }
 }
 
-/// Only the credentials for fetching the image may change in a version.
+/// Checks that a stored spec version changes in nothing but its registry credentials.
 fn check_spec_immutable(
     state: &State,
     new: &SpecVersion,
     old: &SpecVersion,
 ) -> Result<(), Rejection> {
-    // Releases without this format allow no change, and all managers must decide alike.
-    ensure!(state.format().has(Format::CREDENTIALS), "a spec version never changes");
+    // Releases with an older data format version allow no change at all, and all managers must decide alike.
+    ensure!(state.format().has(Format::CREDENTIALS), "a stored version of a service spec must not change");
     let mut like = ServiceSpec::clone(&new.spec);
     let known = &old.spec.task_template.container_spec.pull_options;
     like.task_template.container_spec.pull_options.clone_from(known);
     let is_same = like == *old.spec && new.mount_scope == old.mount_scope;
-    ensure!(is_same, "only the credentials of a spec version change");
+    ensure!(is_same, "only the registry credentials of a stored spec version may change");
     Ok(())
 }
 
@@ -318,7 +318,7 @@ fn config_unused(state: &State, config: &Config) -> Result<(), Rejection> {
 
 fn check_network_immutable(new: &Network, old: &Network) -> Result<(), Rejection> {
     let same = new.name == old.name && new.vni == old.vni && new.subnet == old.subnet;
-    ensure!(same, "name, VNI and subnet of a network never change");
+    ensure!(same, "the name, VNI and subnet of a network must not change");
     let like = |it: &Network| Network {
         meta: old.meta,
         labels: old.labels.clone(),
@@ -326,7 +326,7 @@ fn check_network_immutable(new: &Network, old: &Network) -> Result<(), Rejection
         removing: old.removing,
         ..it.clone()
     };
-    ensure!(like(new) == *old, "the settings of a network never change");
+    ensure!(like(new) == *old, "the settings of a network must not change after it is created");
     ensure!(new.removing >= old.removing, "the removal of a network cannot be undone");
     Ok(())
 }
@@ -426,20 +426,20 @@ fn check_task_references(state: &State, new: &Task) -> Result<(), Rejection> {
 fn check_task_monotonic(new: &Task, old: &Task) -> Result<(), Rejection> {
     let origin = |it: &Task| (it.service, it.spec, it.slot, it.run);
     let origin = origin(new) == origin(old);
-    ensure!(origin, "service, spec and slot of a task never change");
-    ensure!(old.node.is_none() || new.node == old.node, "a task never changes its node");
+    ensure!(origin, "the service, spec version and slot of a task must not change");
+    ensure!(old.node.is_none() || new.node == old.node, "the node of a task must not change once it is assigned");
     let addressed = old.addresses.is_empty() || new.addresses == old.addresses;
-    ensure!(addressed, "the addresses of a task are set once");
-    ensure!(new.desired >= old.desired, "the desired state of a task only rises");
-    ensure!(new.status.state >= old.status.state, "the state of a task only rises");
+    ensure!(addressed, "the addresses of a task must not change once they are set");
+    ensure!(new.desired >= old.desired, "the desired state of a task must not go back to an earlier state");
+    ensure!(new.status.state >= old.status.state, "the state of a task must not go back to an earlier state");
     Ok(())
 }
 
 fn task(new: &Task) -> Result<(), Rejection> {
     let state = new.status.state;
-    ensure!(state != TaskState::Remove, "remove is only ever a desired state");
+    ensure!(state != TaskState::Remove, "remove may only be the desired state of a task, not its observed state");
     let placed = state < TaskState::Assigned || state.is_terminal() || new.node.is_some();
-    ensure!(placed, "a task that is assigned has a node");
+    ensure!(placed, "an assigned task must have a node");
     Ok(())
 }
 

@@ -14,14 +14,14 @@ use crate::domain::{
     ServiceSpec, SpecVersion, Task, TaskId,
 };
 
-/// A snapshot of the state for readers. Dereferences to [`State`], which holds the tables.
+/// A read-only snapshot of the cluster state. It dereferences to [`State`], which holds the tables.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     state: Arc<State>,
 }
 
 impl View {
-    /// A view of a state.
+    /// Wraps a cluster state in a read-only snapshot.
     #[must_use]
     pub fn new(state: State) -> Self {
         Self { state: Arc::new(state) }
@@ -43,8 +43,7 @@ impl Deref for View {
 }
 
 impl State {
-    /// The format in which all managers write; `format().has(…)` tells whether a feature may be
-    /// used.
+    /// The data format version in which all managers write. `format().has(…)` tells whether a feature may be used.
     #[must_use]
     pub fn format(&self) -> Format {
         self.cluster.as_ref().map_or(Format::FIRST, |cluster| cluster.format)

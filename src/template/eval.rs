@@ -35,7 +35,7 @@ impl Template {
     /// Evaluates the template.
     ///
     /// # Errors
-    /// On an unknown function, a wrong argument, or an absent field in a strict template.
+    /// Fails on an unknown function, an invalid argument, or a missing field in a strict template.
     pub(crate) fn render(&self, data: &Value, absent: MissingField) -> EvalResult<String> {
         self.render_with(data, absent, &|_, _| None)
     }
@@ -109,8 +109,8 @@ impl VariableScope<'_> {
         Ok(())
     }
 
-    /// The text for an absent value. A list or map that the JSON omits prints as an empty one here,
-    /// but functions get null: Go's `json` prints null, too.
+    /// The text that a template prints for a missing value. A list or map that the JSON omits is printed as an empty one.
+    /// Functions still receive null for it, because Go's `json` function prints null too.
     fn nothing(&mut self, pipe: &Pipe, dot: &Value) -> EvalResult<String> {
         let mut pipe = pipe.clone();
         let term = pipe.0.last_mut().and_then(|words| words.first_mut());

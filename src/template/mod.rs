@@ -36,18 +36,18 @@ enum TemplateNode {
 #[derive(Clone, Debug, PartialEq)]
 struct Pipe(Vec<Vec<Term>>);
 
-/// A word of a command.
+/// An operand of a command in a Go template: a field, variable, function name, literal or parenthesized pipeline.
 #[derive(Clone, Debug, PartialEq)]
 enum Term {
-    /// `.A.B`; `.` is the empty chain.
+    /// A field chain such as `.A.B`; `.` is the empty chain.
     Field(Vec<String>),
-    /// `$x.A`; `$` has the empty name.
+    /// A variable with a field chain, such as `$x.A`; `$` has the empty name.
     Variable(String, Vec<String>),
     /// The name of a function.
     Call(String),
     /// A text, number, boolean or null.
     Literal(serde_json::Value),
-    /// `(…).A`.
+    /// A parenthesized pipeline with a field chain, such as `(…).A`.
     Group(Pipe, Vec<String>),
 }
 
@@ -84,7 +84,7 @@ impl Template {
     /// Parses a template.
     ///
     /// # Errors
-    /// When the template is malformed or uses unsupported syntax.
+    /// Fails if the template is malformed or uses unsupported syntax.
     pub(crate) fn parse(text: &str) -> ParseResult<Self> {
         let pieces = pieces(text)?;
         let mut parser = Parser { pieces: pieces.into_iter(), depth: 0 };
@@ -299,7 +299,7 @@ impl Parser {
             ("range", _) => Ok(TemplateNode::Range(names, pipe, body, otherwise)),
             ("if", []) => Ok(TemplateNode::If(pipe, body, otherwise)),
             ("with", []) => Ok(TemplateNode::With(pipe, body, otherwise)),
-            _ => fail("variables are declared by {{$x := …}} or {{range}} only"),
+            _ => fail("variables may only be declared by {{$x := …}} or {{range}}"),
         }
     }
 }
@@ -309,7 +309,7 @@ fn simple(tokens: &[TemplateToken]) -> ParseResult<TemplateNode> {
     match names.as_slice() {
         [] => Ok(TemplateNode::Print(pipe(tokens)?)),
         [name] => Ok(TemplateNode::Set(name.clone(), pipe(rest)?)),
-        _ => fail("only {{range}} declares two variables"),
+        _ => fail("only {{range}} may declare two variables"),
     }
 }
 

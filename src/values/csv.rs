@@ -3,7 +3,7 @@
 /// Splits a text at commas outside of double quotes, and removes the quotes around a field.
 ///
 /// # Errors
-/// When a quote is not closed.
+/// Fails if a quote is not closed.
 pub(crate) fn fields(text: &str) -> Result<Vec<String>, String> {
     let mut fields = vec![String::new()];
     let mut quoted = false;
@@ -23,7 +23,7 @@ pub(crate) fn fields(text: &str) -> Result<Vec<String>, String> {
 /// Splits `key=value`, and converts the key to lower case.
 ///
 /// # Errors
-/// When the text has no `=`.
+/// Fails if the text has no `=` or no key.
 pub(crate) fn pair(field: &str) -> Result<(String, &str), String> {
     match field.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.trim().to_lowercase(), value)),

@@ -18,7 +18,7 @@ pub(crate) fn caller(name: &str) -> Option<String> {
 /// Collects the variables from files, then from flags. The last value of a name wins, at that value's position.
 ///
 /// # Errors
-/// When a file cannot be read or a name is missing.
+/// Fails if a file cannot be read or a variable has no name.
 pub(crate) fn environment(
     files: &[String],
     flags: &[String],
@@ -62,7 +62,7 @@ pub(crate) fn environment(
 /// Parses one `--env`: `NAME=value`, or `NAME` for the caller's value.
 ///
 /// # Errors
-/// When the name is missing.
+/// Fails if the variable has no name.
 pub(crate) fn variable(flag: &str, lookup: EnvLookup<'_>) -> anyhow::Result<String> {
     if name_of(flag).is_empty() {
         bail!(UsageError(format!("invalid environment variable: {flag}")));

@@ -3,7 +3,7 @@
 /// Splits a command line into words, with quotes and backslashes as in `sh`; variables and patterns are not expanded.
 ///
 /// # Errors
-/// When a quote is not closed.
+/// Fails if a quote is not closed.
 pub(crate) fn split(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -16,7 +16,7 @@ const TEXT_MAX: usize = 4_000;
 pub struct AuditRecord {
     /// The sequence number, starting at 1.
     pub number: u64,
-    /// Cluster time.
+    /// When the record was written, by the cluster's clock.
     pub at: Timestamp,
     /// The hash of the record before this one.
     pub before: [u8; 32],
@@ -39,8 +39,8 @@ impl AuditRecord {
     }
 }
 
-/// An action recorded in the audit log. Only these fields are recorded, never the whole request: they hold names, and
-/// `values` holds only images, replica counts, ports and mounts.
+/// An action recorded in the audit log. The log never stores the whole request, only these fields. They hold names,
+/// except for `values`, which holds only images, replica counts, ports and mounts.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuditEvent {
@@ -66,10 +66,10 @@ pub struct AuditEvent {
     /// The names of the changed fields. Added fields are prefixed with `+`, removed ones with `-`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changed: Vec<String>,
-    /// Image, replicas, ports and mounts, if they changed.
+    /// The values of the image, replica count, ports and mounts, for each of these fields that the action changed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// `done`, `refused`, or `begun` if the outcome is unknown.
+    /// The outcome of the action: `done`, `refused`, or `begun` if the outcome is unknown.
     pub result: String,
 }
 
@@ -101,7 +101,7 @@ impl AuditEvent {
 pub struct AuditLimits {
     /// The retention period, in days.
     pub days: u32,
-    /// The maximum size in megabytes. A full disk would stop the manager.
+    /// The maximum size of the audit log in megabytes. The size is limited because a full disk would stop the manager.
     pub megabytes: u32,
 }
 

@@ -92,7 +92,8 @@ impl ServiceSpec {
         if canary.is_some_and(|it| it.is_ok_and(|it| !stack_owns_name(stack, &it.of, []))) {
             found.push(format!("Labels: {CANARY} for a service of another stack"));
         }
-        // The page is served publicly, so its config must belong to the same stack.
+        // The reverse proxy serves the error page publicly, so the config that holds the page must belong to the same
+        // stack.
         let page = self.labels.get(ROUTE_PAGE).map(|it| it.trim()).filter(|it| !it.is_empty());
         if page.is_some_and(|it| !stack.is_empty() && !stack_owns_name(stack, it, [])) {
             found.push(format!(

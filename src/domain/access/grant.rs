@@ -68,7 +68,8 @@ fn check_label(label: &str) -> Result<(), String> {
     let is_plain = label.len() <= LABEL_MAX && !label.contains(char::is_control);
     match parts.filter(|_| is_plain) {
         None => Err(format!(
-            "label: KEY=VALUE is expected, such as team=shop, of at most {LABEL_MAX} bytes"
+            "label: the label must have the form KEY=VALUE, such as team=shop, and be at most \
+             {LABEL_MAX} bytes long"
         )),
         Some((STACK, stack)) => {
             Err(format!("label: this label identifies a stack: use --stack {stack}"))

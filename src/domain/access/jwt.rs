@@ -16,16 +16,16 @@ const TOKEN_MAX: usize = 8 << 10;
 /// An issuer's public key. The key, not the token, determines the signature algorithm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SignatureKey {
-    /// RSA with SHA-256: the modulus and the exponent.
+    /// An RSA public key for signatures with SHA-256 (RS256).
     Rs256 {
         /// The modulus.
         n: Vec<u8>,
         /// The exponent.
         e: Vec<u8>,
     },
-    /// ECDSA on the curve P-256 with SHA-256: the uncompressed point.
+    /// An ECDSA public key on the curve P-256 for signatures with SHA-256 (ES256), as an uncompressed point.
     Es256(Vec<u8>),
-    /// Ed25519.
+    /// An Ed25519 public key (EdDSA).
     EdDsa(Vec<u8>),
 }
 
@@ -94,7 +94,7 @@ pub fn issuer_keys(text: &[u8]) -> Result<Vec<IssuerKey>, String> {
         keys: Vec<Value>,
     }
     let set: KeySet = serde_json::from_slice(text)
-        .map_err(|error| format!("its keys cannot be read: {error}"))?;
+        .map_err(|error| format!("its JSON Web Key Set cannot be read: {error}"))?;
     let known = set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok());
     let keys: Vec<_> = known.filter_map(JsonWebKey::read).collect();
     let none = || "it has no key for RS256, ES256 or EdDSA".to_owned();
@@ -120,9 +120,9 @@ pub type JwtClaims = Map<String, Value>;
 /// The expected values against which a token's claims are validated.
 #[derive(Clone, Copy, Debug)]
 pub struct JwtValidation<'a> {
-    /// The exact issuer.
+    /// The value that the token's issuer claim (`iss`) must equal.
     pub issuer: &'a str,
-    /// The exact audience.
+    /// The audience that the token's `aud` claim must name.
     pub audience: &'a str,
     /// The nonce that was sent to the issuer for this login.
     pub nonce: Option<&'a str>,

@@ -23,7 +23,7 @@ pub enum KeyKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AccessKey {
-    /// Certificate or token.
+    /// Whether the key is a client certificate or a token.
     pub kind: KeyKind,
     /// The SHA-256 digest of the certificate or token, in hexadecimal digits.
     pub digest: String,
@@ -67,7 +67,7 @@ pub enum AuthenticationError {
         until.brief(), now.brief()
     )]
     Expired {
-        /// Certificate or token.
+        /// The kind of credential that expired: `certificate`, `token` or `login`.
         what: &'static str,
         /// The account's name.
         account: String,

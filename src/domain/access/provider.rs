@@ -58,7 +58,7 @@ const NON_IDENTIFYING_CLAIMS: [&str; 31] = [
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IdentityProvider {
-    /// The name: unique among providers and accounts, never changed.
+    /// The provider's name, which is unique among providers and accounts and never changes.
     pub name: String,
     /// The issuer URL, exactly as it appears in the provider's tokens.
     pub issuer: String,
@@ -172,11 +172,12 @@ impl ClaimGrant {
         if let Some(name) =
             self.claims.iter().find(|(name, value)| name.is_empty() || value.is_empty())
         {
-            return Err(format!("claim: {}={} has no name or no value", name.0, name.1));
+            return Err(format!("claim: {}={} must have both a name and a value", name.0, name.1));
         }
         let length: usize = self.claims.iter().map(|(name, value)| name.len() + value.len()).sum();
         if length > 1_000 {
-            return Err("claim: names and values exceed 1000 characters in total".to_owned());
+            return Err("claim: the names and values of a grant's token claims must be at most 1000 \
+                 characters in total".to_owned());
         }
         if self.claims.keys().any(|name| !NON_IDENTIFYING_CLAIMS.contains(&name.as_str())) {
             return Ok(());
@@ -217,7 +218,8 @@ impl IdentityProvider {
         }
         let is_short = |it: &String| it.len() <= 500 && !it.chars().any(char::is_control);
         if !is_short(&self.audience) || !is_short(&self.client) {
-            return Err("audience, client: at most 500 characters".to_owned());
+            return Err("audience, client: each must be at most 500 characters, without control \
+                 characters".to_owned());
         }
         Ok(())
     }

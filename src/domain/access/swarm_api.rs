@@ -10,15 +10,17 @@ use crate::domain::cluster::ClusterSpec;
 use crate::domain::container::{Mount, MountKind};
 use crate::domain::{Labels, ServiceSpec};
 
-/// The label with the containers' role. On the cluster, it sets the default for all services that mount the engine's
-/// socket.
+/// The service label that sets the role with which the service's containers may call the cluster API. On the cluster, the
+/// label sets the default for all services that mount the engine's socket.
 pub const LABEL_API: &str = crate::domain::labels::API;
-/// The label value with which a service that mounts the engine's socket gets the real one.
+/// The value of the `swarm.api` label that keeps a service's mount of the Docker Engine socket, instead of replacing it
+/// with the cluster API socket.
 pub const ENGINE: &str = "engine";
 /// The socket's path inside containers.
 pub const SOCKET: &str = "/var/run/docker.sock";
 
-/// The roles that containers may have. The admin role would be root on all hosts.
+/// The roles that containers may have at the cluster API. The admin role is excluded, because it is equivalent to root on
+/// all hosts.
 pub const ROLES: [AccessRole; 3] = [AccessRole::Viewer, AccessRole::Deployer, AccessRole::Operator];
 
 /// The socket for a role, below the run directory of a node.

@@ -1,5 +1,4 @@
-//! The permissions that a policy lacks for refused services: all at once, so that one command can
-//! add them.
+//! Computes all permissions that a service policy lacks for rejected services, so that one command can add them.
 
 use super::paths::{covers, is_at_or_below};
 use super::{Grant, MountAccess, SpecPolicy};
@@ -12,8 +11,8 @@ impl SpecPolicy {
     pub fn lacks<'a>(&self, specs: impl IntoIterator<Item = &'a ServiceSpec>) -> Vec<Grant> {
         let (mut policy, mut lacks) = (self.clone(), Vec::new());
         for spec in specs {
-            // Adding a permission may reveal that another one is needed: a directory above a socket
-            // also needs its path.
+            // Adding one permission may reveal that another is needed. For example, mounting a directory that contains
+            // the engine's socket needs both `docker-socket` and a `bind-mount` permission.
             loop {
                 let asked = policy.violations(spec).into_iter().filter_map(|it| it.grant);
                 let Some(grant) = asked.into_iter().find(|it| !lacks.contains(it)) else { break };

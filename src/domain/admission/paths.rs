@@ -45,8 +45,8 @@ pub enum MountAccess {
 }
 
 impl MountAccess {
-    /// The access that a mount asks for. `ReadOnlyNonRecursive` counts as writing, since file
-    /// systems mounted below the path stay writable.
+    /// The access that a mount requests. `ReadOnlyNonRecursive` counts as write access, since file systems mounted below
+    /// the path stay writable.
     #[must_use]
     pub fn of(mount: &Mount) -> Self {
         let options = mount.extra.get("BindOptions");
@@ -107,8 +107,8 @@ impl PathSensitivity {
         Self::of(path.as_deref().unwrap_or("/"))
     }
 
-    /// Whether a mount turns out to reach more (`real`) than the policy assumed (`self`). A
-    /// permitted system directory does not permit a socket or a directory above one.
+    /// Whether the path that a mount actually resolves to (`real`) is more sensitive than the path that the policy
+    /// checked (`self`). Permission for a system directory does not include a socket or a directory that contains one.
     #[must_use]
     pub const fn is_exceeded_by(self, real: Self) -> bool {
         match (self, real) {
@@ -149,7 +149,8 @@ pub(super) fn covers(entry: &str, path: &str, access: MountAccess) -> bool {
     }
 }
 
-/// The part of a path before the first template, which a policy can name.
+/// The directory of a path that precedes its first template, or the whole path if it has none. Only this fixed part can
+/// be listed in a policy.
 pub(super) fn fixed_part(path: &str) -> &str {
     let templated = path.find(TEMPLATE_PLACEHOLDER).map_or(path, |at| &path[..at]);
     if templated.len() == path.len() {

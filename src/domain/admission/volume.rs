@@ -32,7 +32,8 @@ pub fn volume_path<'a>(driver: &str, option: impl Fn(&str) -> Option<&'a str>) -
     if !(is_elsewhere || is_node && BLOCK_DEVICE_MOUNT_TYPES.contains(&kind)) {
         return Some("/");
     }
-    // A share of a CIFS server begins with slashes, too. A template in the flags may become `bind`.
+    // The name of a CIFS share also begins with slashes, but is not a host path. A template in the flags may expand to
+    // `bind`.
     if flags.contains("{{") || (device.starts_with('/') && kind != "cifs") {
         return Some(device);
     }

@@ -9,7 +9,7 @@ use crate::domain::volume::data_set::{DataOrigin, DataSet};
 pub struct NoBackupChosen {
     /// The reason.
     pub reason: BackupAmbiguity,
-    /// The newest backup of each data set and kind, newest first.
+    /// The newest backup of each kind for each data set (one history of writes to the volume), newest first.
     pub candidates: Vec<BackupName>,
 }
 
@@ -20,15 +20,17 @@ pub enum BackupAmbiguity {
     Missing,
     /// A file backup was requested, but a dump is newer.
     NewerDump,
-    /// The newest backup's data set started as an empty volume, as after `volume detach`.
+    /// The newest backup comes from a volume that started empty, as after `volume detach`, and older backups hold other
+    /// data.
     BeganEmpty,
-    /// Another data set was in use at the same time, as with replicas.
+    /// Another volume of the same name, with different data, was in use at the same time, as with replicas.
     Concurrent,
     /// There is no evidence that the newest backup's data set replaced the other data sets in the location.
     Unrelated,
 }
 
-/// Chooses among the backups of one volume. `other_slots` are the data sets that other replicas of the volume hold now.
+/// Chooses the backup to restore among the backups of one volume. `other_slots` identifies the data that the volumes of
+/// the service's other replicas hold now.
 ///
 /// # Errors
 /// Fails if there is no backup, or if the user has to choose.
@@ -60,7 +62,7 @@ fn ambiguity(
     }
     match newest.data_set.map(|it| it.origin) {
         Some(DataOrigin::Empty) if !others.is_empty() => Some(BackupAmbiguity::BeganEmpty),
-        // Backups without a node are from before an upgrade, which keeps the data.
+        // Backups that name no node were made before an upgrade. An upgrade keeps the data, so they cause no ambiguity.
         Some(DataOrigin::Existing) | None if others.iter().any(|it| it.node.is_some()) => {
             Some(BackupAmbiguity::Unrelated)
         }

@@ -1,7 +1,8 @@
-//! The container in which a dump, a hook or the command that loads a dump runs.
+//! Selects the container in which a backup's dump command, its hooks, or the command that restores a dump runs.
 //!
-//! Several containers of a node may mount one volume, and a stack file gives the volume's labels to all their mounts. The
-//! command belongs to the service that writes the volume: not to a reader, a sidecar, a job or a canary.
+//! Several containers on a node may mount the same volume, and a stack file gives the volume's labels to all their
+//! mounts. The command must run in the service that writes to the volume, not in a read-only user of the volume, a
+//! sidecar, a job or a canary.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +14,14 @@ use crate::domain::route::canary::CANARY;
 use crate::domain::volume::volume_name;
 use crate::domain::{ServiceSpec, Task, TaskId};
 
-/// Selects one of the services that mount a volume.
+/// Selects the service in which a backup command runs, among the services that mount the volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServiceSelector<'a> {
     /// The service with this name, with or without its stack prefix.
     Named(&'a str),
-    /// The writer whose mount has the backup schedule.
+    /// The service that writes to the volume and whose mount has the backup schedule.
     Scheduled,
-    /// The writer; among several, the one whose mount has a backup schedule.
+    /// The service that writes to the volume. If several do, the one whose mount has a backup schedule is selected.
     Writer,
 }
 
@@ -41,7 +42,7 @@ pub struct TaskContainerName {
     pub sidecar: Option<String>,
 }
 
-/// A mount of the volume.
+/// A mount of the backed-up volume, with the task and container that it belongs to.
 struct VolumeMount<'a> {
     task: &'a Task,
     spec: &'a ServiceSpec,
@@ -49,7 +50,8 @@ struct VolumeMount<'a> {
     mount: &'a Mount,
 }
 
-/// The containers of the selected service, one per task. Empty if none of the tasks mounts the volume.
+/// Lists the containers of the selected service in which a backup command can run, one per task. The list is empty if
+/// none of the tasks mounts the volume.
 ///
 /// # Errors
 /// Fails, with advice, if the choice matches no service or several.

@@ -29,12 +29,12 @@ pub struct ListedBackup {
     pub time: String,
     /// The size in bytes.
     pub size: u64,
-    /// The format of its content.
+    /// Whether the backup holds the volume's files or a command's output.
     pub kind: BackupKind,
     /// The host name of the node that made the backup; `None` for backups of earlier releases.
     pub node: Option<String>,
-    /// The data set that the backup holds; `None` if it was not tracked.
+    /// The ID of the volume data (data set) that the backup was made from; `None` if the cluster did not track it.
     pub data_set: Option<DataSet>,
-    /// Whether the volume has this data set now.
+    /// Whether the backup was made from the data that the volume currently holds.
     pub current: bool,
 }

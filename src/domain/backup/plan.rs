@@ -121,8 +121,8 @@ impl BackupPlan {
         Ok(())
     }
 
-    /// The time since which a backup is overdue, given the time of the `last` backup and the time since which the volume
-    /// is `used`.
+    /// Returns the scheduled time of a backup that is overdue, if any. `last` is the time of the last backup, and `used`
+    /// is the time since which the volume has been in use.
     #[must_use]
     pub fn overdue(&self, last: Timestamp, used: Timestamp, now: Timestamp) -> Option<Timestamp> {
         let cutoff = now.0.checked_sub(u64::try_from(OVERDUE_GRACE_PERIOD.as_nanos()).ok()?)?;

@@ -48,8 +48,9 @@ impl FromStr for RetentionPolicy {
     }
 }
 
-/// The backups that expire now that `made` is stored. Only backups of the same data set and kind count against each
-/// other, and neither `made` nor the newest one expires.
+/// Lists the backups that expire now that the new backup `made` is stored. The retention policy applies separately to
+/// each backup kind and data set (one history of writes to the volume). Neither `made` nor the newest backup ever
+/// expires.
 #[must_use]
 pub fn expired_backups(
     made: &BackupName,
@@ -81,7 +82,8 @@ pub fn expired_backups(
     group.into_iter().filter(|it| !kept.contains(it)).cloned().collect()
 }
 
-/// Backups of earlier releases name no node, and are grouped with all backups that have no data set.
+/// Whether the new backup `made` counts against `other` in the retention policy. Backups of earlier releases name no
+/// node, and are grouped with all backups that have no data set ID.
 fn may_displace(made: &BackupName, other: &BackupName) -> bool {
     let are_untracked =
         made.volume == other.volume && made.data_set.is_none() && other.node.is_none();
@@ -92,7 +94,7 @@ fn may_displace(made: &BackupName, other: &BackupName) -> bool {
 fn week(stamp: &str) -> String {
     let number = |range: std::ops::Range<usize>| stamp[range].parse::<i64>().unwrap_or_default();
     let (year, month, day) = (number(0..4), number(5..7), number(8..10));
-    // Days since the first of March of the year 0, as months before March belong to the year before.
+    // Count the days since 1 March of the year 0. January and February are treated as months of the previous year.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1;
     // The first of March of the year 0 was a Wednesday.

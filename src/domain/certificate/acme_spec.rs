@@ -140,7 +140,8 @@ impl AcmeSpec {
         all.into_iter().filter(|(name, _)| !name.is_empty()).map(|(name, it)| (name.as_str(), it))
     }
 
-    /// A summary of the DNS and account binding settings. A failed order is retried immediately when it changes.
+    /// A summary of the DNS provider and external account binding settings. A failed ACME order is retried immediately
+    /// when the summary changes.
     #[must_use]
     pub fn way(&self) -> String {
         let all = [&self.dns, &self.dns_secret, &self.eab_kid, &self.eab_secret];
@@ -182,7 +183,7 @@ impl AcmeSpec {
 /// The expected content of a secret that the ACME settings refer to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcmeSecretKind {
-    /// A [`TsigKey`].
+    /// A TSIG key that signs dynamic DNS updates; see [`TsigKey`].
     UpdateKey,
     /// Environment variables, one per line, such as `TOKEN=abc`.
     Variables,

@@ -22,7 +22,7 @@ const NAMES_MAX: usize = 100;
 pub struct AcmeOrderRecord {
     /// The secret that stores the order.
     pub secret: SecretId,
-    /// The names, sorted.
+    /// The domain names of the ordered certificate, sorted.
     pub names: Vec<String>,
     /// The CA's ACME directory URL.
     pub server: String,
@@ -95,7 +95,7 @@ pub struct AcmePlan {
 /// The certificate status of a route's host names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateState {
-    /// The names.
+    /// The route's host names.
     pub names: Vec<String>,
     /// The earliest expiry of the names' certificates; `None` if a name has no certificate.
     pub until: Option<Timestamp>,
@@ -125,7 +125,7 @@ pub enum CertificateProgress {
 #[derive(Clone, Debug, Default)]
 pub struct CertificateInventory {
     acme: AcmeSpec,
-    /// Why nothing can be ordered at the moment.
+    /// The reason why HTTP-01 challenges cannot currently succeed, if any.
     obstacle: Option<String>,
     sites: Vec<SiteCertificate>,
     orders: Vec<AcmeOrderRecord>,
@@ -166,7 +166,7 @@ impl CertificateInventory {
         self.sites.iter().filter(|site| site.by_acme)
     }
 
-    /// The order for exactly these names, which are sorted.
+    /// Finds the ACME order for exactly these domain names, which must be sorted.
     #[must_use]
     pub fn order(&self, names: &[String]) -> Option<&AcmeOrderRecord> {
         self.orders.iter().find(|it| it.names == names && it.server == self.acme.directory())
@@ -280,7 +280,7 @@ impl CertificateInventory {
         (self.is_current(site), site.until, site.secret)
     }
 
-    /// Whether a certificate comes from the configured CA. Imported certificates count as such.
+    /// Whether a certificate comes from the configured CA. Imported certificates, whose CA is unknown, are assumed to.
     fn is_current(&self, site: &SiteCertificate) -> bool {
         site.server.as_deref().is_none_or(|server| server == self.acme.directory())
     }

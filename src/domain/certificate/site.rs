@@ -15,9 +15,9 @@ pub struct SiteCertificate {
     pub secret: SecretId,
     /// The host names that the certificate covers, in lower case; may be wildcards.
     pub names: Vec<String>,
-    /// The start of its validity.
+    /// The start of the certificate's validity period.
     pub from: Timestamp,
-    /// The end of its validity.
+    /// The end of the certificate's validity period.
     pub until: Timestamp,
     /// Whether the cluster manages the certificate through ACME, as opposed to a user supplying it.
     pub by_acme: bool,
@@ -93,7 +93,7 @@ fn read(text: &[u8]) -> Result<(Vec<String>, Timestamp, Timestamp), String> {
     let block = block.ok_or(
         "there is no certificate in it: provide the certificate chain and the key in PEM format",
     )?;
-    let certificate = block.parse_x509().map_err(|error| format!("its certificate: {error}"))?;
+    let certificate = block.parse_x509().map_err(|error| format!("its certificate cannot be parsed: {error}"))?;
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.iter().flat_map(|names| &names.value.general_names).filter_map(host);
     let names: Vec<String> = names.collect();

@@ -1,91 +1,97 @@
-//! The format of replicated data: which fields and objects the managers may write.
+//! The data format version of the replicated state, which determines the fields and objects that managers may write.
 //!
-//! While a cluster is upgraded, managers of two releases take part at once. Protobuf drops unknown
-//! fields, so the older manager would keep less than the newer one, and their states would differ.
-//! Therefore the state has one format number, [`Cluster::format`](crate::domain::Cluster). The leader
-//! raises the number when every manager knows the next format (`planner/format`), and fields and
-//! objects are written only from their own format on.
+//! While a cluster is upgraded, managers of two releases take part at once. Protobuf drops unknown fields, so the older
+//! manager would store less than the newer one, and their states would differ. Therefore the state has one data format
+//! version, [`Cluster::format`](crate::domain::Cluster). The leader increases it when every manager supports the next
+//! version (`planner/format`), and a field or object is written only from the version that introduced it.
 
 use std::fmt;
 
-/// The number of a format. The number only grows, and the meaning of a number never changes.
+/// A data format version of the replicated state. A cluster's version only increases, and the meaning of a version never
+/// changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Format(pub u32);
 
 impl Format {
-    /// The format of the first release.
+    /// The data format version of the first release.
     pub const FIRST: Self = Self(1);
-    /// The cluster can replace its certificate authority.
+    /// The first data format version in which the cluster can rotate its root CA.
     pub const ROTATION: Self = Self(2);
-    /// The cluster has a service policy.
+    /// The first data format version in which the cluster has a service policy.
     pub const POLICY: Self = Self(2);
-    /// User-defined networks, virtual IPs, ports published on every node, jobs, external services.
+    /// The first data format version with user-defined networks, virtual IPs, ports published on every node, jobs and
+    /// external services.
     pub const NETWORKS: Self = Self(3);
-    /// Mounts may follow symbolic links to any path of the host if the policy permits every path.
+    /// The first data format version in which mounts may follow symbolic links to any host path, if the service policy
+    /// permits every path.
     pub const LINKS: Self = Self(3);
-    /// The state records whether a service's version has worked, so that a rollback returns to a
-    /// version that has.
+    /// The first data format version that records whether a version of a service has run successfully, so that a rollback
+    /// returns to such a version.
     pub const LASTING_UPDATES: Self = Self(3);
-    /// The state records when a node renewed an expired certificate.
+    /// The first data format version that records when a node renewed an expired certificate.
     pub const RETURNS: Self = Self(3);
-    /// Agents report resource usage, and services can be autoscaled.
+    /// The first data format version in which agents report resource usage and services can be autoscaled.
     pub const USAGE: Self = Self(3);
-    /// The state contains the users' alerts.
+    /// The first data format version with user-defined alerts.
     pub const ALERTS: Self = Self(3);
-    /// Containers of services may have devices of the host, and the policy says which.
+    /// The first data format version in which containers may use the host devices that the service policy permits.
     pub const DEVICES: Self = Self(4);
-    /// Individual slots of a service can be stopped, started, paused and removed.
+    /// The first data format version in which individual replicas of a service can be stopped, started, paused and
+    /// removed.
     pub const PLACES: Self = Self(4);
-    /// Tasks record the number of earlier restarts.
+    /// The first data format version in which tasks record their restart count.
     pub const RESTARTS: Self = Self(4);
-    /// Autoscaling ignores the start period of tasks.
+    /// The first data format version in which autoscaling ignores tasks during their start period.
     pub const START_PERIOD: Self = Self(4);
-    /// The state records which node holds a service's data.
+    /// The first data format version with volume claims, which record the node that holds a service's data.
     pub const CLAIMS: Self = Self(4);
-    /// The cluster has user and service accounts.
+    /// The first data format version with user and service accounts.
     pub const ACCESS: Self = Self(4);
-    /// The state has the newest records of the audit log.
+    /// The first data format version in which the state holds the newest records of the audit log.
     pub const AUDIT: Self = Self(4);
-    /// The registry credentials in a stored spec can be replaced.
+    /// The first data format version in which the registry credentials in a stored spec can be replaced.
     pub const CREDENTIALS: Self = Self(4);
-    /// Nodes report the images that their tasks run by tag only, without a digest.
+    /// The first data format version in which nodes report the images that their tasks run by tag only, without a digest.
     pub const LOCAL_IMAGES: Self = Self(4);
-    /// Nodes report all their addresses, and firewalls that block clients of published ports.
+    /// The first data format version in which nodes report all their addresses, and firewalls that block clients of
+    /// published ports.
     pub const VISITORS: Self = Self(4);
-    /// Tasks report on which port they listen.
+    /// The first data format version in which tasks report the port on which they listen.
     pub const LISTENS: Self = Self(4);
-    /// Nodes report the keys with which they encrypt networks.
+    /// The first data format version in which nodes report their keys for network encryption.
     pub const TUNNELS: Self = Self(4);
-    /// Jobs can run on a cron schedule.
+    /// The first data format version with cron jobs.
     pub const SCHEDULES: Self = Self(4);
-    /// Tasks may have sidecars and init containers, and secrets as environment variables.
+    /// The first data format version with sidecars, init containers, and secrets as environment variables.
     pub const COMPANIONS: Self = Self(4);
-    /// Services have network policy rules.
+    /// The first data format version with network policy rules.
     pub const NETWORK_RULES: Self = Self(4);
-    /// Networks may have IPv6 addresses, too.
+    /// The first data format version with dual-stack (IPv4 and IPv6) networks.
     pub const DUAL_NETWORKS: Self = Self(4);
-    /// Nodes may be behind NAT.
+    /// The first data format version in which nodes may be behind NAT.
     pub const NAT: Self = Self(4);
-    /// Agents act on the labels for probes, hooks, job timeouts and the API socket.
+    /// The first data format version whose agents support the labels for probes, hooks, job timeouts and the API socket.
     pub const TASK_LABELS: Self = Self(4);
-    /// Claims and tasks record which data a volume holds, and a volume moves without a change of specs.
+    /// The first data format version in which volume claims and tasks record which data a volume holds, and a volume can
+    /// move without a change of service specs.
     pub const DATA_SETS: Self = Self(5);
-    /// Nodes report alarms that can only be detected locally.
+    /// The first data format version in which nodes report alarms that can only be detected locally.
     pub const NODE_ALARMS: Self = Self(5);
-    /// Nodes report the `VOLUME`s that the images of their tasks declare.
+    /// The first data format version in which nodes report the `VOLUME`s that the images of their tasks declare.
     pub const IMAGE_VOLUMES: Self = Self(5);
-    /// Durations in labels may have the unit `d`.
+    /// The first data format version in which durations in labels may have the unit `d`.
     pub const EXTENDED_DURATIONS: Self = Self(5);
-    /// The newest format that this release knows.
+    /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 
-    /// Whether this format includes a feature.
+    /// Whether this data format version includes a feature.
     #[must_use]
     pub const fn has(self, feature: Self) -> bool {
         self.0 >= feature.0
     }
 
-    /// Interprets the newest format that another manager reports to support; the first release reports 0.
+    /// Converts the newest data format version that another manager reports to support. Managers of the first release
+    /// report 0.
     #[must_use]
     pub const fn said(number: u32) -> Self {
         if number == 0 { Self::FIRST } else { Self(number) }

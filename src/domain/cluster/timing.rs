@@ -1,8 +1,8 @@
 //! All timings of the cluster in one table (docs/decisions.md#timings); a test asserts their order.
 //!
-//! A manager without a leader closes its agents' sessions before their leases run out. A node is
-//! declared down only after its agent had time to find another manager. A new leader waits longer
-//! than both before it declares nodes down.
+//! A manager without a leader closes its agents' sessions before their leases expire. A node is declared down only after
+//! its agent has had time to find another manager. A new leader waits longer than both of these periods before it
+//! declares nodes down.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use std::time::Duration;
 pub struct Timing {
     /// Time between two heartbeats of the Raft leader.
     pub raft_heartbeat: Duration,
-    /// Shortest election timeout; the time starts when the silent leader's lease has run out.
+    /// The minimum Raft election timeout. It starts when the lease of the unresponsive leader has expired.
     pub election_min: Duration,
-    /// Longest election timeout, and the leader's lease: openraft adds the lease to the timeout.
+    /// The maximum Raft election timeout, which is also the leader's lease: openraft adds the lease to the timeout.
     pub election_max: Duration,
     /// Time between two heartbeats of an agent.
     pub agent_heartbeat: Duration,
@@ -21,17 +21,18 @@ pub struct Timing {
     pub leaderless_max: Duration,
     /// Time without a heartbeat after which a node is down.
     pub lease: Duration,
-    /// Time after its election in which a leader declares no node down.
+    /// The grace period after an election during which the new leader declares no node down.
     pub new_leader_grace: Duration,
-    /// Time for which a node keeps its tasks after its session was closed, since a closed connection means that the host
-    /// is alive.
+    /// The time for which a node keeps its tasks after its session was closed. A connection that was closed, and did not
+    /// time out, shows that the host is still running.
     pub restart_grace: Duration,
     /// The minimum time between removing a task from load balancing and stopping its container.
     pub drain: Duration,
-    /// The maximum such time, while some node has not yet confirmed that it sends no more connections to the task.
+    /// The maximum time between removing a task from load balancing and stopping its container. It applies while some
+    /// node has not yet confirmed that it sends no more connections to the task.
     pub drain_max: Duration,
-    /// Time for which all managers must know a newer format before it is used: until then any
-    /// manager can return to the previous release.
+    /// The time for which all managers must support a newer data format version before the cluster uses it. Until then,
+    /// any manager can be downgraded to the previous release.
     pub format_hold: Duration,
     /// The time without a confirmed heartbeat after which a node fences itself by stopping the tasks of services that run
     /// at most once.
@@ -40,8 +41,7 @@ pub struct Timing {
     pub kill_timeout: Duration,
     /// Time for which managers may still confirm heartbeats after they have lost the majority.
     pub stale_confirmation_window: Duration,
-    /// Time for which an address stays unused after its task ended: longer than any cache keeps the
-    /// address.
+    /// The time for which an IP address stays unused after its task ended. It is longer than any cache keeps the address.
     pub address_quarantine: Duration,
 }
 

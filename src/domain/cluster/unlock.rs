@@ -16,7 +16,8 @@ pub struct UnlockKey([u8; 32]);
 /// The error for a string that is not an unlock key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "an unlock key looks like {PREFIX}<43 characters>; a manager that is unlocked shows it with `swarm unlock-key`"
+    "an unlock key must have the form {PREFIX}<43 characters>: run `swarm unlock-key` on an \
+     unlocked manager to show it"
 )]
 pub struct InvalidUnlockKey;
 
@@ -65,9 +66,9 @@ impl FromStr for UnlockKey {
 /// Whether managers lock themselves, and with which key.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Autolock {
-    /// Counts the changes of the key, so that no manager returns to an older key.
+    /// A counter that increases with each change of the unlock key, so that no manager reverts to an older key.
     pub generation: u64,
-    /// The key; `None` while managers do not lock themselves.
+    /// The unlock key; `None` while autolock is disabled.
     pub key: Option<UnlockKey>,
 }
 

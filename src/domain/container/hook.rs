@@ -20,9 +20,9 @@ const MAX_SLEEP_SECONDS: u64 = 3600;
 /// The point in a container's lifecycle at which a hook runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HookKind {
-    /// Right after the start. The task counts as running once the hook has succeeded.
+    /// The hook runs right after the container starts. The task counts as running once the hook has succeeded.
     PostStart,
-    /// Before the stop signal, within the grace period.
+    /// The hook runs before the container receives the stop signal, within the stop grace period.
     PreStop,
 }
 

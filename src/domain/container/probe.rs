@@ -328,7 +328,7 @@ impl ProbeHandler {
         };
         let port = port.parse().ok().filter(|port| *port > 0);
         let port =
-            port.ok_or_else(|| format!("{authority:?} is not a port: 1 to 65535 is expected"))?;
+            port.ok_or_else(|| format!("{authority:?} is not a port: it must be a number from 1 to 65535"))?;
         match scheme.to_ascii_lowercase().as_str() {
             scheme @ ("http" | "https") => {
                 if !path.bytes().all(|it| it.is_ascii_graphic()) {
@@ -395,8 +395,8 @@ pub struct ProbeStreak {
 }
 
 impl ProbeStreak {
-    /// Records a result; `reason` is `None` for a success. Returns whether the probe succeeded once its success or
-    /// failure threshold is reached.
+    /// Records one probe result; `reason` is `None` for a success. Returns `Some(true)` once the success threshold is
+    /// reached, `Some(false)` once the failure threshold is reached, and `None` before that.
     pub fn add(&mut self, probe: &Probe, reason: Option<&str>) -> Option<bool> {
         let has_succeeded = reason.is_none();
         let before = if self.has_succeeded == has_succeeded { self.length } else { 0 };

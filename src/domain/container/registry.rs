@@ -1,4 +1,5 @@
-//! Image registries and their credentials, as Docker's configuration file and its credential helpers have them.
+//! Image registries and their credentials, as stored in Docker's configuration file and returned by its credential
+//! helpers.
 //!
 //! Callers read the file and run the helper; this module selects the helper and interprets its response.
 
@@ -12,7 +13,7 @@ pub const HUB: &str = "https://index.docker.io/v1/";
 /// The credentials field that holds credentials for the registries of a service's auxiliary containers. The engine
 /// ignores it.
 const OTHERS: &str = "others";
-/// The user name with which a helper marks the secret as an identity token.
+/// The user name with which a Docker credential helper indicates that the returned secret is an identity token.
 const TOKEN: &str = "<token>";
 
 /// The error for registry credentials that cannot be used. Its message never contains the credentials.
@@ -69,21 +70,22 @@ pub fn is_auth_error(error: &str) -> bool {
 }
 
 impl RegistryAuth {
-    /// The header for credentials in the form of the Engine API (`AuthConfig`).
+    /// Encodes credentials in the Engine API's `AuthConfig` form as an `X-Registry-Auth` header.
     #[must_use]
     pub fn of(credentials: &Value) -> Self {
         Self::new(base64::encode_url(credentials.to_string().as_bytes()))
     }
 
-    /// Builds the header from the credentials for all of a service's images. `image` is the main container's.
+    /// Builds the `X-Registry-Auth` header from the credentials for all of a service's images. `image` is the image of
+    /// the main container.
     #[must_use]
     pub fn of_all(image: &str, credentials: impl IntoIterator<Item = Value>) -> Option<Self> {
         let all = credentials.into_iter().map(|it| Self::of(&it));
         all.fold(None, |known, it| Some(it.among(known.as_ref(), image)))
     }
 
-    /// Merges these credentials with a service's `known` credentials for other registries. `image` is the main
-    /// container's.
+    /// Merges these credentials with a service's existing (`known`) credentials for other registries. `image` is the
+    /// image of the main container.
     #[must_use]
     pub fn among(&self, known: Option<&Self>, image: &str) -> Self {
         let (Some(mut new), Some(registry)) = (self.value(), self.registry()) else {
@@ -173,7 +175,7 @@ impl DockerConfig {
     /// The credentials that the config itself has for a registry.
     ///
     /// # Errors
-    /// When the entry is malformed.
+    /// Fails if the registry's entry in the config is malformed.
     pub fn stored(&self, registry: &str) -> Result<Option<Value>, UnreadableCredentials> {
         let Some(entry) = self.entry(registry) else { return Ok(None) };
         if let Some(token) = entry.get("identitytoken").and_then(Value::as_str) {

@@ -26,7 +26,8 @@ pub struct LabelDefinition {
 }
 
 impl LabelFamily {
-    /// The family with the longest name that is the key, or a prefix of it that ends at a dot.
+    /// Finds the family of a label key: the one with the longest name that equals the key or is a dot-separated prefix of
+    /// it.
     #[must_use]
     pub fn of(key: &str) -> Option<Self> {
         if !key.starts_with(NAMESPACE_PREFIX) {
@@ -39,7 +40,7 @@ impl LabelFamily {
         Self::all().filter(contains_key).max_by_key(|family| family.name().len())
     }
 
-    /// The families that a service uses, once for each of its labels.
+    /// The label families that a service uses. A family is returned once for each of the service's labels in it.
     pub fn used_by(spec: &ServiceSpec) -> impl Iterator<Item = Self> {
         reserved_keys(&spec.labels).filter_map(Self::of)
     }
@@ -61,9 +62,9 @@ pub fn deployer_may_set(key: &str, target: LabelTarget) -> bool {
 }
 
 impl ServiceSpec {
-    /// The formats that the cluster must have before it stores the service's labels.
+    /// The data format versions that the cluster must have reached before it can store the service's labels.
     pub fn label_format_requirements(&self) -> impl Iterator<Item = FormatRequirement> {
-        // `swarm.api=engine` asks for nothing that older managers lack.
+        // `swarm.api=engine` needs no feature that older managers lack.
         let is_active =
             |family: &LabelFamily| *family != LabelFamily::Api || self.api_role().is_some();
         let of_families =
@@ -78,7 +79,7 @@ impl ServiceSpec {
         of_families.chain(of_durations)
     }
 
-    /// The format that a node's agent must know to act on the service's labels.
+    /// The data format version that a node's agent must support to act on the service's labels.
     #[must_use]
     pub fn minimum_agent_for_labels(&self) -> Format {
         LabelFamily::used_by(self).map(LabelFamily::minimum_agent).max().unwrap_or_default()

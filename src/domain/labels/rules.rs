@@ -1,4 +1,4 @@
-//! The rules of each label family. No match here has a wildcard arm.
+//! The rules of each label family. No `match` here has a wildcard arm, so a new family must be added to every rule.
 
 use super::{LabelFamily, SCHEDULE_DEADLINE, TIMEOUT};
 use crate::domain::access::swarm_api;
@@ -53,11 +53,11 @@ impl LabelTarget {
 /// Who may set a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabelPermission {
-    /// Whoever may deploy the object. Only admins change the cluster's labels.
+    /// Every account that may deploy the object may set the label. Only admins can change the cluster's labels.
     Deployer,
-    /// Operators and admins.
+    /// Operators and admins may set the label.
     Operator,
-    /// Admins only.
+    /// Only admins may set the label.
     Admin,
     /// The cluster sets the label itself.
     System,
@@ -66,20 +66,20 @@ pub enum LabelPermission {
 /// Whether a change of a service's label replaces its tasks.
 #[derive(Clone, Copy, Debug)]
 pub enum TaskReplacement {
-    /// Running tasks stay.
+    /// Changing the label does not replace running tasks.
     Never,
-    /// A task is outdated if the function finds its spec different from the current one.
+    /// A task is replaced if the function reports a difference between the task's spec and the service's current spec.
     IfDifferent(fn(&ServiceSpec, &ServiceSpec) -> bool),
-    /// An update in which the function finds a difference raises `ForceUpdate`. This is for labels
-    /// that earlier releases changed without replacing tasks: with `IfDifferent`, upgrading the
-    /// managers would restart those tasks.
+    /// If the function reports a difference between the old and the new spec, the update increments `ForceUpdate`. This
+    /// is for labels that earlier releases changed without replacing tasks: with `IfDifferent`, upgrading the managers
+    /// would restart those tasks.
     ForcedOnUpdate(fn(&ServiceSpec, &ServiceSpec) -> bool),
 }
 
-/// A format that the cluster must have before it stores a label.
+/// A data format version that the cluster must have reached before it can store a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FormatRequirement {
-    /// The oldest format whose managers understand the label.
+    /// The oldest data format version whose managers support the label.
     pub format: Format,
     /// The feature's name for the error message, in the plural.
     pub feature: &'static str,
@@ -156,7 +156,7 @@ impl LabelFamily {
     /// Validates the family's labels on a service.
     ///
     /// # Errors
-    /// The invalid label, and what is expected.
+    /// Returns a message that names the invalid label and the expected value.
     pub fn validate_service(self, spec: &ServiceSpec) -> Result<(), String> {
         match self {
             Self::Api => spec.check_api(),
@@ -171,7 +171,7 @@ impl LabelFamily {
             Self::Probe => Probes::of(spec).map(drop),
             Self::Schedule => JobSchedule::validate(spec),
             Self::Timeout => spec.time_limit().map(drop),
-            // `app::admit` checks these, because it accepts mistakes that the service already has.
+            // `app::admit` validates these labels, because it must accept invalid values that the service already has.
             Self::Data | Self::Route => Ok(()),
             // Every value is accepted.
             Self::DataGroup | Self::Stopped | Self::Tolerate => Ok(()),
@@ -194,7 +194,7 @@ impl LabelFamily {
     /// Validates the family's labels on the cluster.
     ///
     /// # Errors
-    /// The invalid label, and what is expected.
+    /// Returns a message that names the invalid label and the expected value.
     pub fn validate_cluster(self, spec: &ClusterSpec) -> Result<(), String> {
         match self {
             Self::Api => swarm_api::check_label(&spec.labels),
@@ -229,8 +229,8 @@ impl LabelFamily {
         }
     }
 
-    /// Whether a change of the labels on a service replaces its tasks. That is needed where a node
-    /// reads them from the task's own version of the spec.
+    /// Whether changing the family's labels on a service replaces its tasks. Replacement is needed for labels that nodes
+    /// read from the version of the spec with which the task was created.
     #[must_use]
     pub const fn task_replacement(self) -> TaskReplacement {
         match self {
@@ -271,7 +271,7 @@ impl LabelFamily {
         }
     }
 
-    /// The format that the cluster must have before a service gets the labels.
+    /// The data format version that the cluster must have reached before a service can use the family's labels.
     #[must_use]
     pub const fn minimum_format(self) -> Option<FormatRequirement> {
         let (format, feature) = match self {
@@ -352,8 +352,8 @@ impl LabelFamily {
         keys.iter().filter_map(|key| spec.labels.get(key)).map(|it| it.trim().to_owned()).collect()
     }
 
-    /// The format that a node's agent must know to run a task with the labels. An older agent would
-    /// ignore them.
+    /// The data format version that a node's agent must support to run a task with the family's labels. An older agent
+    /// would ignore them.
     #[must_use]
     pub const fn minimum_agent(self) -> Format {
         match self {

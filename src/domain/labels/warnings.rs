@@ -64,7 +64,7 @@ pub fn suggestion(key: &str) -> Option<String> {
     nearest(known.iter().map(String::as_str), key).map(str::to_owned)
 }
 
-/// The family of a key, if the table has this very label.
+/// The family of a label key, if the label table declares exactly this key.
 fn family_declaring(key: &str) -> Option<LabelFamily> {
     let matches = |known: String| match known.strip_suffix(NAME_PLACEHOLDER) {
         Some(prefix) => key.starts_with(prefix),

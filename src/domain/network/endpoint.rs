@@ -102,7 +102,7 @@ impl BalanceAlgorithm {
     /// Checks the value of the label, if there is one.
     pub(crate) fn validate(labels: &Labels) -> Result<(), String> {
         if labels.get(Self::LABEL).is_some_and(|text| Self::parse(text).is_none()) {
-            return Err(format!("the label {} is round-robin or source", Self::LABEL));
+            return Err(format!("the label {} must be round-robin or source", Self::LABEL));
         }
         Ok(())
     }
@@ -114,8 +114,8 @@ impl BalanceAlgorithm {
     }
 }
 
-/// A change of the tasks in an endpoint set, so that a message grows with the change and not with
-/// the set.
+/// An incremental update of the tasks in an endpoint set. It keeps the size of messages proportional to the change
+/// instead of the whole set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndpointsChange {
     /// The network.
@@ -158,8 +158,8 @@ impl Endpoint {
 }
 
 impl EndpointSet {
-    /// The change from this set to `next`; `None` if more than tasks differ, or more than half of
-    /// the tasks.
+    /// Computes the incremental update from this endpoint set to `next`. Returns `None` if anything other than the tasks
+    /// differs, or if more than half of the tasks differ.
     #[must_use]
     pub fn change(&self, next: &Self) -> Option<EndpointsChange> {
         let is_same = (self.network, self.service, self.mode, self.vip, self.balance)

@@ -17,9 +17,10 @@ use crate::domain::{Node, NodeId};
 pub const RELAY_LABEL: &str = crate::domain::labels::RELAY;
 /// The keepalive interval of nodes behind NAT, in seconds. Routers may drop an idle mapping after 30.
 pub const KEEPALIVE_SECONDS: u16 = 10;
-/// How long a working path may be idle before the next one is tried.
+/// How long a working endpoint of a peer may send nothing before the next candidate endpoint is tried.
 const PATH_IDLE_TIMEOUT: Duration = Duration::from_secs(25);
-/// How long a new path may take to respond. WireGuard retransmits its handshake after five seconds.
+/// How long a newly selected endpoint of a peer may take to respond. WireGuard retransmits its handshake after five
+/// seconds.
 const PATH_CONNECT_TIMEOUT: Duration = Duration::from_secs(7);
 /// The address ranges used inside tunnels. No real host can have an address in them.
 pub const TUNNEL_ADDRESS_RANGES: [(IpAddr, u8); 2] = [
@@ -108,7 +109,7 @@ pub fn select_relay<'a>(node: NodeId, nodes: impl Iterator<Item = &'a Node>) -> 
 pub struct PeerStats {
     /// The endpoint to which packets for the peer are sent.
     pub at: Option<SocketAddr>,
-    /// The amount received from the peer; increases with every packet.
+    /// The tunnel's receive counter for the peer, which increases with every packet.
     pub received: u64,
 }
 

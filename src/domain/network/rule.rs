@@ -154,7 +154,8 @@ pub fn decide<'r>(
     rules.iter().find(closes).map_or(PolicyDecision::Open, PolicyDecision::Closed)
 }
 
-/// The protected range or port that a destination falls under.
+/// The protected subnet or host port that a connection's destination matches. Tasks can only reach it with an explicit
+/// network policy rule.
 #[derive(Clone, Copy, Debug)]
 enum ProtectedTarget {
     Address(Subnet),
@@ -275,8 +276,8 @@ impl NetworkRule {
         }
     }
 
-    /// Whether the rule could give access to one of the [`ProtectedDestinations`]. Each node configures its
-    /// own, so any address and any port of the hosts may be one.
+    /// Whether the rule could give access to one of the [`ProtectedDestinations`]. Each node configures its own protected
+    /// destinations, so any address and any port of the hosts may be protected.
     #[must_use]
     pub fn may_open_guarded_destination(&self) -> bool {
         self.verdict == RuleVerdict::Allow
@@ -348,7 +349,8 @@ impl FromStr for RulePeer {
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         match text {
             "" => {
-                Err("a name is missing: a service, `any`, `hosts`, `outside` or an address"
+                Err("the rule's source or destination is missing: specify a service, `any`, \
+                     `hosts`, `outside` or an address"
                     .to_owned())
             }
             "any" => Ok(Self::Any),

@@ -19,7 +19,7 @@ use crate::domain::{
 /// All objects that a node's agent needs, as of one Raft log position.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AssignmentSet {
-    /// The last log entry applied in the view of the state from which the set was made.
+    /// The Raft log position of the state snapshot from which the set was computed.
     pub position: Position,
     /// The items other than endpoints, by key.
     pub items: Arc<BTreeMap<AssignmentItemKey, AssignmentItem>>,
@@ -27,7 +27,7 @@ pub struct AssignmentSet {
     pub endpoints: Table<(NetworkId, ServiceId), EndpointSet>,
 }
 
-/// The key of an item. The order of the variants is the order of their numbers on the wire.
+/// The key of an item in a node's assignment set. The variants are in the order of their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AssignmentItemKey {
     /// A task of this node.
@@ -40,7 +40,7 @@ pub enum AssignmentItemKey {
     Config(ConfigId),
     /// A network that this node takes part in.
     Network(NetworkId),
-    /// A node's gateway in a network of this node; this node's own gateway, too.
+    /// The gateway of any node, including this one, in a network that this node takes part in.
     NetworkNode(NetworkId, NodeId),
     /// A node of the cluster, this one included.
     Peer(NodeId),
@@ -48,7 +48,7 @@ pub enum AssignmentItemKey {
     Endpoints(NetworkId, ServiceId),
 }
 
-/// An item of an assignment set.
+/// An object that a node's agent needs, such as a task, secret or network: one item of the node's assignment set.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AssignmentItem {
     /// A task of this node.
@@ -110,10 +110,10 @@ impl OverlayPeer {
 /// The difference between two assignment sets.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AssignmentDiff {
-    /// The position of the set to which the difference applies; `None` for a complete set that
+    /// The Raft log position of the assignment set to which the diff applies; `None` if the diff is a complete set that
     /// replaces everything.
     pub from: Option<Position>,
-    /// The position of the set after the difference.
+    /// The Raft log position of the assignment set after the diff is applied.
     pub to: Position,
     /// Items that are new or different.
     pub put: Vec<AssignmentItem>,
@@ -159,7 +159,7 @@ impl AssignmentItem {
 }
 
 impl AssignmentSet {
-    /// An empty set at a position.
+    /// Creates an empty assignment set at a Raft log position.
     #[must_use]
     pub fn at(position: Position) -> Self {
         Self { position, ..Self::default() }
@@ -379,7 +379,7 @@ impl AssignmentSet {
         AssignmentDiff { from, to, put, remove, endpoints: Vec::new() }
     }
 
-    /// The whole set as one difference that replaces everything.
+    /// Converts the whole assignment set to a diff that replaces everything.
     #[must_use]
     pub fn complete(&self) -> AssignmentDiff {
         let endpoints = self.endpoints.values().cloned().map(AssignmentItem::Endpoints);
@@ -409,8 +409,8 @@ impl AssignmentSet {
     /// Applies a difference to this set.
     ///
     /// # Errors
-    /// Fails, leaving the set unchanged, if the diff starts at a position other than this set's, ends at an earlier
-    /// position, or changes endpoints that are not in the set.
+    /// Fails, leaving the set unchanged, if the diff starts at a Raft log position other than this set's, ends at an
+    /// earlier position, or changes endpoints that are not in the set.
     pub fn apply(&mut self, diff: AssignmentDiff) -> Result<(), DiffOutOfSequence> {
         self.check(&diff)?;
         if diff.from.is_none() {
@@ -441,7 +441,7 @@ impl AssignmentSet {
 }
 
 impl AssignmentDiff {
-    /// Whether the difference changes only the position.
+    /// Whether the diff changes nothing except the Raft log position.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let is_same = self.put.is_empty() && self.remove.is_empty() && self.endpoints.is_empty();
@@ -449,14 +449,15 @@ impl AssignmentDiff {
     }
 }
 
-/// The error for an assignment diff that does not follow the set's current position.
+/// The error for an assignment diff that cannot be applied at the assignment set's current Raft log position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("assignments from {from:?} to {to:?} do not follow {known:?}")]
+#[error("the assignment diff from Raft log position {from:?} to {to:?} cannot be applied at the \
+     current position {known:?}")]
 pub struct DiffOutOfSequence {
-    /// The position of the set.
+    /// The current Raft log position of the assignment set.
     pub known: Position,
-    /// The position from which the difference starts.
+    /// The Raft log position at which the diff starts.
     pub from: Option<Position>,
-    /// The position at which the diff ends.
+    /// The Raft log position at which the diff ends.
     pub to: Position,
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The Docker Hub prefixes that engines omit from listed image names.
 const HUB: [&str; 3] = ["docker.io/library/", "index.docker.io/", "docker.io/"];
 
-/// An image as its engine lists it.
+/// An image on a node's disk, as the Docker Engine lists it.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct StoredImage {
@@ -58,7 +58,7 @@ impl StoredImage {
         }
     }
 
-    /// The names with tags.
+    /// The image's names in the form `repository:tag`.
     #[must_use]
     pub fn tags(&self) -> Vec<&str> {
         without_placeholder(self.repo_tags.as_deref(), "<none>:<none>")
@@ -82,7 +82,7 @@ fn without_placeholder<'a>(names: Option<&'a [String]>, nothing: &str) -> Vec<&'
     names.unwrap_or_default().iter().map(String::as_str).filter(|it| *it != nothing).collect()
 }
 
-/// The name with a tag as an engine lists it.
+/// Converts an image reference to the form in which the engine lists it: without the Docker Hub prefix, and with a tag.
 fn familiar(image: &str) -> String {
     let short = HUB.iter().find_map(|hub| image.strip_prefix(hub)).unwrap_or(image);
     let last = short.rsplit('/').next().unwrap_or(short);

@@ -9,7 +9,7 @@ use crate::domain::{Labels, NodeId, ServiceId, TaskId, Timestamp};
 /// an average, and all others are totals since the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// Billionths of a CPU, on average since the previous reading.
+    /// The average CPU usage since the previous reading, in billionths of a CPU.
     pub nano_cpus: u64,
     /// Time on CPUs, in nanoseconds.
     pub cpu: u64,
@@ -51,8 +51,8 @@ impl Usage {
         }
     }
 
-    /// The reading with totals counted since an earlier reading; memory and processes keep their
-    /// current values.
+    /// Returns this reading with its cumulative counters reduced by those of an earlier reading. The memory and process
+    /// counts keep their current values.
     #[must_use]
     pub const fn delta_since(self, before: &Self) -> Self {
         Self {
@@ -83,8 +83,8 @@ pub struct NodeUsage {
     pub requests: BTreeMap<ServiceId, u64>,
     /// The accumulated usage of each service on the node.
     pub service_totals: Vec<UsageTotals>,
-    /// Connections to the node's tasks in the kernel's connection table, by client and server
-    /// service; `None` is a client outside of the cluster.
+    /// The number of connections to the node's tasks in the kernel's connection tracking table, keyed by client service
+    /// and server service. The client is `None` if it is outside the cluster.
     pub links: BTreeMap<(Option<ServiceId>, ServiceId), u64>,
     /// The requests that the node's reverse proxy served in the last minute, by route and service.
     pub routes: BTreeMap<(String, String), RouteTraffic>,
@@ -99,7 +99,7 @@ pub struct RouteTraffic {
     pub statuses: [u64; 5],
     /// A histogram of the time to first byte: up to 1, 4, 16, 64, 256, 1024 and 4096 milliseconds, and longer.
     pub times: [u64; 8],
-    /// The sum of these times in microseconds.
+    /// The sum of the times to first byte of all requests, in microseconds.
     pub total_us: u64,
     /// The bytes of request bodies received from clients.
     pub received: u64,
@@ -114,7 +114,7 @@ impl RouteTraffic {
         self.statuses.iter().sum()
     }
 
-    /// Adds the requests of another time or node.
+    /// Adds the request metrics of another period or node to these.
     pub fn add(&mut self, other: &Self) {
         let sum = |own: &mut [u64], more: &[u64]| {
             own.iter_mut().zip(more).for_each(|(own, more)| *own = own.saturating_add(*more));
@@ -126,7 +126,7 @@ impl RouteTraffic {
         self.sent = self.sent.saturating_add(other.sent);
     }
 
-    /// The requests since an earlier count.
+    /// The request metrics accumulated since an earlier sample.
     #[must_use]
     pub fn delta_since(self, before: &Self) -> Self {
         let mut rest = self;
@@ -178,7 +178,7 @@ pub struct UsageTotals {
     pub labels: Labels,
     /// Time on CPUs, in nanoseconds.
     pub cpu: u64,
-    /// Memory over time, in kibibytes times seconds.
+    /// The memory usage integrated over time, in kibibyte-seconds.
     pub memory: u64,
     /// Bytes received over the network.
     pub received: u64,
@@ -213,8 +213,8 @@ impl UsageTotals {
 }
 
 impl NodeUsage {
-    /// The same reading with average CPU usage since an earlier reading. Tasks that the earlier
-    /// reading lacks keep their averages.
+    /// Returns this reading with the CPU usage averaged over the time since an earlier reading. Tasks that are missing
+    /// from the earlier reading keep their existing averages.
     #[must_use]
     pub fn since(mut self, before: &Self) -> Self {
         let span = self.at.since(before.at);
@@ -241,7 +241,7 @@ pub struct UsageQuery {
     pub about: UsageKind,
 }
 
-/// The kind of usage that a request asks for.
+/// Selects the metrics that a usage query returns, such as the resource usage of tasks or the requests of each route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum UsageKind {
     /// The usage of nodes and tasks.
@@ -278,7 +278,7 @@ impl UsageQuery {
         kept
     }
 
-    /// Removes the tasks that the request does not ask for.
+    /// Removes the tasks that this query does not select from a node's usage reading.
     pub fn select(&self, reading: &mut NodeUsage) {
         if self.about == UsageKind::Nodes {
             reading.tasks.clear();

@@ -61,8 +61,9 @@ impl RouteAddress {
         RouteRule::All(vec![host, RouteRule::PathBelow(self.path.clone())])
     }
 
-    /// The route's priority, comparable with that of Traefik rules, which is their length. A host comes before wildcards
-    /// that include it, whatever their paths; among equal wildcards, [`Self::path`] decides.
+    /// The route's priority, on the same scale as Traefik's default priority, which is the length of the rule. An exact
+    /// host takes precedence over wildcards that include it, whatever their paths. Between equal wildcards,
+    /// [`Self::path`] decides.
     pub(super) fn priority(&self) -> u64 {
         let length = match self.host.strip_prefix('*') {
             Some("") => 1,
@@ -85,11 +86,11 @@ fn port_error_message(name: &str, port: &str, path: &str) -> String {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     if is_number(name) && is_number(port) {
         return format!(
-            "a route is a host such as shop.example.com; --publish {name}:{port} opens a port"
+            "a route must be a host such as shop.example.com; --publish {name}:{port} opens a port"
         );
     }
     if !is_number(port) || name.contains(':') {
-        return "a route is a host such as shop.example.com, with an optional path".to_owned();
+        return "a route must be a host such as shop.example.com, with an optional path".to_owned();
     }
     format!(
         "write {name}{path}, since clients connect to ports 80 and 443; set the container's \
@@ -108,11 +109,11 @@ fn check_host(host: &str) -> Result<(), String> {
     } else if bare.contains('*') {
         "`*` is only allowed as the first label of a host: *.example.com"
     } else if bare.len() > 253 || !bare.split('.').all(is_part) {
-        "a route is a host such as shop.example.com, with an optional path"
+        "a route must be a host such as shop.example.com, with an optional path"
     } else if bare.parse::<IpAddr>().is_err()
         && bare.bytes().all(|b| b.is_ascii_digit() || b == b'.')
     {
-        "a route is a host such as shop.example.com, not a number"
+        "a route must be a host such as shop.example.com, not a number"
     } else {
         return Ok(());
     };

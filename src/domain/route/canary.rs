@@ -22,7 +22,7 @@ impl FromStr for Canary {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let parts = text.trim().rsplit_once(char::is_whitespace);
-        let (of, share) = parts.ok_or("a service and a share are expected, such as api 10%")?;
+        let (of, share) = parts.ok_or("the canary label must name a service and a share of its traffic, such as api 10%")?;
         Ok(Self { of: of.trim().to_owned(), percent: percent(share)? })
     }
 }
@@ -54,8 +54,8 @@ pub(super) fn add_to_pools(table: &mut RouteTable, service: &str, canary: &Canar
     }
 }
 
-/// The per-task weights of a service and of its canary that split the traffic as requested. The two always differ,
-/// because clients stick to tasks of one weight.
+/// Computes the per-task load-balancing weights of a service and of its canary that split the traffic as requested. The
+/// two weights always differ, because a client sticks to the tasks that have the same weight.
 #[must_use]
 pub fn weights(percent: u32, tasks: usize, canaries: usize) -> (u32, u32) {
     let each = |share: u32, count: usize| {

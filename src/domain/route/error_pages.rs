@@ -3,7 +3,8 @@
 use super::Middleware;
 use super::labels::LabelGroup;
 
-/// Removes and parses the settings. Invalid settings stay in the group, and clients see the task's own error pages.
+/// Removes the `errors` middleware's settings from the label group and parses them. Invalid settings stay in the group,
+/// and clients then see the task's own error pages.
 pub(super) fn read(own: &mut LabelGroup) -> Option<Middleware> {
     let texts = own.0.get("status")?.split(',').map(str::trim);
     let statuses: Option<Vec<_>> = texts.map(range).collect();

@@ -69,7 +69,7 @@ fn password(text: &str) -> Result<Middleware, String> {
     let users = list(text);
     users.iter().try_for_each(|user| check_user(user))?;
     if users.is_empty() {
-        return Err("no user is listed".to_owned());
+        return Err("the label must list at least one user, as name:hash".to_owned());
     }
     Ok(Middleware::BasicAuth { users, realm: "restricted".to_owned(), remove_header: false })
 }

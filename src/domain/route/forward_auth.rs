@@ -78,8 +78,8 @@ pub(super) fn parse(address: &str) -> Result<ForwardAuth, String> {
     Ok(ForwardAuth { scheme, port, host, path, ..ForwardAuth::default() })
 }
 
-/// Lists the auth services, with their ports, that a stack's labels refer to but that have no routing labels, so the
-/// reverse proxy would not know them.
+/// Lists the forward auth services, with their ports, that a stack's labels refer to but that have no routing labels. The
+/// reverse proxy cannot find such services.
 pub fn unrouted_auth_services(services: &[(&str, &Labels)]) -> Vec<(String, u16)> {
     let all: BTreeSet<&str> = services.iter().map(|(name, _)| *name).collect();
     let is_seen =

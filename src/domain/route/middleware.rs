@@ -16,7 +16,7 @@ pub(super) fn build(settings: &mut LabelGroup) -> Result<Vec<Middleware>, String
     let mut kinds: Vec<String> = kinds.collect();
     kinds.dedup();
     let [kind] = &*kinds else {
-        return Err(format!("it must be of one kind, not {}", kinds.join(" and ")));
+        return Err(format!("a middleware must be of one kind, not {}", kinds.join(" and ")));
     };
     let mut own = LabelGroup(settings.take_prefixed(&format!("{kind}.")));
     settings.take(kind);
@@ -25,7 +25,7 @@ pub(super) fn build(settings: &mut LabelGroup) -> Result<Vec<Middleware>, String
     built
 }
 
-/// Reports the unused settings; related ones are reported once.
+/// Reports the middleware settings that have no effect. Related settings are reported only once.
 pub(super) fn report_unused(settings: &LabelGroup, notes: &mut Diagnostics<'_>) {
     let mut reported = None;
     for setting in settings.0.keys() {
@@ -114,7 +114,7 @@ fn build_kind(kind: &str, own: &mut LabelGroup) -> Result<Vec<Middleware>, Strin
             own.0.clear();
             return Ok(Vec::new());
         }
-        // Requests work without these, so their settings are only reported.
+        // Requests work without these middlewares, so their settings are only reported as having no effect.
         "buffering" | "grpcweb" => return Ok(Vec::new()),
         _ => return limit(kind, own).map(|made| made.into_iter().collect()),
     };

@@ -130,8 +130,9 @@ impl RouterTls {
     }
 }
 
-/// Whether TLS options require no client certificate, judging by their definition, or by a name that only refers to
-/// versions and ciphers. The proxy always uses TLS 1.2 and 1.3 with the default ciphers.
+/// Whether named Traefik TLS options require no client certificate. This is decided from their definition if it is known,
+/// or else from a name that refers only to TLS versions and ciphers. The reverse proxy always uses TLS 1.2 and 1.3 with
+/// the default ciphers.
 fn requires_no_client_certificate(options: &str, known: &BTreeMap<String, bool>) -> bool {
     let name = split(options).0;
     if let Some(is_open) = known.get(options).or_else(|| known.get(name)) {
@@ -175,7 +176,8 @@ pub(super) fn entry_points(
     let (mut http, mut https, mut unknown) = (false, false, Vec::new());
     for name in names {
         let plain: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
-        // Other names may stand for ports that only a private network reaches, so they are not guessed.
+        // Other entry point names may stand for ports that only a private network reaches, so their ports are not
+        // guessed.
         match plain.to_ascii_lowercase().as_str() {
             "web" | "http" | "insecure" | "80" | "web80" | "http80" => http = true,
             "websecure" | "websecured" | "https" | "secure" | "443" | "web443" | "https443" => {

@@ -38,7 +38,7 @@ pub(super) struct TraefikDefinitions<'a> {
 #[derive(Debug)]
 struct Definition<'a> {
     settings: LabelGroup,
-    /// The names of the services that define it.
+    /// The names of the services that define this router, pool or middleware.
     services: Vec<&'a str>,
     /// Whether the services' definitions conflict, in which case none is used.
     conflicts: bool,
@@ -52,9 +52,9 @@ pub(super) struct ServiceDefinitions {
     pub(super) routers: BTreeMap<String, LabelGroup>,
     pub(super) pools: BTreeMap<String, LabelGroup>,
     pub(super) middlewares: BTreeMap<String, LabelGroup>,
-    /// Options for TLS.
+    /// The named sets of Traefik TLS options.
     tls: BTreeMap<String, LabelGroup>,
-    /// Traefik 1 labels, by segment.
+    /// The Traefik 1 labels, keyed by Traefik 1 segment name (a part of a service with its own port).
     pub(super) v1_segments: BTreeMap<String, LabelGroup>,
 }
 
@@ -83,7 +83,7 @@ impl<'a> TraefikDefinitions<'a> {
         }
     }
 
-    /// Reads the labels of a service. `port` is the one that its tasks are known to listen on.
+    /// Reads the Traefik labels of a service. `port` is the port on which its tasks are known to listen.
     pub(super) fn read(
         &mut self,
         service: &'a str,
@@ -381,7 +381,8 @@ impl ServiceDefinitions {
             };
             let Some((name, setting)) = key.splitn(3, '.').nth(2).and_then(|it| it.split_once('.'))
             else {
-                notes.ignore(label, "a name and a setting are missing");
+                notes.ignore(label, "the label must end with a name and a setting, as in \
+                     traefik.http.routers.NAME.rule");
                 continue;
             };
             let settings = kind.entry(name.to_owned()).or_default();

@@ -21,7 +21,7 @@ pub(super) fn collect(first: &mut BTreeMap<String, LabelGroup>, key: &str, value
     settings.0.insert(setting.to_owned(), value.to_owned());
 }
 
-/// Adds a router, a pool and middlewares for each segment.
+/// Adds a router, a pool and middlewares for each Traefik 1 segment (a part of a service with its own port).
 pub(super) fn add(own: &mut ServiceDefinitions, service: &str, notes: &mut Diagnostics<'_>) {
     let mut segments = std::mem::take(&mut own.v1_segments);
     // Labels without a segment apply to all segments.

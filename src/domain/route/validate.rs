@@ -7,8 +7,8 @@ use super::native::{self, ROUTE, ROUTE_AUTH, RouteOwners};
 use super::{RouteDiagnostic, RouteTable, forward_auth};
 use crate::domain::Labels;
 
-/// Validates the `swarm.route` labels that a service will have. Errors that it already had are accepted, so that it can
-/// still be scaled and updated. So are references to other services, which may be created later.
+/// Validates the `swarm.route` labels that a service will have. Errors that the service already had are accepted, so that
+/// it can still be scaled and updated. References to other services are accepted too, because those may be created later.
 ///
 /// # Errors
 /// Returns each label with a new error, and the expected value.

@@ -8,26 +8,26 @@ use crate::domain::backup::plan::{BACKUP_CREDENTIALS, BackupPlan};
 use crate::domain::route::{ROUTE_PAGE, candidate_names};
 use crate::domain::{ConfigId, SecretId, ServiceSpec};
 
-/// A reference of a spec to a secret or config.
+/// A reference from a service spec to a secret or config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PayloadReference {
     /// A secret of a container, as a file or a variable.
     ContainerSecret(SecretId),
     /// A config of a container.
     ContainerConfig(ConfigId),
-    /// The secret with the keys for the backups of a volume.
+    /// The secret with the object store credentials for a volume's backups.
     BackupCredentials {
         /// The volume, as the spec names it.
         volume: String,
         /// The secret's name.
         secret: String,
     },
-    /// The config with the error page of the service's routes: the first of these names that exists.
+    /// The config with the error page of the service's routes. The first of these candidate names that exists is used.
     ErrorPage(Vec<String>),
 }
 
 impl ServiceSpec {
-    /// The references of the spec, those of sidecars included.
+    /// All references of the service spec to secrets and configs, including those of its sidecars and init containers.
     pub fn payload_references(&self) -> impl Iterator<Item = PayloadReference> {
         let containers = || self.task_template.containers();
         let secrets = containers().flat_map(|it| &it.secrets);
@@ -45,8 +45,8 @@ impl ServiceSpec {
         secrets.chain(configs).chain(backups).chain(page)
     }
 
-    /// Rewrites the labels that name a secret or config to name its current version. Both maps are keyed by the name of
-    /// the first version.
+    /// Rewrites the labels that name a secret or config so that they name its current version. `secrets` and `configs`
+    /// map the name of the first version to the name of the current one.
     pub fn name_current_versions(
         &mut self,
         secrets: &BTreeMap<String, String>,

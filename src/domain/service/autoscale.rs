@@ -13,7 +13,7 @@ use super::{EndpointMode, PortConfig, PublishMode};
 use crate::domain::container::Healthcheck;
 use crate::domain::{Nanos, ServiceSpec, Timestamp};
 
-/// Highest number of tasks, and highest target, that a policy may have.
+/// The upper limit for the replica counts and the targets of an autoscaling policy.
 pub const MAX: u64 = 10_000;
 /// Usage within this many percent of the target does not change the replica count.
 const TOLERANCE_PERCENT: u128 = 10;
@@ -24,10 +24,10 @@ const CPU: u64 = 1_000_000_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Autoscale {
-    /// Lowest number of tasks.
+    /// The minimum number of replicas.
     #[serde(default = "one")]
     pub min: u64,
-    /// Highest number of tasks.
+    /// The maximum number of replicas.
     pub max: u64,
     /// Target for CPU time, in percent; CPU time is ignored if absent.
     #[serde(rename = "CPU", default, skip_serializing_if = "Option::is_none")]
@@ -38,17 +38,18 @@ pub struct Autoscale {
     /// Target for new connections per second and task; connections are ignored if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<u32>,
-    /// Shortest time between two increases.
+    /// The minimum time between two scale-ups.
     #[serde(default = "Autoscale::up_cooldown")]
     pub up_cooldown: Nanos,
     /// How long a lower replica count must have been sufficient before scaling down.
     #[serde(default = "Autoscale::down_cooldown")]
     pub down_cooldown: Nanos,
     /// How long a task's usage is ignored after it starts. A task with a health check counts as soon as it is healthy.
-    /// Zero in clusters where some managers do not support the setting.
+    /// The value is zero in clusters where some managers do not support the setting.
     #[serde(default = "Autoscale::start_period")]
     pub start_period: Nanos,
-    /// Time windows with different bounds. If several are active, the last one applies.
+    /// Recurring time windows with a different minimum or maximum number of replicas. If several are active, the last one
+    /// applies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<ScalingSchedule>,
 }
@@ -60,13 +61,13 @@ const fn one() -> u64 {
 /// The replica count that the autoscaler has chosen, which overrides the count in the spec.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct AutoscaleState {
-    /// The number of tasks.
+    /// The number of replicas that the autoscaler has chosen.
     pub replicas: u64,
     /// The number of tasks before the last change.
     pub before: u64,
     /// The spec's replica count when autoscaling began. Changing the count in the spec restarts autoscaling.
     pub spec_replicas: u64,
-    /// When the number changed.
+    /// When the autoscaler last changed the number of replicas.
     pub at: Timestamp,
     /// A human-readable reason for the change.
     pub message: String,
@@ -109,7 +110,7 @@ pub enum UtilizationBasis {
     Reservation,
     /// One CPU, for a task without limit and reservation.
     OneCpu,
-    /// No amount: the target is a plain number.
+    /// There is no basis: the target is an absolute number instead of a percentage.
     Number,
 }
 
@@ -131,7 +132,7 @@ pub struct ResourceUtilization {
     pub what: &'static str,
     /// The amount that counts as 100 percent for one task.
     whole: u64,
-    /// The origin of that amount.
+    /// Whether the amount that counts as 100 percent is the task's limit, its reservation or a default.
     pub basis: UtilizationBasis,
     /// The total usage of all measured tasks.
     used: u64,
@@ -213,7 +214,7 @@ impl Autoscale {
             || now.since(since) >= self.start_period.duration()
     }
 
-    /// A policy with a highest number of tasks and defaults for the rest.
+    /// Creates an autoscaling policy with a maximum number of replicas and defaults for all other settings.
     #[must_use]
     pub const fn up_to(max: u64) -> Self {
         Self {
@@ -235,7 +236,7 @@ impl Autoscale {
         self.cpu.is_none() && self.memory.is_none() && self.requests.is_none()
     }
 
-    /// The policy with the bounds that its schedules set at a time.
+    /// Returns the autoscaling policy with the minimum and maximum replicas that its schedules set at the given time.
     #[must_use]
     pub fn at(&self, now: Timestamp) -> Self {
         let mut policy = Self { schedules: Vec::new(), ..self.clone() };

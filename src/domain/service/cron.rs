@@ -132,7 +132,7 @@ fn timestamp(at: DateTime<Utc>) -> Option<Timestamp> {
     at.timestamp_nanos_opt()?.try_into().ok().map(Timestamp)
 }
 
-/// The five fields of crontab(5), each as a set of bits for its numbers.
+/// A parsed cron expression: the five fields of crontab(5), each as a bit set of the matching numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cron {
     minutes: u64,

@@ -23,10 +23,10 @@ pub const INSTANCES_MAX: usize = 100;
 const BYTES_MAX: usize = 8 * 1024;
 /// The image name in the spec of an external service, which has no image.
 pub const IMAGE: &str = "external";
-/// Shortest time to live: a renewal is written only after half of the time has passed.
+/// The minimum time to live (TTL) of a registered instance. A renewal is only stored after half of the TTL has passed.
 const TTL_MIN: Nanos = Nanos::from_secs(5);
 
-/// A client's registration of an instance.
+/// A client's request to register an instance of an external service: an address outside the cluster.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Registration {
@@ -61,18 +61,18 @@ pub struct ExternalInstance {
     pub at: SocketAddrV4,
     /// The registration that the client sent.
     pub registration: Registration,
-    /// When the instance is removed; zero without a time to live, and until a new time to live has
-    /// started.
+    /// When the instance expires and is removed. The value is zero if the instance has no time to live (TTL), or if a new
+    /// TTL has not started yet.
     pub expires_at: Timestamp,
     /// The result of the instance's health checks.
     pub health: InstanceHealth,
     /// When `health` last changed.
     pub since: Timestamp,
-    /// The error of the last change to unhealthy.
+    /// The error of the health check that last made the instance unhealthy.
     pub message: String,
 }
 
-/// The health of an instance.
+/// The health of an instance of an external service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum InstanceHealth {
     /// The instance passes its check, or has none.
@@ -96,7 +96,7 @@ impl InstanceHealth {
     }
 }
 
-/// The health check of an instance.
+/// The health check of an instance of an external service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceCheck {
     /// The action that must succeed.
@@ -109,7 +109,7 @@ pub struct InstanceCheck {
     pub retries: u32,
 }
 
-/// The action of a health check.
+/// The action that checks the health of an external service's instance: a TCP connection, an HTTP request or a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckAction {
     /// Opens a TCP connection.
@@ -120,7 +120,7 @@ pub enum CheckAction {
     Command(Vec<String>),
 }
 
-/// The outcome of a check: the reason if the check failed.
+/// The outcome of an external instance's health check. The error holds the reason why the check failed.
 pub type CheckResult = Result<(), String>;
 
 /// The result of an instance's health check, together with the check that produced it.
@@ -140,7 +140,7 @@ impl Registration {
     /// Validates the registration, and returns the instance's address and health check.
     ///
     /// # Errors
-    /// The first field that cannot be accepted.
+    /// Returns the first invalid field.
     pub fn read(&self) -> Result<(SocketAddrV4, Option<InstanceCheck>), InvalidField> {
         if let Some(member) = self.extra.keys().next() {
             let known = "Name, Address, Version, Labels, Networks, Healthcheck, TTL";
@@ -183,7 +183,7 @@ fn parse_address(text: &str) -> Result<SocketAddrV4, InvalidField> {
     } else if ip.is_loopback() {
         "127.0.0.0/8 is a loopback range: use an address that all nodes can reach"
     } else if ip.is_unspecified() || ip.is_multicast() || *ip == Ipv4Addr::BROADCAST {
-        "a unicast address is expected"
+        "the address must be a unicast address"
     } else if ip.is_link_local() {
         "link-local addresses (169.254.0.0/16) are not routable"
     } else {
@@ -231,7 +231,7 @@ impl InstanceCheck {
             if is_sane {
                 Ok(time)
             } else {
-                Err(invalid_field(&field, "1 second to 1 hour is expected"))
+                Err(invalid_field(&field, "the duration must be from 1 second to 1 hour"))
             }
         };
         let retries = spec.retries.filter(|it| *it != 0);
@@ -267,8 +267,7 @@ impl ExternalInstance {
     pub fn is_fresh(&self, now: Timestamp) -> bool {
         let Some(ttl) = self.registration.ttl.map(Nanos::duration) else { return true };
         let left = self.expires_at.since(now);
-        // More time left than the time to live means that the caller's clock is behind: the renewal
-        // is written.
+        // If more time is left than the whole time to live, the caller's clock is behind, so the renewal is stored.
         self.expires_at == Timestamp(0) || (left > ttl / 2 && left <= ttl)
     }
 

@@ -142,7 +142,7 @@ impl JobSchedule {
         let overlap = match labels.get(LABEL_OVERLAP).map(String::as_str) {
             None | Some("skip") => OverlapPolicy::Skip,
             Some("queue") => OverlapPolicy::Queue,
-            // `validate` refuses this, but a spec that is stored already must keep its schedule.
+            // `validate` rejects this combination, but a spec that is already stored must keep its schedule.
             Some("allow") if has_exclusive_volume(spec) => OverlapPolicy::Queue,
             Some("allow") => OverlapPolicy::Allow,
             Some(other) => {
@@ -205,7 +205,8 @@ fn duration_label(labels: &Labels, name: &str) -> Result<Option<Nanos>, String> 
 }
 
 impl ServiceSpec {
-    /// Whether the service is a cron job. The label has no effect in earlier formats.
+    /// Whether the service is a cron job. The schedule label has no effect if the cluster's data format version predates
+    /// cron jobs.
     #[must_use]
     pub fn runs_by_clock(&self, format: Format) -> bool {
         format.has(Format::SCHEDULES)

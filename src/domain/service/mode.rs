@@ -75,7 +75,7 @@ impl Mode {
         }
     }
 
-    /// Number of tasks that are to run at all times; `None` for jobs and with one task per node.
+    /// The number of replicas to keep running; `None` for jobs and global services.
     #[must_use]
     pub const fn replicas(&self) -> Option<u64> {
         match self {
@@ -85,7 +85,8 @@ impl Mode {
         }
     }
 
-    /// Number of numbered slots for tasks; `None` with one task per node.
+    /// The number of numbered task slots: the replicas of a service, or the total completions of a replicated job; `None`
+    /// for global services and global jobs.
     #[must_use]
     pub fn slots(&self) -> Option<u64> {
         self.replicas().or_else(|| self.extent().map(|it| it.total))
@@ -121,8 +122,8 @@ impl Mode {
         }
     }
 
-    /// The mode with another number of tasks (of a job: tasks to complete); `None` with one task
-    /// per node.
+    /// Returns the mode with a different number of replicas or, for a replicated job, of total completions; `None` for
+    /// global services and global jobs.
     #[must_use]
     pub fn scaled(&self, count: u64) -> Option<Self> {
         match self {

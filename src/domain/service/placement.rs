@@ -60,7 +60,7 @@ fn platform_matches(image: &Platform, node: &Platform) -> bool {
         && same(normal_arch(&image.architecture), normal_arch(&node.architecture))
 }
 
-/// A preference that orders nodes and excludes none.
+/// A placement preference, which ranks the eligible nodes but excludes none.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Preference {
@@ -86,8 +86,8 @@ pub enum SpreadKey<'a> {
     Engine(&'a str),
 }
 
-/// The label that a preference names. `None` if the text names no label: the preference is ignored
-/// then, as in Docker.
+/// Parses the label that a spread preference names. Returns `None` if the text names no label; the preference is then
+/// ignored, as in Docker.
 #[must_use]
 pub fn spread_key(descriptor: &str) -> Option<SpreadKey<'_>> {
     let after = |prefix: &str| {
@@ -98,8 +98,8 @@ pub fn spread_key(descriptor: &str) -> Option<SpreadKey<'_>> {
     after("node.labels.").map(SpreadKey::Node).or_else(engine)
 }
 
-/// The value of a preferred label; nodes without the label form a group of their own. `None` if the
-/// descriptor names no label.
+/// A node's value for the label that a spread preference names. Nodes without the label have the empty value and form
+/// their own group. Returns `None` if the descriptor names no label.
 #[must_use]
 pub fn label_value<'n>(node: &'n Node, descriptor: &str) -> Option<&'n str> {
     let of = |labels: &'n Labels, key: &str| labels.get(key).map_or("", String::as_str);

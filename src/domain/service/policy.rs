@@ -26,7 +26,7 @@ pub struct RestartPolicy {
 }
 
 impl RestartPolicy {
-    /// Docker's default delay between an end and the next start.
+    /// Docker's default delay between the exit of a task and the start of its replacement.
     pub const DEFAULT_DELAY: Nanos = Nanos::from_secs(5);
 
     /// Whether a task that exited on its own is replaced. `earlier` has the exit times of the slot's earlier tasks that

@@ -25,7 +25,7 @@ pub struct SlotCounts {
     pub stopped: u64,
     /// All slots of the service.
     pub total: u64,
-    /// Whether the service is a job, whose tasks are to complete.
+    /// Whether the service is a job, whose tasks run to completion.
     pub is_job: bool,
 }
 
@@ -138,7 +138,7 @@ impl<P: Ord + Copy> DesiredSlots<P> {
         Self::OnNodes(nodes)
     }
 
-    /// Whether a slot that had a task still belongs to the service.
+    /// Whether a slot that had a task is still one of the service's desired slots.
     #[must_use]
     pub fn has(&self, slot: &P) -> bool {
         match self {

@@ -18,11 +18,11 @@ use crate::domain::{
 /// The message of a rollback that a user asked for.
 pub const MANUAL_ROLLBACK_MESSAGE: &str = "manually requested rollback";
 
-/// The result of the health check of a service's current version. A rollback never restores a version that has not proved
-/// to work.
+/// Whether the current version of a service has proved to work, judged by how its tasks ran. A rollback never restores a
+/// version that has not proved to work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum VersionHealth {
-    /// The version works, or was not monitored. Below format 3, every version has this value.
+    /// The version works, or was not monitored. Below data format version 3, every service version has this value.
     #[default]
     Passed,
     /// The version has neither worked nor failed yet.
@@ -65,7 +65,7 @@ impl TaskSpecDifference {
         if !spec.host_ports().eq(wanted.host_ports()) || spec.networks != wanted.networks {
             return Self::Different;
         }
-        // A node starts, stops and probes tasks as their own version says.
+        // A node starts, stops and probes a task according to the labels of the task's own spec version.
         let replaces_tasks = |family: LabelFamily| match family.task_replacement() {
             TaskReplacement::IfDifferent(differ) => differ(spec, wanted),
             TaskReplacement::Never | TaskReplacement::ForcedOnUpdate(_) => false,
@@ -122,8 +122,8 @@ impl Service {
         (service, SpecVersion { service: id, number: 1, spec, mount_scope })
     }
 
-    /// The service with the spec that the user wants next; `current` is the spec that the service
-    /// has now.
+    /// Returns the service updated to a new spec, together with the new spec version. `current` is the spec that the
+    /// service has now.
     #[must_use]
     pub fn with_spec(
         &self,
@@ -153,8 +153,8 @@ impl Service {
         let job = self.job.map(|run| if runs_again { run.next(self.next_version()) } else { run });
         let previous = match (self.effective_health(format), is_one) {
             (VersionHealth::Passed, false) => Some(self.current),
-            // Where there is no other version, a rollback changes nothing and succeeds, as clients
-            // expect after a first scaling.
+            // If there is no earlier version, a rollback changes nothing and succeeds. Clients expect this after a
+            // service has only been scaled.
             (VersionHealth::Passed | VersionHealth::Open, _) => {
                 self.previous.or(Some(self.current))
             }
@@ -164,9 +164,9 @@ impl Service {
         next.with_version(self.next_version(), Arc::new(spec))
     }
 
-    /// The service with an earlier spec that worked, and with the number of tasks that it has now. A
-    /// further rollback returns to the current spec, unless that has failed. The earlier spec gets a
-    /// new version number, so that no number is used twice.
+    /// Returns the service rolled back to an earlier spec that worked, keeping its current number of replicas. A further
+    /// rollback returns to the current spec, unless that spec has failed. The earlier spec gets a new version number, so
+    /// that no number is used twice.
     #[must_use]
     pub fn rolled_back(
         &self,
@@ -203,13 +203,13 @@ impl Service {
         next.with_version(number, spec)
     }
 
-    /// Raises `ForceUpdate` in the next spec, so that all tasks are replaced. A job is left alone:
-    /// its next run has new tasks anyway, and a cron job would run at once.
+    /// Increases `ForceUpdate` in the next spec, so that all tasks are replaced. Jobs are not changed: the next run has
+    /// new tasks anyway, and a cron job would run immediately.
     fn force_update(&self, next: &mut ServiceSpec, current: &ServiceSpec) {
         if self.job.is_some() {
             return;
         }
-        // A rollback lowers the counter. The version number avoids a value that tasks of the
+        // A rollback decreases `ForceUpdate`. Using at least the version number avoids a value that tasks of the
         // abandoned version still have.
         let minimum = current.task_template.force_update.saturating_add(1).max(self.next_version());
         next.task_template.force_update = next.task_template.force_update.max(minimum);

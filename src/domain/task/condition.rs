@@ -1,20 +1,21 @@
-//! The condition of a task beside its state, such as "not ready".
+//! The condition of a task in addition to its state, such as "not ready".
 //!
-//! It is stored as a text in [`TaskStatus::error`], which Docker's clients show and other releases
-//! read. The texts must therefore never change, and only this file knows them.
+//! The condition is stored as text in [`TaskStatus::error`], which Docker's clients show and other releases read. The
+//! texts must therefore never change, and only this file defines them.
 
 use std::fmt;
 
 use crate::domain::TaskStatus;
 
-/// Docker's wording.
+/// The error text of a task whose health check has failed, in Docker's wording.
 const UNHEALTHY: &str = "dockerexec: unhealthy container";
 const VANISHED: &str = "the container ended while its engine was away";
 const NOT_READY_PREFIX: &str = "not ready: ";
-/// Follows [`NOT_READY_PREFIX`].
+/// The prefix of the reason why a task is not ready after its readiness deadline. It follows [`NOT_READY_PREFIX`].
 const OVERDUE_PREFIX: &str = "too late: ";
 
-/// What the error of a task's status means. `Display` writes the stored text.
+/// The condition of a task, such as "not ready" or "unhealthy", as encoded in the error text of its status. `Display`
+/// writes the stored text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskCondition<'a> {
     /// There is no error.
@@ -49,8 +50,8 @@ pub fn overdue_reason(reason: &str) -> String {
     format!("{OVERDUE_PREFIX}{reason}")
 }
 
-/// Whether an error from the API's task list, which may put notes before it, is
-/// [`TaskCondition::NotReady`].
+/// Whether an error text from the API's task list describes [`TaskCondition::NotReady`]. The list may put other notes
+/// before the condition.
 pub(crate) fn is_listed_as_not_ready(error: &str) -> bool {
     error.contains(NOT_READY_PREFIX)
 }

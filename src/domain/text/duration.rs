@@ -15,9 +15,9 @@ const NANOS_PER_SECOND: u128 = 1_000_000_000;
 pub enum DurationSyntax {
     /// Go's `time.ParseDuration`, as in Docker's flags and stack files.
     Docker,
-    /// Also a number of seconds without a unit, as in Traefik's labels.
+    /// Go's syntax, or a number of seconds without a unit, as in Traefik's labels.
     Traefik,
-    /// Also the unit `d`.
+    /// Go's syntax with the additional unit `d`, or a number of seconds without a unit.
     Extended,
 }
 
@@ -25,7 +25,7 @@ impl DurationSyntax {
     /// Parses a duration that is not negative.
     ///
     /// # Errors
-    /// An error with Go's wording.
+    /// Returns an error message in Go's wording if the text is not a valid duration.
     pub fn parse(self, text: &str) -> Result<Duration, String> {
         if let Some(seconds) = text.parse().ok().filter(|_| self != Self::Docker) {
             return Ok(Duration::from_secs(seconds));
@@ -92,8 +92,8 @@ pub fn parse_extended(text: &str) -> Result<Nanos, String> {
     DurationSyntax::Extended.parse_nanos(text)
 }
 
-/// Whether a label's value is a duration that releases before format 5 cannot parse. They know no
-/// days, no sign before a value with a unit, no Greek mu, and no `.` directly after a unit.
+/// Whether a label's value is a duration that releases before data format version 5 cannot parse. Those releases do not
+/// support the unit `d`, a sign before a value with a unit, the Greek letter mu, or a `.` directly after a unit.
 pub(crate) fn is_unreadable_before_format_5(text: &str) -> bool {
     let has_dot_after_unit = ["s.", "m.", "h."].iter().any(|it| text.contains(it));
     let has_sign = text.starts_with('+') && text.parse::<u64>().is_err();

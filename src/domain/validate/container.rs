@@ -127,7 +127,7 @@ fn check_mount(it: &Mount) -> ValidationResult {
     ensure!(absolute(&it.target), target, not_absolute(&it.target));
     let root = it.target.trim_end_matches('/').is_empty();
     ensure!(!root, target, text("invalid specification: destination can't be '/'"));
-    ensure!(!has_parent_component(&it.target), target, text("a path without '..' is expected"));
+    ensure!(!has_parent_component(&it.target), target, text("the path must not contain '..'"));
     for (member, path) in [("Source", &it.source), ("Target", &it.target)] {
         let plain = !path.chars().any(char::is_control);
         let what = "control characters are not allowed";
@@ -147,7 +147,7 @@ fn check_mount(it: &Mount) -> ValidationResult {
             ensure!(
                 !has_parent_component(&it.source),
                 source,
-                text("a path without '..' is expected")
+                text("the path must not contain '..'")
             );
         }
         MountKind::Tmpfs => {
@@ -197,7 +197,7 @@ fn healthcheck(it: &Healthcheck) -> ValidationResult {
 }
 
 fn ulimit(it: &Ulimit) -> ValidationResult {
-    ensure!(!it.name.is_empty(), field("Ulimits.Name"), "a limit without a name");
+    ensure!(!it.name.is_empty(), field("Ulimits.Name"), "each ulimit must have a name");
     let ordered = it.hard == -1 || (it.soft != -1 && it.soft <= it.hard);
     let reason = format!(
         "ulimit soft limit must be less than or equal to hard limit: {}={}:{}",
@@ -226,7 +226,7 @@ fn host(line: &str) -> ValidationResult {
     let mut words = line.split_whitespace();
     let addr = words.next().unwrap_or_default();
     let addressed = addr.parse::<IpAddr>().is_ok() || addr == "host-gateway";
-    let reason = format!("{line:?}: an IP address and one or more names are expected");
+    let reason = format!("{line:?}: a hosts entry must be an IP address followed by one or more names");
     ensure!(addressed && words.next().is_some(), field("Hosts"), reason);
     Ok(())
 }
@@ -243,7 +243,8 @@ fn secret_variables(secrets: &[SecretReference], env: &[String]) -> ValidationRe
             && !name.starts_with(|first: char| first.is_ascii_digit())
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"_.-".contains(&it));
         let reason =
-            format!("{name:?} is not a valid variable name: letters, digits and _ are expected");
+            format!("{name:?} is not a valid variable name: use letters, digits and _, and do not \
+                 start with a digit");
         ensure!(is_name, field(), reason);
         let reason = format!("the variable {name} is set twice: remove one of its values");
         ensure!(seen.insert(name), field(), reason);
@@ -251,8 +252,8 @@ fn secret_variables(secrets: &[SecretReference], env: &[String]) -> ValidationRe
     Ok(())
 }
 
-/// Checks the references to secrets and configs: complete, below their directory, no two with the
-/// same path.
+/// Validates the references to secrets and configs. Each must have a name and a target path without `..`, and no two may
+/// have the same path.
 fn files(secrets: &[SecretReference], configs: &[ConfigReference]) -> ValidationResult {
     let mut seen = BTreeMap::new();
     for it in secrets {

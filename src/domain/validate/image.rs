@@ -10,7 +10,7 @@ const TAG_MAX: usize = 128;
 /// Whether a text is an image reference.
 ///
 /// # Errors
-/// The error in the text.
+/// Returns the reason why the text is not a valid image reference.
 pub(super) fn check(text: &str) -> Result<(), String> {
     let (rest, digest) = match text.split_once('@') {
         Some((rest, digest)) => (rest, Some(digest)),
@@ -28,7 +28,7 @@ pub(super) fn check(text: &str) -> Result<(), String> {
         return Err("the tag after : is malformed".to_owned());
     }
     if name.len() > NAME_MAX {
-        return Err(format!("the name is longer than {NAME_MAX} characters"));
+        return Err(format!("the image name must be at most {NAME_MAX} characters"));
     }
     if name.len() == 64 && name.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f')) {
         return Err("64 hexadecimal digits are an id, not a name".to_owned());

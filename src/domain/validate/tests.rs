@@ -87,7 +87,7 @@ fn devices_and_the_hosts_memory() {
 fn modes_and_replicas() {
     let million = REPLICAS_MAX + 1;
     let many = with(|it| it.mode = Mode::Replicated { replicas: Some(million) });
-    refuse(&many, "Mode.Replicated.Replicas", "1000001 replicas are more than 1000000");
+    refuse(&many, "Mode.Replicated.Replicas", "1000001 replicas exceed the maximum of 1000000");
     accept(&with(|it| it.mode = Mode::Replicated { replicas: Some(0) }));
     accept(&with(|it| it.mode = Mode::Global {}));
     let bounded = with(|it| {
@@ -332,8 +332,8 @@ fn networks() {
     }
     let field = "TaskTemplate.Networks.Target";
     refuse(&joined(&["host", "a"]), field, "cannot be combined");
-    refuse(&joined(&["a", "a"]), field, "named twice");
-    refuse(&joined(&[""]), field, "without a name");
+    refuse(&joined(&["a", "a"]), field, "listed only once");
+    refuse(&joined(&[""]), field, "must have a name");
     assert_eq!(joined(&["host"]).cluster_networks().count(), 0);
     assert_eq!(joined(&["a", "b"]).cluster_networks().collect::<Vec<_>>(), ["a", "b"]);
 }

@@ -1,7 +1,7 @@
-//! Claims: the cluster's record of which copy of a volume is the current one.
+//! Volume claims: the cluster's record of which node holds the current copy of a service's volume.
 //!
-//! Each slot of a service has one claim for each of its volumes. Slots that share a copy have claims with the same node
-//! and volume; these claims agree in all fields that describe the copy, and change together.
+//! Each slot (replica) of a service has one volume claim for each of its volumes. Slots that share a copy have claims
+//! with the same node and volume; these claims agree in all fields that describe the copy, and change together.
 
 use super::data_set::DataSet;
 use crate::domain::task::Slot;
@@ -10,7 +10,7 @@ use crate::domain::{ClaimId, Format, Meta, Node, NodeId, Timestamp};
 /// The time allowed for updating a standby copy before it counts as stale, in seconds.
 const STANDBY_GRACE_SECONDS: u64 = 600;
 
-/// A record that binds one slot of a service to the node and volume that hold its data.
+/// A volume claim: a record that binds one slot (replica) of a service to the node and volume that hold its data.
 ///
 /// A claim refers to its service by name instead of ID, so a service that is removed and created again finds its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,40 +37,45 @@ pub struct VolumeClaim {
     pub generation: u64,
     /// When the data arrived on the node, or was detached.
     pub since: Timestamp,
-    /// Whether the user detached the data. The next task then starts on a node that does not have the volume.
+    /// Whether the user has detached the service from this data with `volume detach`. The next task then starts on a node
+    /// that does not have the volume.
     pub detached: bool,
     /// The standby copy that is kept up to date, if the user configured one.
     pub standby: Option<StandbyCopy>,
-    /// The move that brought the data to the node; set until the node's copy is released for containers.
+    /// The final phase of the volume move that brought the data to this node. It is set until containers may start on the
+    /// node's copy.
     pub switch: Option<VolumeCutover>,
-    /// How the slot uses the volume; `None` in claims of format 4.
+    /// Whether the slot writes to the volume, reads it, or keeps replaceable data in it; `None` in volume claims of data
+    /// format version 4.
     pub role: Option<VolumeClaimRole>,
-    /// The data that the volume holds; `None` in claims of format 4, and for replaceable data.
+    /// The ID of the data that the volume holds; `None` in volume claims of data format version 4, and for replaceable
+    /// data.
     pub data_set: Option<DataSet>,
-    /// The evidence that the node has the volume.
+    /// How certain it is that the node has the volume.
     pub presence: VolumePresence,
-    /// The copies that were previously current, at most one per node.
+    /// The outdated copies of the volume that used to be current, at most one per node.
     pub superseded: Vec<SupersededCopy>,
     /// The move or restore during which no task may use the volume.
     pub maintenance: Option<VolumeMaintenance>,
 }
 
-/// How a slot uses the volume of a claim.
+/// How a service replica uses the volume of its volume claim: it writes to it, only reads it, or keeps replaceable data
+/// in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VolumeClaimRole {
-    /// The slot keeps data that can be recreated. The claim only records where the slot last ran.
+    /// The replica keeps data that can be recreated. The volume claim only records where the replica last ran.
     Replaceable,
-    /// The slot reads data that was put there by other means. The claim applies as long as no service writes to a volume
-    /// of that name.
+    /// The replica reads data that was put into the volume by other means. The volume claim applies as long as no service
+    /// writes to a volume of that name.
     Reader,
     /// The slot writes to the volume.
     Writer,
 }
 
-/// The strength of the evidence that a node has the volume of a claim.
+/// How certain it is that a node has the volume that a volume claim records, ordered from least to most certain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum VolumePresence {
-    /// A task was assigned to the node, but none is known to have run. The claim is removed if none does.
+    /// A task was assigned to the node, but none is known to have run. The volume claim is removed if no task runs there.
     Reserved,
     /// A task has run with the volume, or data was copied there.
     #[default]
@@ -79,14 +84,14 @@ pub enum VolumePresence {
     Reported,
 }
 
-/// A copy of a volume that used to be the current one.
+/// An outdated copy of a volume: one that used to be the current copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SupersededCopy {
     /// The node that holds the copy.
     pub node: NodeId,
-    /// The data set in the copy.
+    /// The ID of the data that the outdated copy holds, if known.
     pub data_set: Option<DataSet>,
-    /// When the copy was superseded.
+    /// When the copy stopped being the current one.
     pub until: Timestamp,
 }
 
@@ -115,16 +120,17 @@ pub enum MaintenanceOperation {
     Restore,
 }
 
-/// The cutover phase of a volume move: the claims already point to the new node, whose copy still has its marker.
+/// The cutover phase of a volume move: the volume claims already point to the new node, but its copy still has the marker
+/// file that keeps containers from starting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeCutover {
     /// The node that had the data.
     pub from: NodeId,
     /// The manager that completes the move. If it is lost, the leader does.
     pub by: NodeId,
-    /// The bandwidth limit in bytes per second, for moves that a release of format 4 began.
+    /// The bandwidth limit in bytes per second, for moves started by a release with data format version 4.
     pub rate: u64,
-    /// The service's constraints before a move that a release of format 4 began.
+    /// The service's placement constraints before the move, for moves started by a release with data format version 4.
     pub constraints: Vec<String>,
 }
 
@@ -133,9 +139,9 @@ pub struct VolumeCutover {
 pub struct StandbyCopy {
     /// The node with the copy.
     pub node: NodeId,
-    /// The name of that node; empty in claims of format 4.
+    /// The name of the node with the standby copy; empty in volume claims of data format version 4.
     pub host: String,
-    /// The id of that node's engine; empty in claims of format 4.
+    /// The engine ID of the node with the standby copy; empty in volume claims of data format version 4.
     pub engine: String,
     /// The interval between updates, in seconds.
     pub every: u64,
@@ -143,12 +149,12 @@ pub struct StandbyCopy {
     pub rate: u64,
     /// The point in time that the copy reflects; zero if there is no copy yet.
     pub copied: Timestamp,
-    /// Why the last attempt failed; empty if it did not.
+    /// The error of the last attempt to update the standby copy; empty if it succeeded.
     pub error: String,
 }
 
 impl StandbyCopy {
-    /// Whether the next copy should begin.
+    /// Whether the standby copy is due for its next update.
     #[must_use]
     pub const fn is_due(&self, now: Timestamp) -> bool {
         now.since(self.copied).as_secs() >= self.every
@@ -186,7 +192,7 @@ impl VolumeClaim {
         self.maintenance.map(|it| it.by).or_else(|| Some(self.switch.as_ref()?.by))
     }
 
-    /// The first claim of a slot on a volume of a node.
+    /// Creates the first volume claim of a service's slot on a volume of a node.
     #[must_use]
     pub fn new(id: ClaimId, (service, slot): (&str, Slot), volume: &str, node: &Node) -> Self {
         Self {
@@ -218,7 +224,7 @@ impl VolumeClaim {
         self.maintenance.is_some() || self.switch.is_some()
     }
 
-    /// Returns the claim as it is once the copy on `node` has become the current one.
+    /// Returns the volume claim as it is once the copy on `node` has become the current one.
     #[must_use]
     pub fn moved(&self, node: &Node, at: Timestamp) -> Self {
         let mut superseded = self.with_own_copy_superseded(at);
@@ -239,8 +245,8 @@ impl VolumeClaim {
         }
     }
 
-    /// Returns the claim as it is once its data is detached. The standby copy is no longer updated, since it may be the
-    /// best copy left.
+    /// Returns the volume claim as it is after `volume detach`. The standby copy is no longer updated, since it may be
+    /// the best remaining copy of the data.
     #[must_use]
     pub fn to_detached(&self, at: Timestamp) -> Self {
         Self {
@@ -263,7 +269,7 @@ impl VolumeClaim {
         all
     }
 
-    /// Clears the fields that the given format does not support.
+    /// Clears the fields of the volume claim that the given data format version does not support.
     #[must_use]
     pub fn in_format(self, format: Format) -> Self {
         if format.has(Format::DATA_SETS) {

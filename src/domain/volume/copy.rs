@@ -1,14 +1,15 @@
-//! Standby, incomplete and superseded copies of a volume on a node.
+//! Standby, incomplete and outdated (superseded) copies of a volume on a node.
 //!
-//! Such a copy has a marker file in its top directory, and the node starts no container on it. The marker also protects the
-//! data where the cluster's state is wrong, as after the restore of an old backup of the cluster.
+//! Such a copy has a marker file in its top directory, and the node starts no container on it. The marker file also
+//! protects the data if the cluster state is wrong, for example after an old backup of the cluster was restored.
 
 use serde::{Deserialize, Serialize};
 
 use super::data_set::{DataOrigin, DataSet};
 use crate::domain::Timestamp;
 
-/// The content of the marker file in a copy of a volume that is not the current one.
+/// The content of the marker file that flags a copy of a volume as standby, incomplete or outdated, so that no container
+/// starts on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CopyMarker {
@@ -16,11 +17,11 @@ pub struct CopyMarker {
     pub kind: CopyKind,
     /// The point in time that the copy reflects; zero if unknown.
     pub as_of: Timestamp,
-    /// The data set that the copy belongs to, if known.
+    /// The ID of the volume data (data set) that the copy holds, if known.
     pub data_set: Option<DataSet>,
 }
 
-/// Why a copy of a volume is not the current one.
+/// The kind of a volume copy that is not the current one: standby, incomplete or outdated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CopyKind {
@@ -58,7 +59,7 @@ impl CopyKind {
 }
 
 impl CopyMarker {
-    /// The marker of a copy that is being written.
+    /// The marker file content for a copy of a volume that is still being written.
     pub const INCOMPLETE: Self =
         Self { kind: CopyKind::Incomplete, as_of: Timestamp(0), data_set: None };
 
@@ -72,8 +73,8 @@ impl CopyMarker {
         }
     }
 
-    /// Reads a marker file, whose modification time is the time of the copy's data. Any unknown content marks an incomplete
-    /// copy.
+    /// Parses the marker file of a volume copy. The file's modification time is the point in time that the copy reflects.
+    /// Unrecognised content is treated as an incomplete copy.
     #[must_use]
     pub fn parse(text: &str, modified: Timestamp) -> Self {
         let mut lines = text.lines();
@@ -92,9 +93,9 @@ impl CopyMarker {
 pub enum ExistingCopy {
     /// No volume, or an empty one.
     Nothing,
-    /// A copy with a marker.
+    /// A standby, incomplete or outdated copy that has a marker file.
     Marked(CopyMarker),
-    /// Data without a marker that the managers have recorded as superseded.
+    /// A copy without a marker file that the managers have recorded as outdated.
     Superseded,
     /// Data of unknown origin.
     Unknown,
@@ -112,12 +113,13 @@ pub enum ExistingCopyAction {
 }
 
 impl ExistingCopy {
-    /// Decides how to handle the existing data. Only newer data of the same data set may replace it.
+    /// Decides how to handle a node's existing volume data when a copy arrives. The existing data may only be overwritten
+    /// by newer data of the same data set (the same history of writes).
     #[must_use]
     pub fn action(self, incoming: Option<DataSet>) -> ExistingCopyAction {
         let is_replaceable = |marker: CopyMarker| match marker.kind {
             CopyKind::Incomplete => true,
-            // Standby copies of earlier releases have no data set, and have always been updated.
+            // Standby copies made by earlier releases have no data set ID. Those releases always updated them in place.
             CopyKind::Standby if marker.data_set.is_none() => {
                 incoming.is_none_or(|it| it.origin == DataOrigin::Existing)
             }

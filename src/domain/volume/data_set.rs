@@ -9,7 +9,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// One unbroken history of writes to a volume.
+/// The ID of a volume's data: one unbroken history of writes. Moving the volume keeps the ID; detaching or restoring it,
+/// or switching to another copy, starts a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct DataSet {
@@ -22,7 +23,7 @@ pub struct DataSet {
 /// The initial content of a volume when its data set began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DataOrigin {
-    /// Nothing: a first start, or one after `volume detach`.
+    /// The volume started empty: on the service's first start, or after `volume detach`.
     Empty,
     /// Data that existed before the cluster recorded data sets, or that was put there by other means.
     Existing,
@@ -48,14 +49,14 @@ impl DataOrigin {
 }
 
 impl DataSet {
-    /// A new data set, identified by the first of some random bytes.
+    /// Creates a data set ID from its origin and the first four of the `random` bytes.
     #[must_use]
     pub const fn new(origin: DataOrigin, random: [u8; 16]) -> Self {
         Self { origin, id: u32::from_be_bytes([random[0], random[1], random[2], random[3]]) }
     }
 }
 
-/// The text is stored, and is part of the names of backups: `new-1a2b3c4d`.
+/// Formats the ID as `new-1a2b3c4d`. This text is stored, and is part of backup file names.
 impl fmt::Display for DataSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{:08x}", self.origin.as_str(), self.id)
@@ -90,12 +91,12 @@ impl TryFrom<String> for DataSet {
     }
 }
 
-/// A tracked volume of a task, as sent to the task's node.
+/// A volume that a task mounts and whose data the cluster tracks, as sent to the task's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskVolume {
     /// The volume's name on the node.
     pub name: String,
-    /// The data that the volume holds.
+    /// The ID of the data that the volume holds.
     pub data_set: DataSet,
     /// Whether a task has used the volume on this node, so that the node must not create an empty one in its place.
     pub must_exist: bool,

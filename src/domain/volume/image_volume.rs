@@ -36,7 +36,8 @@ fn shadowed_mount<'a>(container: &'a ContainerSpec, volume: &str) -> Option<&'a 
 }
 
 impl ServiceSpec {
-    /// The images whose `VOLUME`s matter: those of the containers with a persistent mount, sidecars included.
+    /// The images whose `VOLUME`s could hide part of a persistent mount: the images of all containers with such a mount,
+    /// including sidecars.
     pub fn images_with_persistent_mounts(&self) -> impl Iterator<Item = &str> {
         let containers = self.task_template.containers();
         containers.filter(|it| it.mounts.iter().any(is_persistent)).map(|it| it.image.as_str())

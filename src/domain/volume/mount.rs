@@ -29,10 +29,10 @@ pub enum VolumeAffinity {
     Free,
     /// The task returns to the node if possible, because a label declares that the data can be recreated.
     Prefers,
-    /// Like `Prefers`, but inferred from the mount path. This does not apply if a service keeps persistent data in the
-    /// volume.
+    /// Like `Prefers`, but inferred from a mount path such as `/var/log`. This does not apply if a service keeps
+    /// persistent data in the volume.
     Guessed,
-    /// The task only reads, and runs where the current copy is.
+    /// The task only reads the volume, and runs on a node that has its current copy.
     Reads,
     /// The task only runs on the volume's node, and tasks of two versions may write concurrently.
     Shared,
@@ -86,7 +86,7 @@ impl VolumeAffinity {
         self >= Self::Shared
     }
 
-    /// Whether the task runs only where the current copy is, if the volume has one.
+    /// Whether the task may only run on a node that has the current copy of the volume, if there is one.
     #[must_use]
     pub fn needs_current_copy(self) -> bool {
         self >= Self::Guessed
@@ -120,7 +120,8 @@ pub fn is_replaceable_path(path: &str) -> bool {
     REPLACEABLE_PATHS.contains(&path) || REPLACEABLE_DIRECTORIES.contains(&directory)
 }
 
-/// A named volume in a spec, before template expansion, whose affinity is not [`VolumeAffinity::Free`].
+/// A named volume in a service spec, before template expansion, that binds tasks to its node. Its affinity is not
+/// [`VolumeAffinity::Free`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeBoundSource {
     /// The volume's name, possibly with templates.
@@ -129,7 +130,7 @@ pub struct NodeBoundSource {
     pub tie: VolumeAffinity,
 }
 
-/// A volume that the tasks of one slot mount, and on whose node they depend.
+/// A volume that the tasks of one slot (replica) mount, and that binds them to the node that holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeBoundVolume {
     /// The volume's name as the spec has it.
@@ -141,7 +142,7 @@ pub struct NodeBoundVolume {
 }
 
 impl NodeBoundSource {
-    /// The volume of a slot; `None` if each task or node has another one.
+    /// Expands the volume's name for one slot of a service; `None` if the name differs for each task or node.
     #[must_use]
     pub fn of_slot(&self, service: &str, slot: Slot) -> Option<NodeBoundVolume> {
         let name = volume_name(&self.source, service, slot)?;
@@ -157,8 +158,8 @@ impl NodeBoundSource {
 }
 
 impl ServiceSpec {
-    /// The named volumes of all containers of a task. `labels` are those of the service's current spec: a change of labels
-    /// replaces no task.
+    /// The named volumes of all containers of a task that bind it to a node. `labels` must come from the service's
+    /// current spec, because changing labels replaces no task.
     #[must_use]
     pub fn tied_sources(&self, labels: &Labels) -> Vec<NodeBoundSource> {
         let mut all: Vec<NodeBoundSource> = Vec::new();
@@ -174,14 +175,14 @@ impl ServiceSpec {
         all
     }
 
-    /// The volumes of a slot by the spec's own labels.
+    /// The volumes that bind a slot's tasks to a node, according to this spec's own labels.
     #[must_use]
     pub fn tied_volumes(&self, slot: Slot) -> Vec<NodeBoundVolume> {
         let sources = self.tied_sources(&self.labels);
         sources.iter().filter_map(|it| it.of_slot(&self.name, slot)).collect()
     }
 
-    /// The volumes that all slots have in common, and of which they need the current copy.
+    /// The names of the volumes that all replicas of the service mount and whose current copy they need.
     #[must_use]
     pub fn common_volumes(&self) -> BTreeSet<String> {
         let sources = self.tied_sources(&self.labels);
@@ -195,7 +196,8 @@ impl ServiceSpec {
         names.map(str::trim).filter(|name| !name.is_empty())
     }
 
-    /// Whether the spec asks that its slots do not share one copy of a volume, even if other services mount it, too.
+    /// Whether the spec requires that its replicas do not share one copy of a volume, even if other services mount the
+    /// volume too.
     #[must_use]
     pub fn separates_slots(&self) -> bool {
         let placement = self.task_template.placement.as_ref();

@@ -14,8 +14,8 @@ use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
 use crate::state::affinity::TopologySpread;
 
-/// The number of tasks of one service on each node. Reused from service to service; only the nodes
-/// of the last service are reset.
+/// The number of tasks of one service on each node. The value is reused from one service to the next, and only the
+/// entries of the previous service's nodes are reset.
 #[derive(Default)]
 pub(super) struct ServiceTaskCounts {
     pub(super) nodes: Vec<NodeTaskCount>,

@@ -189,8 +189,8 @@ fn is_evictable(service: &Service, spec: &ServiceSpec) -> bool {
     !runs_once && !spec.is_attachment() && !service.removing
 }
 
-/// For each node, the number of evictable tasks below a priority, and their resources. This shows whether a pass with
-/// plans for all services is worth its cost.
+/// For each node, the number of evictable tasks below a priority, and their resources. This shows whether a planning pass
+/// that loads all services is worth its cost.
 fn evictable_usage_below(
     pass: &PlanningPass<'_>,
     plans: &mut [ServicePlan],

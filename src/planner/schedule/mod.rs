@@ -101,7 +101,7 @@ struct PlacementRound {
     unplaced: Vec<TaskGroup>,
     /// Whether a task was placed.
     has_placed: bool,
-    /// Whether an unplaced task depends on the placement of other tasks, or on the claims that they make.
+    /// Whether an unplaced task depends on the placement of other tasks, or on the volume claims that they create.
     has_dependent_tasks: bool,
 }
 
@@ -164,7 +164,8 @@ fn groups(
     let is_tied = plan.spec.is_attachment()
         || !plan.service.slot_commands.is_empty()
         || !plan.fences.is_empty();
-    // The volume affinity of the last slot without claims: the next such slot of that version has the same.
+    // Caches the volume affinity of the last slot without volume claims, since the next such slot of that spec version
+    // has the same.
     let mut of_new_slots: Option<(VersionNumber, TaskVolumeAffinity)> = None;
     for index in 0..plan.members.len() {
         let TaskSummary { version, state, node_binding, is_added, .. } =
@@ -218,8 +219,8 @@ fn groups(
     groups
 }
 
-/// Whether the slot of a waiting task is interchangeable with other new slots: it has no claim, slot command, fence or
-/// volume of its own.
+/// Whether the slot of a waiting task is interchangeable with other new slots: it has no volume claim, slot command,
+/// earlier task that may still run, or volume of its own.
 fn is_new_slot(pass: &PlanningPass<'_>, plan: &mut ServicePlan, member: usize) -> bool {
     let (version, slot) = (plan.members[member].task.spec, plan.members[member].task.slot);
     let (facts, name) = (plan.facts(pass, version), &plan.service.name);
@@ -291,7 +292,8 @@ fn place_group(
         zones.add(pass.nodes.at(index));
     }
     counts.zones = zones;
-    // Tasks are assigned after all nodes are chosen: they would push the nodes out of the processor's cache.
+    // Assign the tasks only after all nodes are chosen, because editing tasks would evict the node data from the CPU
+    // cache.
     for (member, index) in group.members.drain(..chosen_nodes.len()).zip(chosen_nodes) {
         assign(pass, plan, member, index);
     }
@@ -399,7 +401,7 @@ fn rank_node_with(
     })
 }
 
-/// The kind of a new task on a node: 0 if the task would be up to date there, 1 if outdated.
+/// Returns 0 if a new task of this spec version would be up to date on the node, and 1 if it would be outdated.
 fn kind(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,

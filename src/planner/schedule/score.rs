@@ -12,8 +12,8 @@ const LOAD_BUCKET_PERCENT: u32 = 20;
 /// The properties by which a candidate node is scored for a task.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ScoringInput {
-    /// Whether the service failed too often on the node lately. The exact number does not count, or
-    /// all tasks would go to the node with slightly fewer failures.
+    /// Whether the service's tasks have recently failed too often on the node. The exact number is not used, because all
+    /// tasks would then go to the node with slightly fewer failures.
     pub(super) fails: bool,
     /// The number of soft constraints that the node does not satisfy.
     pub(super) unmet: u32,
@@ -73,7 +73,7 @@ fn inverse_task_count(it: &ScoringInput) -> u32 {
 
 /// The scores of a node.
 pub(super) fn scores(filling: PlacementStrategy, it: &ScoringInput) -> Scores {
-    // Spelled out, the calls are inlined; those of `map` are not.
+    // The calls are written out because the compiler inlines them, which it does not do with `map`.
     let by = |[a, b, c, d, e]: [Score; 5]| [a(it), b(it), c(it), d(it), e(it)];
     match filling {
         PlacementStrategy::Spread => by(SPREAD),

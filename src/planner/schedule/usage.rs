@@ -1,4 +1,4 @@
-//! The resources in use on each node: those of the stored tasks, plus this pass's changes.
+//! The resources in use on each node: those of the stored tasks, plus the changes of the current planning pass.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +73,8 @@ pub(in crate::planner) struct NodeReservations {
 }
 
 impl ReservedResources {
-    /// Counts the tasks, including this pass's changes. The plans must be in the order of their services.
+    /// Sums the resources of all tasks, including the changes of this planning pass. The plans must be sorted by service
+    /// ID.
     pub(in crate::planner) fn new(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) -> Self {
         pass.update_task_cache();
         let affinity_rules = pass.cache.services.affinity_rules(pass.view);
@@ -84,7 +85,7 @@ impl ReservedResources {
         usage
     }
 
-    /// Applies this pass's task changes, and collects the quarantined addresses.
+    /// Applies the task changes of this planning pass, and collects the quarantined addresses.
     fn apply_changes(&mut self, pass: &PlanningPass<'_>, plans: &[ServicePlan]) {
         let (view, now) = (pass.view, pass.now);
         let (mut changed, mut needs) = (BTreeSet::new(), ResourceNeedsCache::new(view));
@@ -156,7 +157,7 @@ impl ReservedResources {
         }
     }
 
-    /// Prepares [`Self::by_room`].
+    /// Sorts the nodes by free capacity. This must be called before [`Self::by_room`].
     pub(super) fn sort_by_room(&mut self, roster: &NodeTable<'_>) {
         let Self { nodes, order, .. } = self;
         let Some(changed) = &mut order.changed else {
@@ -239,7 +240,7 @@ impl ReservedResources {
         found.update_load();
         if let Some(changed) = &mut self.order.changed {
             changed.push(index);
-            // Rebuilding the order is cheaper then.
+            // With more changes than nodes, rebuilding the order is cheaper than updating it.
             if changed.len() > self.nodes.len() {
                 self.order.changed = None;
             }

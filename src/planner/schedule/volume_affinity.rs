@@ -98,7 +98,7 @@ impl TaskVolumeAffinity {
             (Some(copy), _) => Some(data.host(copy)),
             (None, only) => only.and_then(|id| pass.nodes.get(id)).map(|node| node.title()),
         };
-        // Use the pass's node table, which includes nodes that this pass has found down.
+        // Use the planning pass's node table, which includes nodes that this pass has just found to be down.
         let away =
             self.only().and_then(|id| DataNodeUnavailable::of(pass.nodes.get(id).map(Arc::as_ref)));
         match (away, &self.placement.obstacle, host) {

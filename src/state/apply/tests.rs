@@ -344,7 +344,7 @@ fn task_states_are_monotonic() {
     let stop = Task { desired: TaskState::Shutdown, ..now };
     done(&mut state, vec![put(stop, Precondition::Any)]);
     let nowhere = Task { node: None, ..placed(2, 1, 1, TaskState::Assigned) };
-    assert!(refused(&mut state, vec![create(nowhere)]).to_string().contains("has a node"));
+    assert!(refused(&mut state, vec![create(nowhere)]).to_string().contains("must have a node"));
     assert!(matches!(
         refused(&mut state, vec![create(placed(2, 1, 9, TaskState::Assigned))]),
         Rejection::NotFound { kind: "node", .. }

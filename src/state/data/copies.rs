@@ -12,21 +12,22 @@ use crate::domain::volume::{DataNodeUnavailable, ReportedVolume, VOLUMES_MAX};
 use crate::domain::{NodeId, Task, TaskState, Timestamp, VolumeClaim};
 use crate::state::State;
 
-/// The copy of a volume on which tasks run, with all claims on that copy.
+/// The current copy of a volume, on which tasks run, with all volume claims on that copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CurrentCopy {
-    /// The claims; there is at least one.
+    /// The volume claims on this copy; there is at least one.
     claims: Vec<Arc<VolumeClaim>>,
 }
 
 impl CurrentCopy {
-    /// Builds the copy from the claims on one volume of one node; `None` if there are no claims, or all are detached.
+    /// Builds the current copy from the volume claims on one volume of one node; `None` if there are no claims, or all
+    /// are detached.
     pub fn of<'a>(claims: impl Iterator<Item = &'a Arc<VolumeClaim>>) -> Option<Self> {
         let claims: Vec<_> = claims.filter(|it| !it.detached).cloned().collect();
         (!claims.is_empty()).then_some(Self { claims })
     }
 
-    /// The claims on the copy.
+    /// The volume claims on this copy of the volume.
     #[must_use]
     pub fn claims(&self) -> &[Arc<VolumeClaim>] {
         &self.claims
@@ -44,13 +45,13 @@ impl CurrentCopy {
         &self.claims[0].volume
     }
 
-    /// The data set that the copy holds.
+    /// The ID of the data (data set) that this copy of the volume holds.
     #[must_use]
     pub fn data_set(&self) -> Option<DataSet> {
         self.claims.iter().find_map(|it| it.data_set)
     }
 
-    /// The strength of the evidence that the node has the copy.
+    /// How certain it is that the node has this copy of the volume.
     #[must_use]
     pub fn presence(&self) -> VolumePresence {
         self.claims.iter().map(|it| it.presence).max().unwrap_or_default()
@@ -69,7 +70,7 @@ impl CurrentCopy {
     }
 }
 
-/// A copy of a volume on which no task may start.
+/// A standby, incomplete or outdated copy of a volume, on which no task may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InactiveCopy {
     /// The node that has the copy.
@@ -78,22 +79,22 @@ pub struct InactiveCopy {
     pub kind: CopyKind,
     /// The time at which the copy's data was current, if known.
     pub as_of: Option<Timestamp>,
-    /// The data set that the copy holds, if known.
+    /// The ID of the data (data set) that the copy holds, if known.
     pub data_set: Option<DataSet>,
 }
 
-/// The cluster state together with a table of volume claims: the stored claims, or those that a plan or a command is about
-/// to write.
+/// The cluster state together with a table of volume claims, for queries about volumes and their copies. The table holds
+/// either the stored claims, or those that a plan or a command is about to write.
 #[derive(Clone, Copy, Debug)]
 pub struct VolumeClaimView<'a> {
     /// Nodes, services and tasks.
     pub state: &'a State,
-    /// The claims.
+    /// The volume claims.
     pub claims: &'a VolumeClaimTable,
 }
 
 impl State {
-    /// The view of the volumes and their copies.
+    /// Returns the state with its stored volume claims, for queries about volumes and their copies.
     #[must_use]
     pub const fn data(&self) -> VolumeClaimView<'_> {
         VolumeClaimView { state: self, claims: &self.claim_table }
@@ -101,8 +102,8 @@ impl State {
 }
 
 impl<'a> VolumeClaimView<'a> {
-    /// How the slot of a claim uses its volume. Claims of format 4 have no role, so it is derived from the service's spec;
-    /// without a spec, the slot counts as a writer.
+    /// How the replica of a volume claim uses its volume. Claims of data format version 4 record no role, so the role is
+    /// derived from the service's spec; without a spec, the replica counts as a writer.
     #[must_use]
     pub fn role(self, claim: &VolumeClaim) -> VolumeClaimRole {
         claim.role.unwrap_or_else(|| {
@@ -124,7 +125,7 @@ impl<'a> VolumeClaimView<'a> {
         })
     }
 
-    /// The copies of a volume that have a claim with the given role.
+    /// The copies of a volume that have a volume claim with the given role.
     #[must_use]
     pub fn copies_in_role(self, volume: &str, role: VolumeClaimRole) -> Vec<CurrentCopy> {
         let claims: Vec<_> = self.claims.on_volume(volume).collect();
@@ -137,13 +138,13 @@ impl<'a> VolumeClaimView<'a> {
         !claim.detached && self.role(claim) == VolumeClaimRole::Writer
     }
 
-    /// Whether any slot has a writer's claim on a volume with this name.
+    /// Whether any service replica has a volume claim as a writer on a volume with this name.
     #[must_use]
     pub fn is_written(self, volume: &str) -> bool {
         self.claims.on_volume(volume).any(|it| self.is_writer(it))
     }
 
-    /// Whether any slot has a writer's claim on this node's copy of a volume.
+    /// Whether any service replica has a volume claim as a writer on this node's copy of a volume.
     #[must_use]
     pub fn is_written_on(self, node: NodeId, volume: &str) -> bool {
         self.claims.on_copy(node, volume).any(|it| self.is_writer(it))
@@ -159,7 +160,7 @@ impl<'a> VolumeClaimView<'a> {
         followed.any(|it| self.is_written(&it.name) && !self.is_written_on(node, &it.name))
     }
 
-    /// The current copies of a volume: one, unless slots have their own.
+    /// The current copies of a volume. There is only one, unless replicas have separate copies.
     #[must_use]
     pub fn current_copies(self, volume: &str) -> Vec<CurrentCopy> {
         let written = self.copies_in_role(volume, VolumeClaimRole::Writer);
@@ -170,7 +171,7 @@ impl<'a> VolumeClaimView<'a> {
         }
     }
 
-    /// A node's copy of a volume if any slot has a claim on it, in any role.
+    /// A node's copy of a volume, if any service replica has a volume claim on it, in any role.
     #[must_use]
     pub fn claimed_copy(self, node: NodeId, volume: &str) -> Option<CurrentCopy> {
         CurrentCopy::of(self.claims.on_copy(node, volume))
@@ -198,7 +199,7 @@ impl<'a> VolumeClaimView<'a> {
         self.reported(node, volume).is_some_and(|it| !it.empty && !it.share)
     }
 
-    /// The name of the node of a copy, also if the node was removed.
+    /// The name of the node that holds a copy of a volume, even if the node was removed.
     #[must_use]
     pub fn host(self, copy: &CurrentCopy) -> String {
         let node = self.state.node(copy.node());
@@ -211,7 +212,7 @@ impl<'a> VolumeClaimView<'a> {
         format!("{}/{}", self.host(copy), copy.volume())
     }
 
-    /// Why the node of a copy takes no tasks.
+    /// The reason why the node that holds a copy of a volume accepts no tasks, if any.
     #[must_use]
     pub fn unavailability(self, copy: &CurrentCopy) -> Option<DataNodeUnavailable> {
         DataNodeUnavailable::of(self.state.node(copy.node()).map(Arc::as_ref))
@@ -238,8 +239,8 @@ impl<'a> VolumeClaimView<'a> {
         }
     }
 
-    /// Whether a volume was never moved or detached. In that case, no unclaimed data under its name is known to be an
-    /// earlier state of the claimed data.
+    /// Whether a volume was never moved or detached. If so, data that other nodes have under the same name without a
+    /// volume claim is not known to be an outdated copy.
     #[must_use]
     pub fn is_unmoved(self, volume: &str) -> bool {
         let mut claims = self.claims.on_volume(volume);
@@ -248,7 +249,7 @@ impl<'a> VolumeClaimView<'a> {
         })
     }
 
-    /// The newest record that a node's copy of a volume was superseded.
+    /// The newest record that a node's copy of a volume became outdated, if any.
     #[must_use]
     pub fn superseded(self, node: NodeId, volume: &str) -> Option<SupersededCopy> {
         let all = self.claims.on_volume(volume).flat_map(|it| &it.superseded);

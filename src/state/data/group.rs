@@ -15,7 +15,7 @@ use crate::state::explain::remedy;
 use crate::state::filter::{CandidateNode, NodeRequirements};
 use crate::state::fit::{NodeAllocation, ResourceRequests};
 
-/// The maximum number of a service's slots that are examined although they have neither a claim nor a task.
+/// The maximum number of a service's slots that are examined although they have neither a volume claim nor a task.
 const SLOTS_MAX: u32 = 1_000;
 
 /// Volume copies on one node that must move together, because a service mounts several of them or services share one.
@@ -110,7 +110,7 @@ impl VolumeGroup {
     }
 }
 
-/// The slots that need a copy on a node.
+/// The service replicas (slots) that need a copy of a volume on the given node.
 fn slots_on(data: VolumeClaimView<'_>, node: NodeId) -> Vec<GroupMember> {
     let (state, placer, mut found) = (data.state, VolumePlacer::default(), Vec::new());
     for service in state.user_services() {
@@ -174,7 +174,8 @@ fn slots_of(
     (1..=last).map(Slot::Number).chain(numbered).collect()
 }
 
-/// Why a node cannot run some slots together, with the command that helps if there is one; `None` if it can.
+/// The reason why a node cannot run the given replicas together, with a command that would fix it if there is one; `None`
+/// if the node can run them.
 #[must_use]
 pub fn refusal_to_run(state: &State, node: &Node, members: &[GroupMember]) -> Option<String> {
     let comes =

@@ -25,15 +25,15 @@ pub struct SlotRequest<'a> {
 /// The nodes on which a slot's task may run, given the location of its volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumePlacement {
-    /// The only nodes that have the data; `None` if there is none yet.
+    /// The nodes that have the task's data, to which it is restricted; `None` if there is no data yet.
     pub only: Option<BTreeSet<NodeId>>,
-    /// The copies from which `only` is derived.
+    /// The current volume copies from which the nodes in `only` are derived.
     pub copies: Vec<CurrentCopy>,
     /// Nodes with a volume on which the task must not start.
     pub barred: BTreeSet<NodeId>,
     /// Nodes that are preferred if they have free capacity.
     pub preferred: BTreeSet<NodeId>,
-    /// Why the task can run on no node now.
+    /// The reason why the task's volumes currently allow no node, if any.
     pub obstacle: Option<VolumePlacementError>,
     /// Whether the task creates a volume that determines the node of later tasks.
     pub begins_shared_volume: bool,
@@ -133,7 +133,8 @@ impl VolumePlacement {
         let obstacles: Vec<_> = copies.iter().map(|copy| obstacle_of(data, of, copy)).collect();
         if obstacles.iter().all(Option::is_some) {
             let own = obstacles.into_iter().flatten().next();
-            // Other obstacles take precedence: a split can only be resolved once each volume is available.
+            // Other errors take precedence, because volumes on different nodes can only be brought together once each is
+            // available.
             self.obstacle = match self.obstacle.take() {
                 None | Some(VolumePlacementError::Split(..)) => own,
                 earlier => earlier,
@@ -146,7 +147,7 @@ impl VolumePlacement {
         self.copies.extend(copies);
     }
 
-    /// A non-current copy that blocks the task, if every candidate node has one.
+    /// An outdated, standby or incomplete copy of a volume that blocks the task, if every candidate node is blocked.
     pub(super) fn blocking_copy(
         &self,
         state: &State,

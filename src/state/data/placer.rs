@@ -6,7 +6,7 @@
 //! |---|---|
 //! | has replaceable data | anywhere, best where it ran last |
 //! | only reads | on the copy that it wrote before, else on a current copy |
-//! | has a claim | on that copy |
+//! | has a volume claim | on that copy |
 //! | is a node (a global service) | with its node's own volume |
 //! | shares the volume with other services | on their copy |
 //! | finds a copy that its service does not use | there |
@@ -33,11 +33,11 @@ const SEARCHES_WITHOUT_INDEX: usize = 8;
 enum VolumeRequirement {
     /// The node must have one of these copies.
     Copies(Vec<CurrentCopy>),
-    /// The node must be one of these, which have data that no service has claimed.
+    /// The node must be one of these, which have data in the volume without a volume claim.
     Unclaimed(BTreeSet<NodeId>),
-    /// The volume is new, so the node must not have a non-current copy of it.
+    /// The volume is new, so the node must not have a standby, incomplete or outdated copy of it.
     New,
-    /// Any node will do, unless its copy has a marker.
+    /// Any node is allowed, unless a marker file flags its copy of the volume as not current.
     Replaceable,
 }
 
@@ -67,7 +67,7 @@ impl VolumePlacer {
             match self.requirement(data, request, volume) {
                 VolumeRequirement::Copies(copies) => found.require(data, (request, volume), copies),
                 VolumeRequirement::Unclaimed(nodes) => {
-                    // Claimed data takes precedence over unclaimed data.
+                    // Data with a volume claim takes precedence over data without one.
                     found.preferred.extend(&nodes);
                     found.begins_shared_volume |= volume.tie.is_writer();
                     found.only.get_or_insert(nodes);
@@ -82,7 +82,7 @@ impl VolumePlacer {
                             || self.is_shared(data.state, request.spec, &volume.name));
                 }
                 VolumeRequirement::Replaceable => {
-                    // A superseded copy is about to get its marker.
+                    // An outdated copy counts even without a marker file, because it is about to get one.
                     let is_marked = |(_, it): &(String, InactiveCopy)| {
                         data.reported(it.node, &volume.name).is_some_and(|it| it.marker.is_some())
                             || data.superseded(it.node, &volume.name).is_some()
@@ -196,7 +196,8 @@ impl VolumePlacer {
         }
     }
 
-    /// The requirement of a slot that writes and has no data yet, or whose claim was `detached`.
+    /// The node requirement of a replica that writes to a volume and has no data yet, or whose volume claim was
+    /// `detached`.
     fn for_new_writer(
         &self,
         data: VolumeClaimView<'_>,
@@ -205,7 +206,8 @@ impl VolumePlacer {
     ) -> VolumeRequirement {
         let spec = request.spec;
         let mut copies = data.current_copies(&volume.name);
-        // A slot whose claim was detached starts with an empty volume, and joins only copies that were claimed after that.
+        // A replica whose volume claim was detached starts with an empty volume. It only joins copies that were claimed
+        // after the detachment.
         copies.retain(|copy| {
             detached.is_none_or(|own| copy.claims().iter().any(|it| it.since > own.since))
         });
@@ -231,8 +233,8 @@ impl VolumePlacer {
         }
     }
 
-    /// The nodes that a spec allows and that have unclaimed data in a volume, such as hosts that were in another swarm. The
-    /// node whose volume was used most recently comes first.
+    /// The nodes that a spec allows and that have data in a volume without a volume claim, such as hosts that were in
+    /// another swarm. The node whose volume was used most recently comes first.
     fn unclaimed(
         &self,
         data: VolumeClaimView<'_>,
@@ -267,15 +269,16 @@ impl VolumePlacer {
         volume: &NodeBoundVolume,
     ) -> Vec<(String, InactiveCopy)> {
         let holders = self.holders(data.state, &volume.name);
-        // A claimed copy with a marker is about to be released; otherwise its node keeps the task from starting.
+        // Skip copies with a volume claim. If one has a marker file, the file is about to be removed; otherwise its node
+        // keeps the task from starting.
         let holders =
             holders.iter().filter(|node| data.claimed_copy(**node, &volume.name).is_none());
         let copies = holders.filter_map(|node| data.other_copy(*node, &volume.name));
         copies.map(|copy| (volume.name.clone(), copy)).collect()
     }
 
-    /// The nodes of running tasks that read a volume which a service's first slot is about to create, and that have data of
-    /// their own there. These tasks could not follow the new volume to another node.
+    /// The nodes of running tasks that read a volume which a service's first replica is about to create, and that also
+    /// have their own data on that node. These tasks could not follow the new volume to another node.
     fn nodes_of_bound_readers(
         &self,
         data: VolumeClaimView<'_>,
@@ -382,8 +385,9 @@ impl VolumePlacer {
     }
 }
 
-/// The copies that a new slot joins. Copies of replicas rank before those of global services, then copies of existing
-/// services before those of removed ones, and then the lowest slot wins, since scaling down removes it last.
+/// Selects the copies of a volume that a new replica joins. Copies of replicated services rank before those of global
+/// services, then copies of existing services before those of removed ones. Among the rest, the lowest slot number wins,
+/// since scaling down removes it last.
 fn highest_ranked(state: &State, mut copies: Vec<CurrentCopy>) -> Vec<CurrentCopy> {
     let rank = |copy: &CurrentCopy| {
         let of_claim = |claim: &Arc<VolumeClaim>| {

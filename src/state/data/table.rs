@@ -8,13 +8,13 @@ use crate::domain::{ClaimId, NodeId, Table, VolumeClaim};
 /// All volume claims, indexed by slot and by volume. Cloning is O(1), so a plan or a check can try changes on its own copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeClaimTable {
-    /// By service name, slot and source.
+    /// The volume claims, keyed by service name, slot and volume name as written in the spec.
     by_slot: Table<(String, Slot, String), VolumeClaim>,
     by_volume: Table<(String, NodeId, ClaimId), VolumeClaim>,
 }
 
 impl VolumeClaimTable {
-    /// Adds a claim, or replaces the one of its slot and source.
+    /// Adds a volume claim, or replaces the one with the same service, slot and source.
     pub fn insert(&mut self, claim: Arc<VolumeClaim>) {
         let key = (claim.service.clone(), claim.slot, claim.source.clone());
         if let Some(old) = self.by_slot.insert(key, Arc::clone(&claim)) {
@@ -23,7 +23,7 @@ impl VolumeClaimTable {
         self.by_volume.insert((claim.volume.clone(), claim.node, claim.id), claim);
     }
 
-    /// Removes a claim.
+    /// Removes a volume claim.
     pub fn remove(&mut self, claim: &VolumeClaim) {
         let key = (claim.service.clone(), claim.slot, claim.source.clone());
         if let Some(old) = self.by_slot.remove(&key) {
@@ -31,7 +31,7 @@ impl VolumeClaimTable {
         }
     }
 
-    /// The claims of a service, by its name.
+    /// The volume claims of the service with this name.
     pub fn of_service<'a>(
         &'a self,
         service: &'a str,
@@ -40,7 +40,7 @@ impl VolumeClaimTable {
         rows.take_while(move |((name, ..), _)| name == service).map(|(_, claim)| claim)
     }
 
-    /// The claims of one slot of a service.
+    /// The volume claims of one slot (replica) of a service.
     pub fn of_slot<'a>(
         &'a self,
         service: &str,
@@ -52,13 +52,13 @@ impl VolumeClaimTable {
             .map(|(_, claim)| claim)
     }
 
-    /// The claim of a slot on a volume.
+    /// The volume claim of one slot (replica) of a service on the named volume.
     #[must_use]
     pub fn find(&self, (service, slot): (&str, Slot), volume: &str) -> Option<&Arc<VolumeClaim>> {
         self.of_slot(service, slot).find(|claim| claim.volume == volume)
     }
 
-    /// The claims on all volumes with a name, ordered by node.
+    /// The volume claims on all volumes with this name, ordered by node.
     pub fn on_volume<'a>(
         &'a self,
         volume: &str,
@@ -66,7 +66,7 @@ impl VolumeClaimTable {
         self.between(volume, NodeId::from_bytes([0; 16]), NodeId::from_bytes([u8::MAX; 16]))
     }
 
-    /// The claims on a volume of a node.
+    /// The volume claims on one node's copy of a volume.
     pub fn on_copy<'a>(
         &'a self,
         node: NodeId,

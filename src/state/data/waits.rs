@@ -61,8 +61,8 @@ impl State {
         (nodes.len() < self.nodes.len()).then_some(nodes)
     }
 
-    /// The claim that keeps a live task from running, and why its node does not run the task; `None`
-    /// if the task runs, or waits for something else.
+    /// The volume claim whose unavailable node keeps a live task from running, and the reason why that node is
+    /// unavailable; `None` if the task is running or waits for something else.
     #[must_use]
     pub fn data_away(&self, task: &Task) -> Option<(Arc<VolumeClaim>, DataNodeUnavailable)> {
         if !task.is_live() || task.node.is_some() && !self.is_on_unreachable_node(task) {
@@ -75,7 +75,8 @@ impl State {
 }
 
 impl VolumeClaimView<'_> {
-    /// Whether a copy is usable as far as is known: its node is reachable, and the volume is neither missing nor marked.
+    /// Whether a copy of a volume is usable as far as is known: its node is reachable, and the volume is not missing and
+    /// has no marker file that blocks containers.
     #[must_use]
     pub fn is_usable(self, copy: &CurrentCopy) -> bool {
         let node = self.state.node(copy.node());
@@ -84,7 +85,8 @@ impl VolumeClaimView<'_> {
             && self.contradicting_marker(copy).is_none()
     }
 
-    /// The kind of the marker that keeps containers from starting on a copy which is current according to the claims.
+    /// If a copy is current according to the volume claims, but has a marker file that keeps containers from starting on
+    /// it, returns the kind of copy that the file declares.
     #[must_use]
     pub fn contradicting_marker(self, copy: &CurrentCopy) -> Option<CopyKind> {
         let marker = self.reported(copy.node(), copy.volume())?.marker;

@@ -34,7 +34,8 @@ pub(super) enum EndpointRole {
     Removed,
 }
 
-/// Decides the roles of one service's tasks.
+/// Decides for each task of one service whether it receives new connections, keeps only existing ones, or is removed from
+/// the network.
 pub(super) struct EndpointRoles<'a> {
     view: &'a View,
     is_removing: bool,

@@ -9,7 +9,8 @@ use crate::domain::service::placement::{Constraint, normal_arch};
 use crate::domain::{Node, ServiceId};
 use crate::state::fit::{NETWORKED_TASKS_MAX, ResourceShortfall, TASKS_MAX};
 
-/// A category of reasons why nodes cannot take a task. The planner detects the last ones itself.
+/// A category of reasons why nodes cannot take a task. Most come from the scheduler's filters; the planner itself detects
+/// `Gateway` and `Data`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum UnfitCause {
     /// The node takes no tasks now.
@@ -51,7 +52,7 @@ pub enum UnfitReason<'a> {
     Disconnected,
     /// A user has paused or drained the node.
     Unavailable(Availability),
-    /// The node cannot run tasks, and why.
+    /// The node cannot run tasks, for the given reason.
     Degraded(&'a str),
     /// The node has too little of a resource.
     Insufficient(ResourceShortfall<'a>),
@@ -63,7 +64,7 @@ pub enum UnfitReason<'a> {
     AffinityUnmet(&'a str, bool),
     /// An anti-affinity is not met: the named service runs on the node.
     AntiAffinityUnmet(&'a str),
-    /// This service runs on the node and has an anti-affinity to the task's service.
+    /// The given service runs on the node and has an anti-affinity to the task's service.
     AntiAffinityOfOther(ServiceId),
     /// A taint that the service does not tolerate.
     Taint(&'a str),

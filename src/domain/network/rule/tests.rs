@@ -94,7 +94,7 @@ fn rules_are_written_as_commands() {
         ("allow web --to db:0", "from 1 to 65535"),
         ("allow web --to db:99999", "from 1 to 65535"),
         ("allow web --to db:80/http", "from 1 to 65535"),
-        ("allow web --to :80", "a name is missing"),
+        ("allow web --to :80", "source or destination is missing"),
         ("allow any --to outside", "name of a service"),
         ("allow hosts --to db", "always reach"),
         ("allow web --to any", "name the destination service"),

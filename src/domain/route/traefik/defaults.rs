@@ -51,7 +51,8 @@ pub(super) fn normalized(service: &str) -> String {
     words.collect::<Vec<_>>().join("-")
 }
 
-/// Whether a middleware's name describes only an HTTPS redirect. Its definition often vanishes with a removed Traefik.
+/// Whether a middleware's name describes only an HTTPS redirect. The definition of such a middleware is often lost when
+/// the Traefik service is removed.
 pub(super) fn is_redirect(name: &str) -> bool {
     let words = [
         "redirect",
