@@ -43,7 +43,7 @@ pub(super) async fn usage(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
     Ok(read.json(&response))
 }
 
-/// The new connections per second to each service.
+/// Returns the rate of new connections per second to each service, summed over all nodes.
 fn requests(
     state: &Replicated,
     query: &UsageQuery,

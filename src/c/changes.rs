@@ -6,7 +6,7 @@ use super::convert::short_name;
 use super::types::containerv_event::{self, *};
 use crate::api_types::map::{MapService, MapTask, MapUpdate};
 
-/// An event with its service's name and a message.
+/// An event for the C callback: the event's type, the service's name and a message.
 pub(super) type EventRecord = (containerv_event, String, String);
 
 /// The last known state of a monitored application's services and tasks.
@@ -24,8 +24,8 @@ impl WatchedApplication {
         Self { application, services, tasks, is_initialized: false }
     }
 
-    /// Applies a message and returns its events. The first message reports each service's health; later ones report
-    /// changes.
+    /// Applies a message of the daemon's cluster state stream, and returns the resulting events for the C callback. The
+    /// first message yields each service's health; later messages yield changes.
     pub(super) fn next(&mut self, line: MapUpdate) -> Vec<EventRecord> {
         let mut services = line.services.unwrap_or_default();
         let mut tasks = line.tasks.unwrap_or_default();

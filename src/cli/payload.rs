@@ -1,4 +1,4 @@
-//! `swarm secret` and `swarm config`, which share their subcommands. Secrets and configs are both called payloads.
+//! `swarm secret` and `swarm config`, which share their subcommands. In the code, "payload" means a secret or a config.
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};

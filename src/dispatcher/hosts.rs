@@ -12,7 +12,8 @@ use crate::raft::{Store, while_leading};
 /// Interval between two measurements. The planner estimates the usage of tasks that were scheduled since.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Runs until the store is gone.
+/// While this manager is the leader, periodically records the resource usage of all nodes for the planner. Runs until the
+/// store is dropped.
 pub(crate) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
     while_leading(&store, |_| sample_hosts(&env, &usage, &loads)).await;
 }

@@ -20,7 +20,7 @@ pub(super) async fn on_scale(
 ) -> anyhow::Result<Option<String>> {
     let service = client.inspect_service(name).await?;
     let now = service.spec.mode.slots().unwrap_or(wanted);
-    // Daemons that predate state format 4 do not report the available capacity.
+    // Daemons that predate data format version 4 do not report the available capacity.
     let room = client.service_capacity(name).await.ok().map(|capacity| capacity.room);
     Ok(scale_prompt(&service.spec.name, now, wanted, room))
 }

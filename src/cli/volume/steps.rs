@@ -20,7 +20,7 @@ impl fmt::Display for ConnectionLost {
     }
 }
 
-/// Reads the first step, which describes the planned move.
+/// Reads the first progress message of a volume move, which describes the planned move.
 pub(super) async fn planned(mut steps: VolumeSteps) -> anyhow::Result<MovePlan> {
     match steps.next().await? {
         Some(VolumeStep::Planned(plan)) => Ok(plan),
@@ -28,7 +28,8 @@ pub(super) async fn planned(mut steps: VolumeSteps) -> anyhow::Result<MovePlan> 
     }
 }
 
-/// Shows the progress until the operation ends. Returns the second-to-last step, which holds the result.
+/// Shows the progress of a volume operation until it ends. Returns the second-to-last progress message, which holds the
+/// result.
 pub(super) async fn follow(
     shell: &mut Shell,
     mut steps: VolumeSteps,
@@ -65,7 +66,8 @@ pub(super) async fn follow(
     Err(anyhow::Error::msg(ConnectionLost))
 }
 
-/// Returns the message of a step that stays on the screen instead of being overwritten.
+/// Returns the text of a progress message that must stay on the screen, such as a warning. Returns `None` for a message
+/// that the next one may overwrite.
 fn persistent_message(step: &VolumeStep) -> Option<String> {
     match step {
         VolumeStep::Warning { message } => Some(message.clone()),
