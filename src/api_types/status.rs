@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::cluster_backups::BackupSchedule;
+
 /// The condition of a node and, on a manager, of its cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -28,7 +30,7 @@ pub(crate) struct StatusResponse {
     /// A one-line summary of the cluster's health.
     pub(crate) verdict: String,
     pub(crate) raft: Option<RaftStatus>,
-    pub(crate) backups: Option<serde_json::Value>,
+    pub(crate) backups: Option<BackupSchedule>,
     pub(crate) cluster: Option<ClusterStatus>,
     /// Daemons that predate state format 2 omit this field.
     pub(crate) upgrade: Option<FormatUpgradeStatus>,

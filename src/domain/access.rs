@@ -26,7 +26,7 @@ pub use provider::{
     ClaimGrant, Credential, Entitlement, FederatedIdentity, IdentityProvider, is_secure_url,
 };
 
-use super::access::audit::AuditLimits;
+use self::audit::AuditLimits;
 use super::container::null_default;
 use super::secret::Sensitive;
 use super::text::base64;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::AccessSpec;
 use super::certificate::AcmeSpec;
-use super::cluster::alert::{Alert, FiringAlert};
+use self::alert::{Alert, FiringAlert};
 use super::container::null_default;
 use super::node::NodeSpec;
 use super::route::ProxySpec;

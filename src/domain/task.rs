@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::service::{PortConfig, VersionNumber};
-use super::task::condition::TaskCondition;
+use self::condition::TaskCondition;
 use super::volume::data_set::TaskVolume;
 use super::{Meta, NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::container::is_false;
 use super::node::{Availability, Reachability};
 use super::task::Slot;
-use super::volume::copy::CopyMarker;
+use self::copy::CopyMarker;
 use super::{Labels, Node, Timestamp};
 
 /// The label of a volume or service that sets its volume affinity: `bind`, `prefer`, `free` or `shared`.

@@ -6,7 +6,6 @@ use clap::Args;
 use crate::api_types::network_rules::ApiRule;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
-use crate::client::ApiPath;
 use crate::domain::network::rule::{
     NetworkRule, RulePeer, RulePort, RuleVerdict, parse_destination,
 };
@@ -96,7 +95,7 @@ impl RulesArgs {
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         if let Some(name) = &self.service {
             // An unknown service is an error, not an empty list.
-            shell.client.get_raw(&ApiPath::new(["services", name])).await?;
+            shell.client.inspect_service_raw(name).await?;
         }
         let all = shell.client.network_rules().await?;
         let names = |rule: &NetworkRule, name: &str| rule.services().any(|it| it == name);

@@ -7,11 +7,10 @@ use crate::api_types::volumes::ApiVolume;
 use crate::cli::os;
 use crate::cli::shell::{Shell, StdoutKind};
 use crate::client::filters::FilterArgs;
-use crate::client::{ApiPath, reply};
 
 /// Returns the volumes that pin services to a node.
 async fn pinning_volumes(shell: &Shell, node: &str) -> anyhow::Result<Vec<ApiVolume>> {
-    let node: reply::ApiNode = shell.client.get(&ApiPath::new(["nodes", node])).await?;
+    let node = shell.client.inspect_node(node).await?;
     let filters = FilterArgs::default().with("node", &node.id);
     // Older daemons do not track which node holds a service's volumes, so an error counts as an empty list.
     let mut found = shell.client.list_volumes(&filters, false).await.unwrap_or_default();
