@@ -10,7 +10,7 @@ use crate::app::{App, UseCases, full_disks, rebalance};
 use crate::dispatcher::{Dispatcher, hosts, loads};
 use crate::domain::cluster::timing::Timing;
 use crate::env::{Env, Scope};
-use crate::leader::{AgentReports, LeaderLoop, LeaseTable, LoadTable};
+use crate::leader::{AgentReports, LeaderLoop, LeaseTable, ServiceLoadTable};
 use crate::raft::{self, Store};
 use crate::{acme, alerts};
 
@@ -28,7 +28,7 @@ pub(crate) struct Manager<'a> {
 /// Starts the control loop, and the measurements that it plans with.
 pub(crate) fn start_planning(manager: &Manager<'_>, raft: &raft::Handle, timing: Timing) {
     let Manager { env, store, dispatcher, leases, scope } = *manager;
-    let table = LoadTable::default();
+    let table = ServiceLoadTable::default();
     scope.spawn("hosts", hosts::run(env.clone(), store.clone(), dispatcher.usage(), table.clone()));
     scope.spawn("loads", loads::run(env.clone(), store.clone(), dispatcher.usage(), table.clone()));
     let reports = AgentReports { leases: leases.clone(), loads: table };

@@ -21,7 +21,7 @@ pub(super) use self::error::{AcmeError, is_transient};
 use crate::domain::certificate::{
     ACME, ACME_CHALLENGE_SETTINGS, ACME_EMAIL, ACME_ERROR, ACME_FAILURES, ACME_KID, ACME_NAMES,
     ACME_RECORDS, ACME_SERVER, ACME_URL, AcmeOrderRecord, AcmeSpec, AcmeStateKind, BY_ACME,
-    CERTIFICATE, SiteCertificate, parse_eab_key,
+    CERTIFICATE, ProxyCertificateInfo, parse_eab_key,
 };
 use crate::domain::secret::{PayloadSpec, Sensitive};
 use crate::domain::{Labels, Meta, Revision, Secret, SecretId, Timestamp};
@@ -189,7 +189,7 @@ impl AcmeClient {
             [(CERTIFICATE, BY_ACME.to_owned()), (ACME_SERVER, self.acme.directory().to_owned())];
         let first = names.first().map_or("", String::as_str);
         let secret = self.new_secret("certificate", first, labels, Sensitive::new(&chain));
-        let site = SiteCertificate::of(&secret);
+        let site = ProxyCertificateInfo::of(&secret);
         let site = site.ok_or_else(|| "the CA's response is not a valid certificate".to_owned())?;
         self.validate_certificate(&site, names)?;
         let mut changes = vec![put(&Arc::new(secret)), remove(order_secret.id)];
@@ -200,7 +200,11 @@ impl AcmeClient {
 
     /// Checks that a new certificate covers all requested names and is not already due for renewal. Storing a certificate
     /// that fails this check would trigger another order at once.
-    fn validate_certificate(&self, site: &SiteCertificate, names: &[String]) -> Result<(), String> {
+    fn validate_certificate(
+        &self,
+        site: &ProxyCertificateInfo,
+        names: &[String],
+    ) -> Result<(), String> {
         if let Some(name) = names.iter().find(|name| !site.covers(name)) {
             return Err(format!("the certificate from the CA does not cover {name}"));
         }
@@ -262,8 +266,12 @@ impl AcmeClient {
         let view = self.store.view();
         let secret = view.secrets_named(eab_secret);
         let flag = "(swarm update --acme-eab-secret)";
-        let secret = secret.ok_or_else(|| format!("there is no secret {eab_secret} with the key for ACME external account binding \
-             {flag}"))?;
+        let secret = secret.ok_or_else(|| {
+            format!(
+                "there is no secret {eab_secret} with the key for ACME external account binding \
+             {flag}"
+            )
+        })?;
         let key = parse_eab_key(secret.data.expose());
         let key = key.map_err(|reason| format!("secret {eab_secret}: {reason}"))?;
         Ok(Some(ExternalAccountKey::new(eab_kid.clone(), &key)))

@@ -9,7 +9,7 @@ use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, KeyAutho
 use super::acme_client::{AcmeClient, AcmeError, put};
 use super::cleanup;
 use super::records::DnsRecordWriter;
-use crate::dns::{RecordChange, TxtRecord, ZoneClient};
+use crate::dns::{PublicZoneClient, RecordChange, TxtRecord};
 use crate::domain::SecretId;
 use crate::domain::certificate::{ACME, ACME_RECORDS, AcmeStateKind};
 use crate::domain::secret::Sensitive;
@@ -170,7 +170,7 @@ impl AcmeClient {
     }
 
     pub(super) async fn writer(&self) -> Result<DnsRecordWriter, String> {
-        let client = ZoneClient::new(&self.env, self.resolvers.clone());
+        let client = PublicZoneClient::new(&self.env, self.resolvers.clone());
         DnsRecordWriter::open(&self.env, &self.acme, &self.store.view(), client).await
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::io::AsyncReadExt as _;
 
-use crate::dns::{Propagation, RecordChange, TxtRecord, ZoneClient};
+use crate::dns::{Propagation, PublicZoneClient, RecordChange, TxtRecord};
 use crate::domain::certificate::{AcmeSpec, TsigKey, parse_env_vars};
 use crate::env::Env;
 use crate::env::process::ProcessGroupGuard;
@@ -27,7 +27,7 @@ const MAX_OUTPUT_BYTES: u64 = 64 * 1024;
 /// Writes challenge records through the DNS provider in the cluster's settings.
 pub(super) struct DnsRecordWriter {
     env: Env,
-    client: ZoneClient,
+    client: PublicZoneClient,
     provider: DnsProvider,
 }
 
@@ -47,14 +47,16 @@ impl DnsRecordWriter {
         env: &Env,
         acme: &AcmeSpec,
         view: &View,
-        client: ZoneClient,
+        client: PublicZoneClient,
     ) -> Result<Self, String> {
         let name = &acme.dns_secret;
         let secret = match view.secrets_named(name) {
             _ if name.is_empty() => None,
             None => {
-                return Err(format!("there is no secret {name} with the DNS provider's credentials (swarm \
-                     update --acme-dns-secret)"));
+                return Err(format!(
+                    "there is no secret {name} with the DNS provider's credentials (swarm \
+                     update --acme-dns-secret)"
+                ));
             }
             found => found,
         };

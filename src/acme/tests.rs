@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::domain::certificate::{
-    ACME, ACME_SERVER, ACME_URL, AcmeStateKind, CertificateProgress, SiteCertificate,
+    ACME, ACME_SERVER, ACME_URL, AcmeStateKind, CertificateProgress, ProxyCertificateInfo,
 };
 use crate::domain::secret::Sensitive;
 use crate::domain::{Labels, Revision, ServiceSpec};
@@ -159,8 +159,8 @@ fn names(list: &[&str]) -> Vec<String> {
     list.iter().map(|name| (*name).to_owned()).collect()
 }
 
-fn certificates(view: &View) -> Vec<SiteCertificate> {
-    view.secrets.values().filter_map(|secret| SiteCertificate::of(secret)).collect()
+fn certificates(view: &View) -> Vec<ProxyCertificateInfo> {
+    view.secrets.values().filter_map(|secret| ProxyCertificateInfo::of(secret)).collect()
 }
 
 #[tokio::test]

@@ -42,8 +42,11 @@ pub(super) async fn run(
                     let asked = env.clock.timeout(left, probe_once(env, addr, probe)).await;
                     asked.unwrap_or_else(|_| Err(format!("no response within {left:?}")))
                 }
-                None => Err("the hook needs a network, but the task has none: use a command hook or \
-                     attach the service to a network".to_owned()),
+                None => {
+                    Err("the hook needs a network, but the task has none: use a command hook or \
+                     attach the service to a network"
+                        .to_owned())
+                }
             },
         };
         if done.is_err() {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::files::TaskFiles;
 use super::hooks::{self, HookTarget};
-use super::shared_state::LeaveProgress;
+use super::shared_state::ClusterLeaveProgress;
 use super::stop_order::StopOrder;
 use super::{Handle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIONS, network};
 use crate::domain::TaskId;
@@ -39,7 +39,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Whether a node leaves the cluster gracefully or by force, which decides how long its containers get to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaveKind {
+pub enum ClusterLeaveMode {
     /// Containers get their full grace period, and stop in dependency order.
     Graceful,
     /// Containers get only `FORCED_GRACE_PERIOD`.
@@ -50,12 +50,12 @@ impl Handle {
     /// Stops the agent and removes everything that it created on this node: containers, networks, files and the journal.
     /// The managers are notified at once, so that they assign no new tasks, and again when no task runs any more, so that
     /// they replace the tasks. Returns why containers remain, if any do.
-    pub async fn leave(self, kind: LeaveKind) -> Vec<String> {
+    pub async fn leave(self, kind: ClusterLeaveMode) -> Vec<String> {
         self.work.shutdown(LEAVE_GRACE_PERIOD).await;
-        self.shared.leaving.send_replace(LeaveProgress::StoppingTasks);
+        self.shared.leaving.send_replace(ClusterLeaveProgress::StoppingTasks);
         let order = match kind {
-            LeaveKind::Graceful => Some(self.stop_order()),
-            LeaveKind::Forced => None,
+            ClusterLeaveMode::Graceful => Some(self.stop_order()),
+            ClusterLeaveMode::Forced => None,
         };
         let limit = order
             .as_ref()
@@ -147,7 +147,7 @@ impl Handle {
         if connected.borrow().is_none() && !self.has_remote_managers() {
             return;
         }
-        self.shared.leaving.send_replace(LeaveProgress::TasksStopped);
+        self.shared.leaving.send_replace(ClusterLeaveProgress::TasksStopped);
         let told = async {
             let begun = connected.wait_for(Option::is_some).await.is_ok();
             begun && connected.wait_for(Option::is_none).await.is_ok()

@@ -55,7 +55,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 pub use journal::JournalError;
-pub use leaving::{LeaveKind, remove_leftovers};
+pub use leaving::{ClusterLeaveMode, remove_leftovers};
 pub use network::OverlayDriver;
 pub use node_policy::NodePolicy;
 

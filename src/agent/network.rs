@@ -179,7 +179,7 @@ pub(super) struct NetworkReconciler {
 /// Networks of the cluster, each with the plan for the engine's network.
 type NetworkPlans = BTreeMap<NetworkId, (Arc<Network>, NetworkPlan)>;
 /// Networks that the engine is known to have.
-type ExistingNetworks = BTreeMap<NetworkId, NetworkPlan>;
+type ExistingEngineNetworks = BTreeMap<NetworkId, NetworkPlan>;
 
 /// Completes when the value of either watch channel has changed.
 async fn changed<A, B>(mut one: watch::Receiver<A>, mut other: watch::Receiver<B>) {
@@ -231,7 +231,7 @@ impl NetworkReconciler {
             (self.shared.local.subscribe(), self.shared.started.subscribe());
         let clock = &self.env.clock;
         let (mut back_off, mut view, mut due) = (BACK_OFF, ReconcileDepth::Kernel, clock.instant());
-        let mut ensured = ExistingNetworks::new();
+        let mut ensured = ExistingEngineNetworks::new();
         // A periodic resync takes a tenth of a second, which must not delay removing a task from load balancing: changes
         // interrupt the resync, and it restarts after them.
         let (mut is_check, mut yields) = (false, 0);
@@ -243,7 +243,7 @@ impl NetworkReconciler {
             local.mark_unchanged();
             let news = changed(sets.clone(), local.clone());
             let mut anew =
-                if is_check { ExistingNetworks::new() } else { std::mem::take(&mut ensured) };
+                if is_check { ExistingEngineNetworks::new() } else { std::mem::take(&mut ensured) };
             let brought = tokio::select! {
                 biased;
                 brought = self.reconcile(&set, sets.clone(), (&mut anew, view)) => brought,
@@ -323,7 +323,7 @@ impl NetworkReconciler {
         &self,
         set: &Arc<AssignmentSet>,
         later: watch::Receiver<Arc<AssignmentSet>>,
-        (ensured, view): (&mut ExistingNetworks, ReconcileDepth),
+        (ensured, view): (&mut ExistingEngineNetworks, ReconcileDepth),
     ) -> Result<(), String> {
         let local = self.data_path.unwrap_or_else(|| *self.shared.addr.borrow());
         let wanted = desired_networks(set, self.node, (local, self.overlay_driver.mtu(local)));
@@ -417,7 +417,7 @@ impl NetworkReconciler {
     async fn ensure_bridges(
         &self,
         wanted: &NetworkPlans,
-        ensured: &mut ExistingNetworks,
+        ensured: &mut ExistingEngineNetworks,
     ) -> Result<(), String> {
         // A network that was not wanted for a while may have been removed.
         ensured.retain(|id, _| wanted.contains_key(id));

@@ -29,7 +29,8 @@ use super::node_policy::NodePolicy;
 use super::probe::ProbeStage;
 use super::shared_state::SharedState;
 use super::step::{
-    MissingPrerequisite, ObservedContainer, Operation, TaskGoal, TaskSnapshot, TaskTraffic, step,
+    MissingPrerequisite, ObservedContainer, Operation, TaskGoal, TaskSnapshot, TaskTrafficState,
+    step,
 };
 use super::worker::{TaskAssignment, TaskInputs};
 use crate::domain::cluster::timing::Timing;
@@ -87,7 +88,7 @@ pub(super) struct Runner {
     /// written.
     files: Option<Vec<NetworkPlan>>,
     image_missing: bool,
-    pulls: operations::PullAttempts,
+    pulls: operations::ImagePullAttempts,
     drained: bool,
     fencing: at_most_once::TaskFencing,
     probes: probes::TaskProbes,
@@ -107,7 +108,7 @@ pub(super) struct Runner {
 
 /// Whether the task runner's loop continues or exits.
 #[derive(PartialEq, Eq)]
-enum RunnerControl {
+enum RunnerLoopControl {
     Continue,
     Exit,
 }
@@ -132,7 +133,7 @@ impl Runner {
             container: None,
             files: None,
             image_missing: false,
-            pulls: operations::PullAttempts::default(),
+            pulls: operations::ImagePullAttempts::default(),
             drained: false,
             fencing: at_most_once::TaskFencing::default(),
             probes: probes::TaskProbes::default(),
@@ -155,7 +156,7 @@ impl Runner {
             self.publish_local(&wanted);
             let operation = step(&self.facts(&wanted));
             tracing::trace!(task.id = %self.task, ?operation, "step");
-            if self.perform(operation, &wanted).await == RunnerControl::Exit {
+            if self.perform(operation, &wanted).await == RunnerLoopControl::Exit {
                 break;
             }
         }
@@ -204,16 +205,20 @@ impl Runner {
         inputs.networks().map(ready).collect()
     }
 
-    fn traffic(&self, wanted: &TaskAssignment) -> TaskTraffic {
+    fn traffic(&self, wanted: &TaskAssignment) -> TaskTrafficState {
         let joined = wanted.inputs.as_ref().is_some_and(|all| all.networks().next().is_some());
         if joined && !self.drained && self.status.state == TaskState::Running {
-            TaskTraffic::Possible
+            TaskTrafficState::Possible
         } else {
-            TaskTraffic::None
+            TaskTrafficState::None
         }
     }
 
-    async fn perform(&mut self, operation: Operation, wanted: &TaskAssignment) -> RunnerControl {
+    async fn perform(
+        &mut self,
+        operation: Operation,
+        wanted: &TaskAssignment,
+    ) -> RunnerLoopControl {
         match operation {
             Operation::Inspect => self.inspect().await,
             Operation::Report(state) => self.report_state(state).await,
@@ -272,10 +277,10 @@ impl Runner {
             }
             Operation::Forget => {
                 self.remove_files().await;
-                return RunnerControl::Exit;
+                return RunnerLoopControl::Exit;
             }
         }
-        RunnerControl::Continue
+        RunnerLoopControl::Continue
     }
 
     fn reset_retries(&mut self) {
@@ -399,7 +404,7 @@ impl Runner {
         }
     }
 
-    async fn wait_for_event(&mut self) -> RunnerControl {
+    async fn wait_for_event(&mut self) -> RunnerLoopControl {
         let is_starting = self.seen
             == ObservedContainer::Present(ContainerPhase::Running(ContainerHealth::Starting));
         let in_doubt = is_starting && self.status.state == TaskState::Running;
@@ -409,7 +414,7 @@ impl Runner {
             biased;
             changed = self.wanted.changed() => {
                 if changed.is_err() {
-                    return RunnerControl::Exit;
+                    return RunnerLoopControl::Exit;
                 }
             }
             () = self.hint.notified() => self.seen = ObservedContainer::Unknown,
@@ -417,7 +422,7 @@ impl Runner {
             () = self.context.env.clock.sleep(left.unwrap_or_default()), if left.is_some() => {}
             () = self.context.env.clock.sleep(HEALTH_POLL_INTERVAL), if in_doubt => self.seen = ObservedContainer::Unknown,
         }
-        RunnerControl::Continue
+        RunnerLoopControl::Continue
     }
 }
 

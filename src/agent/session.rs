@@ -16,7 +16,7 @@ use super::fencing;
 use super::journal::JournalEntry;
 use super::logs::LogSubscriptions;
 use super::session_migration::SessionMigration;
-use super::shared_state::{LeaveProgress, SharedState};
+use super::shared_state::{ClusterLeaveProgress, SharedState};
 use super::usage::PendingUsageQuery;
 use crate::domain::node::assignment::AssignmentDiff;
 use crate::domain::node::{Description, Role};
@@ -152,7 +152,7 @@ impl<'a> ManagerSession<'a> {
         let mut leaving = shared.leaving.subscribe();
         let (mut own, hello_addr) = (shared.addr.subscribe(), self.own);
         let mut draining = shared.draining.subscribe();
-        let mut told = LeaveProgress::NotLeaving;
+        let mut told = ClusterLeaveProgress::NotLeaving;
         self.report(&shared, &mut descriptions).await?;
         let elsewhere = migration.connect_to_remote_manager(self.connector, self.addr);
         tokio::pin!(elsewhere);
@@ -203,8 +203,8 @@ impl<'a> ManagerSession<'a> {
     }
 
     /// Notifies the manager that the node is leaving. The manager closes the session after the last message has arrived.
-    async fn send_leaving(&mut self, leave: LeaveProgress) -> Result<(), SessionEndReason> {
-        let ended = leave == LeaveProgress::TasksStopped;
+    async fn send_leaving(&mut self, leave: ClusterLeaveProgress) -> Result<(), SessionEndReason> {
+        let ended = leave == ClusterLeaveProgress::TasksStopped;
         self.send(ToManager::Leaving(Leaving { ended })).await?;
         if !ended {
             return Ok(());
@@ -259,13 +259,13 @@ impl<'a> ManagerSession<'a> {
 
     /// Whether a test has injected the bug that the node ignores the Raft log position of its assignments, and so accepts
     /// stale ones.
-    fn is_forgetful(&self) -> bool {
+    fn accepts_stale_assignments(&self) -> bool {
         self.connector.env.faults.has(InjectedBug::StaleAssignments)
     }
 
     fn known_position(&self) -> Position {
         let known = self.connector.shared.assignments.borrow().position;
-        if self.is_forgetful() { Position::default() } else { known }
+        if self.accepts_stale_assignments() { Position::default() } else { known }
     }
 
     async fn receive_welcome(&mut self) -> Result<(), SessionEndReason> {
@@ -428,7 +428,8 @@ impl<'a> ManagerSession<'a> {
         let (next, news) = if complete {
             // A complete set replaces all known assignments but keeps the known position, so that
             // an older set is refused.
-            let position = if self.is_forgetful() { Position::default() } else { known.position };
+            let position =
+                if self.accepts_stale_assignments() { Position::default() } else { known.position };
             let next = AssignmentSet::at(position).after(diff)?;
             let news = known.diff(&next);
             (next, news)

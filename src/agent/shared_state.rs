@@ -59,7 +59,7 @@ impl NetworkStatus {
 
 /// The node's progress in leaving the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum LeaveProgress {
+pub(super) enum ClusterLeaveProgress {
     /// The node stays in the cluster.
     #[default]
     NotLeaving,
@@ -109,7 +109,7 @@ pub(super) struct SharedState {
     /// through the agent's `Handle`.
     pub(super) node_problem: watch::Sender<String>,
     /// The node's progress in leaving the cluster; written through the agent's `Handle`.
-    pub(super) leaving: watch::Sender<LeaveProgress>,
+    pub(super) leaving: watch::Sender<ClusterLeaveProgress>,
     pub(super) description: watch::Sender<Option<Description>>,
     /// Named volumes of the engine.
     pub(super) volumes: watch::Sender<Arc<Vec<ReportedVolume>>>,

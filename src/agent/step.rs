@@ -74,9 +74,9 @@ pub(super) struct TaskSnapshot {
     /// The first missing prerequisite for creating or starting the container, if any.
     pub(super) blocker: Option<MissingPrerequisite>,
     /// Whether the task must wait before it starts.
-    pub(super) start_gate: StartGate,
+    pub(super) start_gate: TaskStartCondition,
     /// Whether the task may still receive requests.
-    pub(super) traffic: TaskTraffic,
+    pub(super) traffic: TaskTrafficState,
     /// Whether the container must be paused or unpaused.
     pub(super) pause_change: Option<PauseState>,
     /// The task's stage according to its probes.
@@ -93,7 +93,7 @@ pub(super) struct TaskSnapshot {
 
 /// Whether the task must wait before it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StartGate {
+pub(super) enum TaskStartCondition {
     /// The task may start now.
     Open,
     /// The restart delay has not passed.
@@ -104,7 +104,7 @@ pub(super) enum StartGate {
 
 /// Whether the task may still receive requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TaskTraffic {
+pub(super) enum TaskTrafficState {
     /// The task never served requests, or has been drained.
     None,
     /// The task received requests until the manager's goal changed.
@@ -239,9 +239,9 @@ fn launch(facts: &TaskSnapshot) -> Operation {
         return unblock(Some(blocker)).unwrap_or(Operation::Start);
     }
     match facts.start_gate {
-        StartGate::Open => {}
-        StartGate::RestartDelay => return Operation::AwaitRestartDelay,
-        StartGate::AwaitingManager => return Operation::AwaitEvent,
+        TaskStartCondition::Open => {}
+        TaskStartCondition::RestartDelay => return Operation::AwaitRestartDelay,
+        TaskStartCondition::AwaitingManager => return Operation::AwaitEvent,
     }
     if facts.state < TaskState::Starting {
         return Operation::Report(TaskState::Starting);
@@ -293,8 +293,8 @@ fn supervise(facts: &TaskSnapshot, health: ContainerHealth) -> Operation {
 fn shut_down(facts: &TaskSnapshot) -> Operation {
     if let ObservedContainer::Present(ContainerPhase::Running(_)) = facts.seen {
         return match facts.traffic {
-            TaskTraffic::Possible => Operation::Drain,
-            TaskTraffic::None => Operation::Stop,
+            TaskTrafficState::Possible => Operation::Drain,
+            TaskTrafficState::None => Operation::Stop,
         };
     }
     if facts.has_running_auxiliary {

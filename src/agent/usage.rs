@@ -19,7 +19,9 @@ use tokio::sync::mpsc;
 
 use super::network::OverlayDriver;
 use super::shared_state::SharedState;
-use crate::domain::node::usage::{Disk, NodeUsage, Usage, UsageKind, UsageQuery, UsageTotals};
+use crate::domain::node::usage::{
+    Disk, NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals,
+};
 use crate::domain::{NodeId, ServiceId, TaskId};
 use crate::env::{Env, Instant, Scope};
 use crate::wire::node::agent_message::Kind;
@@ -220,19 +222,25 @@ impl UsageCollector {
     fn respond(&mut self, query: &UsageQuery) -> Vec<NodeUsage> {
         let about = NodeUsage { node: self.node, at: self.env.clock.now(), ..NodeUsage::default() };
         match query.about {
-            UsageKind::ServiceTotals => {
+            UsageReportKind::ServiceTotals => {
                 let service_totals = self.bills.since(query.since.unwrap_or_default());
                 return vec![NodeUsage { service_totals, ..about }];
             }
-            UsageKind::Connections => return vec![NodeUsage { links: self.links(), ..about }],
-            UsageKind::Refusals => return vec![NodeUsage { refused: self.refused(), ..about }],
-            UsageKind::Routes => {
+            UsageReportKind::Connections => {
+                return vec![NodeUsage { links: self.links(), ..about }];
+            }
+            UsageReportKind::Refusals => {
+                return vec![NodeUsage { refused: self.refused(), ..about }];
+            }
+            UsageReportKind::Routes => {
                 let now = self.env.clock.instant();
                 let routes = self.routes.update(Arc::clone(&self.shared.traffic.borrow()), now);
                 return vec![NodeUsage { routes, ..about }];
             }
-            UsageKind::Nodes if query.since.is_none() => self.read_host(self.env.clock.instant()),
-            UsageKind::Tasks | UsageKind::Nodes => self.read(&query.tasks),
+            UsageReportKind::Nodes if query.since.is_none() => {
+                self.read_host(self.env.clock.instant())
+            }
+            UsageReportKind::Tasks | UsageReportKind::Nodes => self.read(&query.tasks),
         }
         let mut now = self.reading();
         let Some(since) = query.since else {

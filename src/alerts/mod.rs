@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::dispatcher::Dispatcher;
 use crate::domain::cluster::alert::{AlertKey, FiringAlert};
-use crate::domain::node::usage::{UsageKind, UsageQuery};
+use crate::domain::node::usage::{UsageQuery, UsageReportKind};
 use crate::domain::service::autoscale::ServiceUsage;
 use crate::domain::{Cluster, Format, ServiceId, TaskState, Timestamp};
 use crate::env::{Env, ExponentialBackoff, Instant, crypto};
@@ -57,7 +57,7 @@ async fn evaluate_in_term(env: &Env, store: &Store, dispatcher: &Dispatcher) {
 
 async fn measure(store: &Store, dispatcher: &Dispatcher) -> UsageSample {
     let usage = dispatcher.usage();
-    let all = UsageQuery { about: UsageKind::Nodes, ..UsageQuery::default() };
+    let all = UsageQuery { about: UsageReportKind::Nodes, ..UsageQuery::default() };
     let mut measured = UsageSample::default();
     measured.nodes.extend(usage.query(&all).await.into_iter().map(|it| (it.node, it)));
     let view = store.view();

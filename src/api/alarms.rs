@@ -12,7 +12,7 @@ use super::convert::event::ApiEventMessage;
 use super::event_hub::EventHub;
 use super::node_control::NodeDiagnostics;
 use crate::domain::Timestamp;
-use crate::health::{self, AlarmTracker, HealthChange, HealthInputs, HealthReport, RaisedAlarm};
+use crate::health::{self, AlarmTracker, AlarmTransition, HealthInputs, HealthReport, RaisedAlarm};
 use crate::raft::Store;
 use crate::state::View;
 
@@ -87,10 +87,10 @@ pub(super) fn check(context: &impl AsRef<Alarms>) -> AlarmCheck {
 }
 
 /// Converts a raised or cleared alarm to an event.
-fn event(change: &HealthChange, at: Timestamp) -> ApiEventMessage {
+fn event(change: &AlarmTransition, at: Timestamp) -> ApiEventMessage {
     let (action, RaisedAlarm { alarm, since }) = match change {
-        HealthChange::Raised(raised) => ("raise", raised),
-        HealthChange::Cleared(raised) => ("clear", raised),
+        AlarmTransition::Raised(raised) => ("raise", raised),
+        AlarmTransition::Cleared(raised) => ("clear", raised),
     };
     let id = match alarm.subject.as_str() {
         "" => alarm.name.as_str().to_owned(),

@@ -11,12 +11,12 @@ use super::exec_sessions::ExecSessions;
 use super::extract::ApiRequest;
 use super::oidc_client::HttpOidcClient;
 use super::rate_limit::RateLimiters;
-use super::view_history::ViewHistory;
+use super::view_history::RecentStateSnapshots;
 use super::{ApiControl, ApiDeps};
-use crate::app::audit::RecentAuditEvents;
+use crate::app::App;
+use crate::app::audit::AuditDeduplicationCache;
 use crate::app::local_images::FailedImageLookups;
 use crate::app::logins::issuers::IssuerCache;
-use crate::app::App;
 use crate::app::volumes::maintenance::VolumeLocks;
 use crate::env::Scope;
 use crate::raft::Store;
@@ -33,7 +33,7 @@ pub(super) struct Ctx {
     pub(super) engines: Arc<Engines>,
     pub(super) events: EventHub,
     pub(super) alarms: Alarms,
-    pub(super) maps: ViewHistory,
+    pub(super) maps: RecentStateSnapshots,
     pub(super) execs: ExecSessions,
     pub(super) rate_limiters: RateLimiters,
     pub(super) scope: Scope,
@@ -46,7 +46,7 @@ impl Ctx {
         let events = EventHub::start(&deps, &scope);
         let deps = Arc::new(deps);
         let alarms = Alarms::new(Arc::clone(&deps), events.clone());
-        let maps = ViewHistory::default();
+        let maps = RecentStateSnapshots::default();
         let engines = Arc::new(Engines { own: engine.clone(), deps: Arc::clone(&deps) });
         let app = App {
             env: deps.env.clone(),
@@ -58,7 +58,7 @@ impl Ctx {
             failed_image_lookups: FailedImageLookups::default(),
             oidc_client: Arc::new(HttpOidcClient(Arc::clone(&deps.control))),
             issuers: IssuerCache::default(),
-            recent_audit_events: RecentAuditEvents::default(),
+            recent_audit_events: AuditDeduplicationCache::default(),
             volume_locks: VolumeLocks::default(),
             scope: scope.clone(),
         };

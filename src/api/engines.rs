@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::ApiDeps;
 use super::engine::{Engine, engine_error};
 use super::error::Error;
-use crate::app::images::ImageStores;
+use crate::app::images::NodeImageStores;
 use crate::app::{self, ErrorKind};
 use crate::domain::NodeId;
 use crate::domain::node::stored_image::StoredImage;
@@ -61,7 +61,7 @@ impl Engines {
     }
 }
 
-impl ImageStores for Engines {
+impl NodeImageStores for Engines {
     fn images(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, app::Error>> {
         Box::pin(async move {
             let images =

@@ -27,7 +27,7 @@ use crate::domain::text::url;
 
 /// The number of the local engine's events that are queued for a slow client. Reading from the engine pauses while the
 /// queue is full.
-const ENGINE_QUEUE_SIZE: usize = 64;
+const ENGINE_EVENT_QUEUE_SIZE: usize = 64;
 /// How long `GET /events` waits for the local engine's event stream to open. After this timeout, the cluster's events are
 /// sent without the engine's events.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -180,7 +180,7 @@ async fn engine_lines(
         ctx.engine.stream(&path).await
     };
     let opened = ctx.deps.env.clock.timeout(ENGINE_TIMEOUT, opened).await;
-    let (sender, receiver) = mpsc::channel(ENGINE_QUEUE_SIZE);
+    let (sender, receiver) = mpsc::channel(ENGINE_EVENT_QUEUE_SIZE);
     let response = match opened {
         Ok(Ok(response)) if response.status().is_success() => response,
         Ok(Ok(response)) if response.status().is_client_error() => {

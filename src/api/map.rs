@@ -20,7 +20,7 @@ use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::instances;
-use super::view_history::ViewHistory;
+use super::view_history::RecentStateSnapshots;
 use crate::api_types::map::{
     MapAlert, MapInstance, MapNode, MapRows, MapService, MapTask, MapUpdate,
 };
@@ -64,7 +64,7 @@ struct ClusterMapStream {
     /// The state that was last sent to this client.
     seen: Option<View>,
     has_begun: bool,
-    history: ViewHistory,
+    history: RecentStateSnapshots,
     caller: Caller,
 }
 

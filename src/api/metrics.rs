@@ -19,7 +19,7 @@ use crate::env::{MetricsPage, process};
 use crate::health::report::node_state;
 use crate::health::services::service_health;
 use crate::health::{AlarmName, ClusterSummary};
-use crate::raft::{Leadership, MemberHealth as RaftVitals};
+use crate::raft::{Leadership, RaftMemberHealth as RaftVitals};
 
 /// The maximum number of services that get their own Prometheus time series. The first services in name order are chosen.
 const SERVICES_MAX: usize = 200;

@@ -18,7 +18,7 @@ use crate::api_types::network_rules::{
 use crate::app::network_rules;
 use crate::domain::Service;
 use crate::domain::network::rule::{NetworkRule, RulePeer, parse_destination};
-use crate::domain::node::usage::{UsageKind, UsageQuery};
+use crate::domain::node::usage::{UsageQuery, UsageReportKind};
 use crate::health::name_of;
 
 /// `GET /x/v1/network/rules`: lists all network policy rules with the services that own them.
@@ -55,7 +55,7 @@ pub(super) async fn test(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
 /// `GET /x/v1/network/refused`: lists the traffic that the nodes have denied in the last hour.
 pub(super) async fn refused(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    let query = UsageQuery { about: UsageKind::Refusals, ..UsageQuery::default() };
+    let query = UsageQuery { about: UsageReportKind::Refusals, ..UsageQuery::default() };
     let mut all = Vec::new();
     for reading in ctx.deps.usage.usage(&query).await {
         let node = read.view.node(reading.node).map(|node| name_of(node)).unwrap_or_default();

@@ -11,7 +11,7 @@ use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
 use super::{convert, lookup, schemas};
-use crate::app::payloads::{self, SecretOrConfigRemoval, SecretOrConfigRequest};
+use crate::app::payloads::{self, SecretOrConfigRemovalMode, SecretOrConfigRequest};
 use crate::domain::secret::PayloadSpec;
 use crate::domain::text::base64;
 use crate::state::SecretOrConfigUser;
@@ -41,11 +41,11 @@ fn decode(body: &[u8]) -> Result<SecretOrConfigRequest, Error> {
     Ok(SecretOrConfigRequest { spec: extract::typed(value)?, data })
 }
 
-fn removal(req: &ApiRequest) -> Result<SecretOrConfigRemoval, Error> {
+fn removal(req: &ApiRequest) -> Result<SecretOrConfigRemovalMode, Error> {
     Ok(if req.params.strict_bool("force")? {
-        SecretOrConfigRemoval::Forced
+        SecretOrConfigRemovalMode::Forced
     } else {
-        SecretOrConfigRemoval::IfUnused
+        SecretOrConfigRemovalMode::IfUnused
     })
 }
 

@@ -12,13 +12,13 @@ use crate::api_types::routes::{
     ListedRoute, RequestMetrics, RouteCertificate, RouteLabelNote, RouteMember, RoutesResponse,
 };
 use crate::domain::certificate::{CertificateProgress, CertificateState};
-use crate::domain::node::usage::{RouteTraffic, UsageKind, UsageQuery};
+use crate::domain::node::usage::{RouteTraffic, UsageQuery, UsageReportKind};
 use crate::health::routes::{RouteStatus, routes};
 
 /// `GET /x/v1/routes`.
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    let query = UsageQuery { about: UsageKind::Routes, ..UsageQuery::default() };
+    let query = UsageQuery { about: UsageReportKind::Routes, ..UsageQuery::default() };
     let mut traffic = TrafficByRoute::new();
     for reading in ctx.deps.usage.usage(&query).await {
         for (key, more) in &reading.routes {

@@ -39,7 +39,7 @@ const MULTIPLEXED_CONTENT_TYPE_SINCE: ApiVersion = ApiVersion::new(1, 42);
 
 /// The maximum number of tasks whose logs are merged by time, which is the number of subscriptions that an agent accepts.
 /// The logs of more tasks are sent as they arrive.
-const ORDERED_MAX: usize = 128;
+const MAX_TASKS_MERGED_BY_TIME: usize = 128;
 
 /// The stream of the frame that ends incomplete logs (`Systemerr` in Docker's `stdcopy`).
 const ERROR_STREAM: u8 = 3;
@@ -160,7 +160,7 @@ impl LogBody {
         if self.pending.is_empty() {
             return Ok(());
         }
-        if self.follow.is_none() && self.pending.len() <= ORDERED_MAX {
+        if self.follow.is_none() && self.pending.len() <= MAX_TASKS_MERGED_BY_TIME {
             for task in std::mem::take(&mut self.pending) {
                 self.ended.push(ctx.deps.logs.subscribe(vec![task], self.options).await?);
             }

@@ -12,7 +12,7 @@ use crate::api_types::status::{
     NodeCounts, RaftStatus, ServiceCounts, StatusAlarm, StatusHint, StatusResponse, TaskCounts,
     UnconvergedService,
 };
-use crate::health::report::{FormatUpgrade, FormatUpgradeBlocker, member_name};
+use crate::health::report::{DataFormatUpgrade, DataFormatUpgradeBlocker, member_name};
 use crate::health::{ClusterSummary, NodePhase, REMOVED, RaisedAlarm};
 use crate::raft::Store;
 
@@ -113,9 +113,9 @@ fn raft(store: &Store) -> RaftStatus {
 }
 
 /// Converts a pending upgrade of the cluster's data format version to JSON, with the managers that block the upgrade.
-fn upgrade(upgrade: &FormatUpgrade) -> FormatUpgradeStatus {
-    let FormatUpgrade { used, known, blockers } = upgrade;
-    let blocker = |it: &FormatUpgradeBlocker| {
+fn upgrade(upgrade: &DataFormatUpgrade) -> FormatUpgradeStatus {
+    let DataFormatUpgrade { used, known, blockers } = upgrade;
+    let blocker = |it: &DataFormatUpgradeBlocker| {
         let supported = it.supported.map(|format| format.0);
         BlockingManager { node: it.node.clone(), id: it.id.to_string(), knows: supported }
     };
@@ -180,16 +180,16 @@ mod tests {
     #[test]
     fn pending_format_upgrade_lists_the_blocking_managers() {
         let id = NodeId::from_bytes([7; 16]);
-        let blocker = |supported| FormatUpgradeBlocker { node: "n1".to_owned(), id, supported };
+        let blocker = |supported| DataFormatUpgradeBlocker { node: "n1".to_owned(), id, supported };
         let blockers = Some(vec![blocker(None), blocker(Some(Format(1)))]);
-        let known = FormatUpgrade { used: Format(1), known: Format(2), blockers };
+        let known = DataFormatUpgrade { used: Format(1), known: Format(2), blockers };
         let id = id.to_string();
         let waits = json!([
             {"Node": "n1", "ID": id, "Knows": null},
             {"Node": "n1", "ID": id, "Knows": 1},
         ]);
         assert_eq!(json!(upgrade(&known)), json!({"Used": 1, "Known": 2, "WaitsFor": waits}));
-        let unknown = json!(upgrade(&FormatUpgrade { blockers: None, ..known }));
+        let unknown = json!(upgrade(&DataFormatUpgrade { blockers: None, ..known }));
         assert_eq!(unknown["WaitsFor"], Value::Null);
     }
 }

@@ -16,7 +16,7 @@ use crate::api_types::usage::{
     TaskReadings, UsageReading, UsageResponse, UsageValues,
 };
 use crate::domain::container::resources::Limits;
-use crate::domain::node::usage::{NodeUsage, Usage, UsageKind, UsageQuery, UsageTotals};
+use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals};
 use crate::domain::{Node, NodeId, ServiceId, Task, TaskId, Timestamp};
 use crate::health::name_of;
 use crate::state::State as Replicated;
@@ -34,7 +34,7 @@ pub(super) async fn usage(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
     let nodes = match query.tasks.is_empty() || query.since.is_some() {
         true => None,
         false => {
-            let all = UsageQuery { about: UsageKind::Nodes, ..UsageQuery::default() };
+            let all = UsageQuery { about: UsageReportKind::Nodes, ..UsageQuery::default() };
             Some(ctx.deps.usage.usage(&all).await)
         }
     };
@@ -76,7 +76,8 @@ pub(super) async fn bills(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
     let read = ctx.read(&req).await?;
     let since = req.params.get("since").map(timestamp).transpose()?;
     let since = since.or(Some(Timestamp(1)));
-    let query = UsageQuery { about: UsageKind::ServiceTotals, since, ..UsageQuery::default() };
+    let query =
+        UsageQuery { about: UsageReportKind::ServiceTotals, since, ..UsageQuery::default() };
     let readings = ctx.deps.usage.usage(&query).await;
     let of_node = |reading: &NodeUsage| {
         let node = read.view.node(reading.node).map(|node| name_of(node)).unwrap_or_default();
@@ -104,7 +105,7 @@ fn bill(node: &str, bill: &UsageTotals) -> BillRow {
 /// `GET /x/v1/usage/links`: the number of connections from each service to each other.
 pub(super) async fn links(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    let query = UsageQuery { about: UsageKind::Connections, ..UsageQuery::default() };
+    let query = UsageQuery { about: UsageReportKind::Connections, ..UsageQuery::default() };
     let mut sums: BTreeMap<(Option<ServiceId>, ServiceId), u64> = BTreeMap::new();
     for reading in ctx.deps.usage.usage(&query).await {
         for (ends, count) in reading.links {

@@ -11,9 +11,9 @@ const HISTORY_SIZE: usize = 64;
 
 /// The states most recently sent to clients, from which a reconnecting client can resume.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ViewHistory(Arc<Mutex<VecDeque<View>>>);
+pub(super) struct RecentStateSnapshots(Arc<Mutex<VecDeque<View>>>);
 
-impl ViewHistory {
+impl RecentStateSnapshots {
     fn views(&self) -> MutexGuard<'_, VecDeque<View>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -112,7 +112,7 @@ pub(crate) async fn create_key(
     by: &Requester,
     name: &str,
     request: CreateKeyRequest,
-) -> Result<(AccessKey, KeySecret, ApiPort), Error> {
+) -> Result<(AccessKey, KeySecret, RemoteApiConnectionInfo), Error> {
     let ttl = request.ttl.unwrap_or(DEFAULT_KEY_TTL);
     if ttl.is_zero() || ttl > MAX_KEY_LIFETIME {
         let text = "Seconds: a key must be valid for at least one second and at most a year (366d)";
@@ -120,7 +120,7 @@ pub(crate) async fn create_key(
     }
     let read = app.read_to_change().await?;
     access(&read.view).account(name).map_err(Error::invalid)?;
-    let port = ApiPort::load_or_create(app, &read, request.address)?;
+    let port = RemoteApiConnectionInfo::load_or_create(app, &read, request.address)?;
     let from = app.env.clock.now().max(read.view.clock);
     let until = from.after(ttl);
     let (digest, secret) = match request.kind {
@@ -163,14 +163,14 @@ pub(crate) async fn remove_key(
 /// The addresses and the CA that clients need to connect to the managers' TLS API port. The CA is created with the first
 /// key or identity provider.
 #[derive(Debug)]
-pub(crate) struct ApiPort {
+pub(crate) struct RemoteApiConnectionInfo {
     root: CertificateAuthority,
     address: Option<String>,
     /// The managers' addresses, starting with the manager that handles the request.
     pub(crate) managers: Vec<IpAddr>,
 }
 
-impl ApiPort {
+impl RemoteApiConnectionInfo {
     /// Returns the port's current settings, with a new CA if there is none yet. `address` is a host name or address that
     /// clients will use to connect to the managers.
     fn load_or_create(app: &App, read: &Read, address: Option<String>) -> Result<Self, Error> {
@@ -230,11 +230,11 @@ pub(crate) async fn add_provider(
     by: &Requester,
     new: &IdentityProvider,
     address: Option<String>,
-) -> Result<ApiPort, Error> {
+) -> Result<RemoteApiConnectionInfo, Error> {
     by.caller.authorize(Permission::Admin)?;
     let read = app.read_to_change().await?;
     access(&read.view).add_provider(new.clone()).map_err(Error::invalid)?;
-    let port = ApiPort::load_or_create(app, &read, address)?;
+    let port = RemoteApiConnectionInfo::load_or_create(app, &read, address)?;
     let discovered = app.refresh_issuer(&new.issuer, Duration::ZERO).await;
     discovered.map_err(|error| Error::invalid(format!("issuer: {error}")))?;
     let add = |access: &mut AccessSpec| {

@@ -63,9 +63,9 @@ impl Actor {
 
 /// Recently recorded audit events, each with the time until which duplicates are suppressed. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RecentAuditEvents(Arc<Mutex<BTreeMap<String, Instant>>>);
+pub(crate) struct AuditDeduplicationCache(Arc<Mutex<BTreeMap<String, Instant>>>);
 
-impl RecentAuditEvents {
+impl AuditDeduplicationCache {
     /// Whether the event should be recorded. If so, duplicates are suppressed for `interval`.
     fn should_record(&self, what: String, now: Instant, interval: Duration) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -11,7 +11,7 @@ use super::usage::UsageSource;
 use super::volumes::space;
 use super::{App, Error, images};
 use crate::domain::NodeId;
-use crate::domain::node::usage::{UsageKind, UsageQuery};
+use crate::domain::node::usage::{UsageQuery, UsageReportKind};
 use crate::env::Instant;
 use crate::raft::Store;
 use crate::state::View;
@@ -39,7 +39,7 @@ async fn clean_full_disks(
     let view = store.view();
     let limit = view.cluster.as_ref().and_then(|it| it.spec.clean_above);
     let Some(limit) = limit.filter(|limit| *limit > 0) else { return };
-    let query = UsageQuery { about: UsageKind::Nodes, ..UsageQuery::default() };
+    let query = UsageQuery { about: UsageReportKind::Nodes, ..UsageQuery::default() };
     let readings = usage.usage(&query).await;
     let full = readings
         .iter()

@@ -17,7 +17,7 @@ use crate::state::View;
 const MAX_CONCURRENT_QUERIES: usize = 32;
 
 /// Access to the images on the engine of any node.
-pub(crate) trait ImageStores: Send + Sync + Debug {
+pub(crate) trait NodeImageStores: Send + Sync + Debug {
     fn images(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, Error>>;
 
     /// Returns the IDs or names of the images that a node's containers use, including stopped containers.

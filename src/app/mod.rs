@@ -46,10 +46,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use self::audit::RecentAuditEvents;
+use self::audit::AuditDeduplicationCache;
 pub(crate) use self::caller::{Caller, Requester};
 pub(crate) use self::error::{Code, Error, ErrorKind};
-use self::images::ImageStores;
+use self::images::NodeImageStores;
 use self::local_images::FailedImageLookups;
 use self::logins::issuers::{IssuerCache, OidcClient};
 use self::node_control::{ControlError, LocalNodeState, NodeControl};
@@ -102,12 +102,12 @@ pub(crate) struct App {
     /// The dispatcher, which holds the connections to all nodes; present while this node is a manager.
     pub(crate) dispatcher: watch::Receiver<Option<Dispatcher>>,
     pub(crate) engine: Arc<dyn LocalEngine>,
-    pub(crate) images: Arc<dyn ImageStores>,
+    pub(crate) images: Arc<dyn NodeImageStores>,
     pub(crate) failed_image_lookups: FailedImageLookups,
     pub(crate) oidc_client: Arc<dyn OidcClient>,
     pub(crate) issuers: IssuerCache,
     /// Recent audit events, for deduplication.
-    pub(crate) recent_audit_events: RecentAuditEvents,
+    pub(crate) recent_audit_events: AuditDeduplicationCache,
     pub(crate) volume_locks: VolumeLocks,
     pub(crate) scope: Scope,
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::admit::require_format;
 use super::error::{Code, Error};
-use crate::domain::network::{DualSubnet, Subnet, Subnet6};
+use crate::domain::network::{DualStackSubnets, Subnet, Subnet6};
 use crate::domain::{Format, Labels, Network, NetworkId};
 use crate::state::State;
 use crate::state::subnets::{VNIS, host};
@@ -269,7 +269,7 @@ impl NetworkDraft {
         require_format(state, Format::DUAL_NETWORKS, "networks with IPv6")?;
         let cluster = state.cluster.as_ref().map(|cluster| cluster.id).unwrap_or_default();
         let ipv6 = self.network.ipv6.unwrap_or_else(|| Subnet6::unique_local(cluster, vni));
-        DualSubnet { ipv4, ipv6 }.check().or_else(refuse)?;
+        DualStackSubnets { ipv4, ipv6 }.check().or_else(refuse)?;
         let mut others = state.networks.values().filter_map(|it| Some((it, it.ipv6?)));
         if let Some((other, theirs)) = others.find(|(_, theirs)| theirs.overlaps(ipv6)) {
             return refuse(format!(

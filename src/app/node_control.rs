@@ -329,9 +329,9 @@ pub enum ControlError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeDiagnostics {
     /// The local inputs of the health checks.
-    pub local: health::LocalStatus,
+    pub local: health::LocalNodeStatus,
     /// The status of this node's Raft member, on a manager.
-    pub raft: Option<raft::MemberHealth>,
+    pub raft: Option<raft::RaftMemberHealth>,
     /// The number of this node's tasks in each task state, according to its agent.
     pub tasks: BTreeMap<TaskState, usize>,
     /// The resources that the tasks of each service have used on this node.

@@ -96,14 +96,14 @@ pub(crate) async fn update_secret_labels(
 /// Whether a secret or config is removed only if it is unused, or even if a service label or a cluster setting refers to
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SecretOrConfigRemoval {
+pub(crate) enum SecretOrConfigRemovalMode {
     IfUnused,
     /// The secret or config is removed even if labels or settings refer to it. Use by containers still prevents the
     /// removal, because their tasks could no longer start.
     Forced,
 }
 
-impl SecretOrConfigRemoval {
+impl SecretOrConfigRemovalMode {
     fn check(self, kind: &str, name: &str, users: &[SecretOrConfigUser]) -> Result<(), Error> {
         // The state machine rejects the removal of what containers use, with Docker's message.
         let has_containers = users.iter().any(|it| matches!(it, SecretOrConfigUser::Containers(_)));
@@ -123,7 +123,7 @@ pub(crate) async fn remove_secret(
     app: &App,
     by: &Requester,
     text: &str,
-    removal: SecretOrConfigRemoval,
+    removal: SecretOrConfigRemovalMode,
 ) -> Result<(), Error> {
     let read = app.read_to_change().await?;
     let secret = lookup::secret(&read.view, text)?;
@@ -171,7 +171,7 @@ pub(crate) async fn remove_config(
     app: &App,
     by: &Requester,
     text: &str,
-    removal: SecretOrConfigRemoval,
+    removal: SecretOrConfigRemovalMode,
 ) -> Result<(), Error> {
     let read = app.read_to_change().await?;
     let config = lookup::config(&read.view, text)?;

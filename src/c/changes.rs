@@ -7,7 +7,7 @@ use super::types::containerv_event::{self, *};
 use crate::api_types::map::{MapService, MapTask, MapUpdate};
 
 /// An event for the C callback: the event's type, the service's name and a message.
-pub(super) type EventRecord = (containerv_event, String, String);
+pub(super) type CallbackEvent = (containerv_event, String, String);
 
 /// The last known state of a monitored application's services and tasks.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl WatchedApplication {
 
     /// Applies a message of the daemon's cluster state stream, and returns the resulting events for the C callback. The
     /// first message yields each service's health; later messages yield changes.
-    pub(super) fn next(&mut self, line: MapUpdate) -> Vec<EventRecord> {
+    pub(super) fn next(&mut self, line: MapUpdate) -> Vec<CallbackEvent> {
         let mut services = line.services.unwrap_or_default();
         let mut tasks = line.tasks.unwrap_or_default();
         if line.whole {

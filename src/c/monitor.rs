@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use super::changes::{EventRecord, WatchedApplication};
+use super::changes::{CallbackEvent, WatchedApplication};
 use super::runtime::{client, handle};
 use super::types::containerv_callback;
 use crate::api_types::map::MapUpdate;
@@ -62,7 +62,7 @@ pub(super) fn start(application: String) -> Result<(), Error> {
     if monitors.contains_key(&application) {
         return Ok(());
     }
-    let (sender, mut receiver) = mpsc::channel::<EventRecord>(EVENT_QUEUE_CAPACITY);
+    let (sender, mut receiver) = mpsc::channel::<CallbackEvent>(EVENT_QUEUE_CAPACITY);
     let is_stopped = Arc::new(AtomicBool::new(false));
     let (name, ends) = (application.clone(), Arc::clone(&is_stopped));
     let run = move || {
@@ -100,7 +100,7 @@ pub(super) fn stop(application: &str) {
 }
 
 impl EventCallback {
-    fn invoke(self, (event, service, message): &EventRecord) {
+    fn invoke(self, (event, service, message): &CallbackEvent) {
         let text = |text: &str| CString::new(text.replace('\0', " ")).unwrap_or_default();
         let (service, message) = (text(service), text(message));
         if let Some(callback) = self.callback {
@@ -115,7 +115,7 @@ impl EventCallback {
 async fn follow(
     client: Client,
     mut watched: WatchedApplication,
-    sender: mpsc::Sender<EventRecord>,
+    sender: mpsc::Sender<CallbackEvent>,
 ) {
     loop {
         if let Ok(mut stream) = client.stream_map(MapOptions::default()).await {

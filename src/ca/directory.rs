@@ -13,11 +13,11 @@ use crate::transport::{ClusterDirectory, MembershipStatus};
 /// permits is accepted at once. Before a node is refused, the latest state is read from the leader, since a follower may
 /// not yet have the entry of a node that has just joined or was just promoted.
 #[derive(Clone, Debug)]
-pub struct StateDirectory {
+pub struct StateBackedNodeDirectory {
     store: Store,
 }
 
-impl StateDirectory {
+impl StateBackedNodeDirectory {
     /// Creates a directory that reads a store.
     #[must_use]
     pub const fn new(store: Store) -> Self {
@@ -38,7 +38,7 @@ fn authorize(
 }
 
 #[async_trait]
-impl ClusterDirectory for StateDirectory {
+impl ClusterDirectory for StateBackedNodeDirectory {
     async fn membership_status(
         &self,
         peer: NodeIdentity,

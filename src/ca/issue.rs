@@ -220,11 +220,9 @@ impl CertificateAuthority for CertificateIssuer {
     }
 
     async fn issue(&self, request: Request<IssueRequest>) -> Result<Response<IssueReply>, Status> {
-        let who = request
-            .extensions()
-            .get::<PeerIdentity>()
-            .cloned()
-            .ok_or_else(|| Status::internal("the request has no information about its connection"))?;
+        let who = request.extensions().get::<PeerIdentity>().cloned().ok_or_else(|| {
+            Status::internal("the request has no information about its connection")
+        })?;
         let request = request.into_inner();
         let reply = match (request.token.is_empty(), who.peer) {
             (false, _) => self.enroll(who.addr.ip(), &request).await?,
@@ -264,7 +262,8 @@ fn parse_request(
         1 => Availability::Pause,
         2 => Availability::Drain,
         other => {
-            let text = format!("availability {other} is unknown to this manager: upgrade the manager");
+            let text =
+                format!("availability {other} is unknown to this manager: upgrade the manager");
             return Err(Status::invalid_argument(text));
         }
     };

@@ -14,7 +14,7 @@ mod members;
 #[cfg(test)]
 mod tests;
 
-pub use directory::StateDirectory;
+pub use directory::StateBackedNodeDirectory;
 pub use issue::CertificateIssuer;
 pub use members::MembershipService;
 

@@ -25,8 +25,9 @@ use crate::identity::{
 use crate::raft::Store;
 use crate::state::{Change, Object, ObjectKey, Precondition};
 use crate::transport::{
-    CertificateRenewal, Channels, ConnectionLimits, EnrollError, EnrollRequest, EnrollmentResult,
-    LinkError, RenewError, RenewalRequest, ServerConfig, TrafficClass, enroll, renew_once, serve,
+    CertificateRenewal, CertificateRenewalError, Channels, ConnectionLimits, EnrollError,
+    EnrollRequest, EnrollmentResult, LinkError, RenewalRequest, ServerConfig, TrafficClass, enroll,
+    renew_once, serve,
 };
 use crate::wire::manager::membership_client::MembershipClient;
 use crate::wire::manager::{JoinRequest, LeaveRequest};
@@ -101,7 +102,7 @@ impl Manager {
         let store = manager.store.clone();
         let serving = ServerConfig {
             identity: SharedIdentity::new(credentials.identity(&env.clock).unwrap()),
-            directory: Arc::new(StateDirectory::new(store.clone())),
+            directory: Arc::new(StateBackedNodeDirectory::new(store.clone())),
             routes: Routes::new(CertificateIssuer::service(store.clone(), env.clone()))
                 .add_service(MembershipService::service(store, env.clone())),
             env,
@@ -460,7 +461,7 @@ async fn removed_node_gets_an_error() {
     // Either the call is refused or the connection was closed already.
     let again = soon(renew_once(&identity, &channels, manager.addr, &manager.env)).await;
     let again = again.map(|_| ()).unwrap_err();
-    let removed = RenewError::Link(LinkError::Removed);
+    let removed = CertificateRenewalError::Link(LinkError::Removed);
     assert!(error == removed || again == removed, "{error} / {again}");
     soon(channels.ensure_connected(manager.addr, TrafficClass::Control)).await.unwrap();
 }

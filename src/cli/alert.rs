@@ -88,7 +88,7 @@ pub(crate) struct RemoveAlertsArgs {
     names: Vec<String>,
 }
 
-const LISTING: TableLayout = TableLayout {
+const ALERT_TABLE: TableLayout = TableLayout {
     template: "{{.Name}}\t{{.When}}\t{{.For}}\t{{.About}}\t{{.Firing}}\t{{.Webhook}}",
     headings: &[
         ("Name", "NAME"),
@@ -178,7 +178,7 @@ impl ListAlertsArgs {
     fn print(&self, shell: &mut Shell, cluster: &reply::ApiCluster) -> anyhow::Result<()> {
         let alerts = cluster.spec.all_alerts();
         let rows = alerts.iter().map(|alert| row(alert, &cluster.firing)).collect();
-        LISTING.print(&mut shell.out, self.format.as_deref(), rows)
+        ALERT_TABLE.print(&mut shell.out, self.format.as_deref(), rows)
     }
 }
 
@@ -216,7 +216,7 @@ mod tests {
         }]))
         .unwrap();
         let rows = Alert::defaults().iter().map(|alert| row(alert, &firing)).collect();
-        let text = LISTING.text(None, rows).unwrap();
+        let text = ALERT_TABLE.text(None, rows).unwrap();
         let lines: Vec<_> =
             text.lines().map(|it| it.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(

@@ -19,13 +19,13 @@ use crate::api_types::usage::BillRow;
   swarm usage --since 2026-11-01 --by node --format csv > november.csv
 
 Nodes keep hourly usage records for 100 days, with the labels that each service had at the time.")]
-pub(crate) struct UsageArgs {
+pub(crate) struct UsageReportArgs {
     /// Start of the period: a date, or a relative time such as 30d or 12h
     #[arg(long, value_name = "TIME", default_value = "30d")]
     since: String,
     /// Group by service, node, or label=KEY
-    #[arg(long, value_name = "WHAT", default_value = "service", value_parser = GroupBy::parse)]
-    by: GroupBy,
+    #[arg(long, value_name = "WHAT", default_value = "service", value_parser = UsageGroupBy::parse)]
+    by: UsageGroupBy,
     /// Output format: 'table', 'csv', 'json', or a Go template such as '{{.Name}} {{.CoreHours}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
@@ -33,13 +33,13 @@ pub(crate) struct UsageArgs {
 
 /// The key by which usage is grouped. The report has one row for each value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum GroupBy {
+enum UsageGroupBy {
     Service,
     Node,
     Label(String),
 }
 
-impl GroupBy {
+impl UsageGroupBy {
     fn parse(text: &str) -> Result<Self, String> {
         match text.split_once('=') {
             None if text == "service" => Ok(Self::Service),
@@ -66,7 +66,7 @@ impl GroupBy {
     }
 }
 
-const LISTING: TableLayout = TableLayout {
+const USAGE_TABLE: TableLayout = TableLayout {
     template: "{{.Name}}\t{{.CoreHours}}\t{{.GBHours}}\t{{.Received}}\t{{.Sent}}",
     headings: &[
         ("Name", "NAME"),
@@ -103,7 +103,7 @@ fn thousandths(count: u128) -> String {
     format!("{}.{:03}", count / 1_000, count % 1_000)
 }
 
-fn sums(bills: &[BillRow], by: &GroupBy) -> BTreeMap<String, UsageTotals> {
+fn sums(bills: &[BillRow], by: &UsageGroupBy) -> BTreeMap<String, UsageTotals> {
     let mut sums: BTreeMap<String, UsageTotals> = BTreeMap::new();
     for bill in bills {
         let sum = sums.entry(by.name(bill)).or_default();
@@ -127,7 +127,7 @@ fn row((name, sum): (&String, &UsageTotals)) -> Row {
 }
 
 /// Formats the totals as CSV (RFC 4180).
-fn csv(sums: &BTreeMap<String, UsageTotals>, by: &GroupBy) -> String {
+fn csv(sums: &BTreeMap<String, UsageTotals>, by: &UsageGroupBy) -> String {
     let heading = cell(by.heading());
     let mut text = format!("{heading},core_hours,gb_hours,received_bytes,sent_bytes\r\n");
     for (name, sum) in sums {
@@ -148,7 +148,7 @@ fn cell(text: &str) -> String {
     text
 }
 
-impl UsageArgs {
+impl UsageReportArgs {
     /// Prints the usage report.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let since = unix_time(&self.since, os::now())?;
@@ -158,7 +158,7 @@ impl UsageArgs {
             shell.out.text(csv(&sums, &self.by))?;
         } else {
             let rows = sums.iter().map(row).collect();
-            LISTING.print(&mut shell.out, self.format.as_deref(), rows)?;
+            USAGE_TABLE.print(&mut shell.out, self.format.as_deref(), rows)?;
         }
         if !reply.silent.is_empty() {
             let silent = reply.silent.join(", ");
@@ -188,9 +188,9 @@ mod tests {
     #[test]
     fn usage_grouped_by_label_sums_all_matching_services() {
         let bills = [bill("web", "red", 2), bill("api", "red", 1), bill("db", "blue", 4)];
-        let by = GroupBy::parse("label=team").unwrap();
+        let by = UsageGroupBy::parse("label=team").unwrap();
         let rows = sums(&bills, &by).iter().map(row).collect();
-        let text = LISTING.text(None, rows).unwrap();
+        let text = USAGE_TABLE.text(None, rows).unwrap();
         let lines: Vec<_> =
             text.lines().map(|it| it.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(
@@ -201,13 +201,13 @@ mod tests {
                 "red 3.000 3.072 3kB 0B"
             ]
         );
-        assert!(GroupBy::parse("team").unwrap_err().contains("label=team"));
+        assert!(UsageGroupBy::parse("team").unwrap_err().contains("label=team"));
     }
 
     #[test]
     fn csv_cells_that_look_like_formulas_are_escaped() {
         let bills = [bill("web", "=HYPERLINK(\"http://192.0.2.1\",\"x\")", 1), bill("a", "-1", 1)];
-        let by = GroupBy::Label("team".to_owned());
+        let by = UsageGroupBy::Label("team".to_owned());
         assert_eq!(
             csv(&sums(&bills, &by), &by),
             "team,core_hours,gb_hours,received_bytes,sent_bytes\r\n\

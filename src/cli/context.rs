@@ -11,7 +11,7 @@ use super::shell::OutputStreams;
 use super::text::rows::{Row, TableLayout};
 use crate::client::address::Address;
 use crate::client::context::{
-    ContextStore, DEFAULT_CONTEXT, EndpointChoice, StoredContext, StoredContexts,
+    ContextStore, DEFAULT_CONTEXT, DaemonSelection, StoredContext, StoredContexts,
 };
 
 /// `swarm context`.
@@ -125,7 +125,7 @@ impl ContextCommand {
     pub(crate) fn run(
         self,
         out: &mut OutputStreams,
-        choice: &EndpointChoice,
+        choice: &DaemonSelection,
         store: &ContextStore,
     ) -> anyhow::Result<()> {
         match self {
@@ -178,7 +178,7 @@ impl ContextCreateArgs {
 }
 
 /// Returns all contexts by name, including the default context.
-fn all(known: &StoredContexts, choice: &EndpointChoice) -> BTreeMap<String, StoredContext> {
+fn all(known: &StoredContexts, choice: &DaemonSelection) -> BTreeMap<String, StoredContext> {
     let here = choice.explicit_address().ok().flatten().unwrap_or_default();
     let description = "Current SWARM_HOST based configuration".to_owned();
     let mut all = known.contexts.clone();
@@ -186,7 +186,7 @@ fn all(known: &StoredContexts, choice: &EndpointChoice) -> BTreeMap<String, Stor
     all
 }
 
-fn rows(known: &StoredContexts, choice: &EndpointChoice) -> Vec<Row> {
+fn rows(known: &StoredContexts, choice: &DaemonSelection) -> Vec<Row> {
     let current = choice.context(known);
     let row = |(name, entry): (String, StoredContext)| {
         Row::default()
@@ -200,7 +200,7 @@ fn rows(known: &StoredContexts, choice: &EndpointChoice) -> Vec<Row> {
 
 fn inspect(
     out: &mut OutputStreams,
-    choice: &EndpointChoice,
+    choice: &DaemonSelection,
     store: &ContextStore,
     (mut names, format): (Vec<String>, Option<&str>),
 ) -> anyhow::Result<()> {
@@ -258,7 +258,7 @@ fn remove(
 /// Warns if an environment variable overrides the current context.
 fn warn_if_overridden(
     out: &mut OutputStreams,
-    choice: &EndpointChoice,
+    choice: &DaemonSelection,
     wanted: Option<&str>,
 ) -> anyhow::Result<()> {
     let variable = match (&choice.host, &choice.socket) {
@@ -303,7 +303,7 @@ mod tests {
     /// A test fixture with a temporary context store that captures command output.
     struct Fixture {
         store: ContextStore,
-        choice: EndpointChoice,
+        choice: DaemonSelection,
         _home: tempfile::TempDir,
     }
 
@@ -311,7 +311,7 @@ mod tests {
         fn new() -> Self {
             let home = tempfile::tempdir().unwrap();
             let store = ContextStore::at(home.path().join("new/contexts.toml"));
-            Self { store, choice: EndpointChoice::default(), _home: home }
+            Self { store, choice: DaemonSelection::default(), _home: home }
         }
 
         /// Runs a command and returns its output or its error.
@@ -326,7 +326,7 @@ mod tests {
             String::from_utf8(page.0.lock().unwrap().clone()).unwrap()
         }
 
-        fn address(&self, choice: &EndpointChoice) -> String {
+        fn address(&self, choice: &DaemonSelection) -> String {
             match choice.address(&self.store) {
                 Ok(address) => address.unwrap_or_default().to_string(),
                 Err(error) => format!("{error:#}"),
@@ -351,13 +351,13 @@ mod tests {
         assert_eq!(user.run("inspect -f {{.Endpoints.docker.Host}}"), "ssh://root@far\n");
 
         // Options of a single command take precedence over the current context.
-        let socket = EndpointChoice { socket: Some("/a".into()), ..EndpointChoice::default() };
+        let socket = DaemonSelection { socket: Some("/a".into()), ..DaemonSelection::default() };
         assert_eq!(user.address(&socket), "unix:///a");
-        let host = EndpointChoice { host: Some("ssh://b".to_owned()), ..socket };
+        let host = DaemonSelection { host: Some("ssh://b".to_owned()), ..socket };
         assert_eq!(user.address(&host), "ssh://b");
-        let context = |name: &str| EndpointChoice {
+        let context = |name: &str| DaemonSelection {
             context: Some(name.to_owned()),
-            ..EndpointChoice::default()
+            ..DaemonSelection::default()
         };
         assert_eq!(user.address(&context("default")), "unix:///run/swarm/swarm.sock");
         assert!(user.address(&context("nosuch")).contains("context \"nosuch\" does not exist"));
@@ -388,7 +388,7 @@ mod tests {
         let said = user.address(&user.choice);
         assert!(said.contains("contexts.toml; fix or remove it"), "{said}");
         let host =
-            EndpointChoice { host: Some("unix:///a".to_owned()), ..EndpointChoice::default() };
+            DaemonSelection { host: Some("unix:///a".to_owned()), ..DaemonSelection::default() };
         assert_eq!(user.address(&host), "unix:///a", "who says where needs no file");
     }
 

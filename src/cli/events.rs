@@ -12,7 +12,7 @@ use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::Timestamp;
 use crate::domain::text::duration::DurationSyntax;
-use crate::template::{MissingField, Template};
+use crate::template::{MissingFieldBehavior, Template};
 use crate::values::UsageError;
 
 const STREAM_ENDED_MESSAGE: &str = "the event stream ended: the daemon or the container engine stopped, or events were read \
@@ -105,7 +105,7 @@ impl EventsArgs {
 fn render(line: &[u8], template: Option<&Template>) -> anyhow::Result<String> {
     if let Some(template) = template {
         let value: Value = serde_json::from_slice(line)?;
-        return Ok(template.render(&value, MissingField::Shown)?);
+        return Ok(template.render(&value, MissingFieldBehavior::Shown)?);
     }
     let event: reply::ApiEvent = serde_json::from_slice(line)?;
     let attributes: Vec<String> =

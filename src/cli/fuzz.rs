@@ -5,7 +5,7 @@ use std::hint::black_box;
 use super::service;
 use super::text::units;
 pub(crate) use crate::manifest::fuzz::stack_file;
-use crate::template::{MissingField, Template};
+use crate::template::{MissingFieldBehavior, Template};
 use crate::values::{csv, device, files, mount, number, placement, port, words};
 
 /// Parses a text as the value of each kind of flag.
@@ -42,7 +42,7 @@ pub(crate) fn template(text: &str) {
     let object = serde_json::json!({"Name": "web", "Ports": [80, {"a": null}], "Labels": {"a": "b"},
         "N": -1.5e300, "Spec": {"Mode": {"Replicated": {"Replicas": 3}}}});
     for data in [object, serde_json::Value::Null, serde_json::json!([1, "two"])] {
-        drop(template.render(&data, MissingField::Shown));
-        drop(template.render(&data, MissingField::Refused));
+        drop(template.render(&data, MissingFieldBehavior::Shown));
+        drop(template.render(&data, MissingFieldBehavior::Refused));
     }
 }

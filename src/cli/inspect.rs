@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use super::shell::OutputStreams;
 use super::text::{json, rows};
 use crate::client::ApiError;
-use crate::template::{MissingField, OMITTED, Template};
+use crate::template::{MissingFieldBehavior, OMITTED, Template};
 
 /// The results of requests for several named objects.
 #[derive(Debug, Default)]
@@ -79,7 +79,7 @@ pub(crate) fn print_one(out: &mut OutputStreams, format: &str, object: &str) -> 
 fn render_template(template: &Template, object: &str) -> anyhow::Result<String> {
     let mut value: Value = serde_json::from_str(object)?;
     add_omitted_fields(&mut value, &omitempty_fields());
-    Ok(template.render(&value, MissingField::Shown)?)
+    Ok(template.render(&value, MissingFieldBehavior::Shown)?)
 }
 
 /// Adds, for templates only, the empty values that the JSON omits.

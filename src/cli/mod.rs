@@ -75,7 +75,7 @@ use usage_error::is_usage_error;
 use volume::VolumeCommand;
 
 use crate::client::address::Address;
-use crate::client::context::{ContextStore, EndpointChoice};
+use crate::client::context::{ContextStore, DaemonSelection};
 use crate::client::engine_api::payloads::SecretOrConfigKind;
 use crate::client::{Client, combine_failures};
 use crate::values::UsageError;
@@ -320,7 +320,7 @@ enum CliAction {
     /// Display the live resource usage of nodes, services and tasks
     Top(usage::TopArgs),
     /// Report the past resource usage of services, for billing
-    Usage(bills::UsageArgs),
+    Usage(bills::UsageReportArgs),
     /// Display information about this node and its swarm
     Info(info::InfoArgs),
     /// Show the client and daemon versions
@@ -397,7 +397,7 @@ impl Cli {
         // An empty variable counts as unset, as in Docker.
         let said = |text: &String| !text.is_empty();
         let (host, context) = (endpoint.filter(said), context.filter(said));
-        let choice = EndpointChoice { host, socket: paths.socket.take(), context };
+        let choice = DaemonSelection { host, socket: paths.socket.take(), context };
         let store = ContextStore::for_current_user();
         if let CliAction::Context(command) = action {
             return command.run(&mut out, &choice, &store);

@@ -13,13 +13,13 @@ use crate::client::filters::FilterArgs;
 use crate::domain::network::ENCRYPTED;
 use crate::domain::network::rule::RuleVerdict;
 use crate::values::env::pairs;
-use rules::{DeniedConnectionsArgs, PolicyTestArgs, RuleArgs, RulesArgs};
+use rules::{DeniedConnectionsArgs, ListNetworkRulesArgs, NetworkRuleArgs, PolicyTestArgs};
 
 /// `swarm network`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum NetworkCommand {
     /// Add a network policy rule that allows connections: `swarm network allow web --to db:5432`
-    Allow(RuleArgs),
+    Allow(NetworkRuleArgs),
     /// Create a network
     #[command(after_help = "Examples:
   swarm network create back
@@ -29,7 +29,7 @@ pub(crate) enum NetworkCommand {
 Tasks and services get IP addresses on the network. Services on it resolve each other by name.")]
     Create(NetworkCreateArgs),
     /// Add a network policy rule that denies connections: `swarm network deny web --to outside`
-    Deny(RuleArgs),
+    Deny(NetworkRuleArgs),
     /// Display detailed information on one or more networks
     #[command(after_help = "Examples:
   swarm network inspect --verbose back")]
@@ -76,7 +76,7 @@ Tasks and services get IP addresses on the network. Services on it resolve each 
     /// List the connections that network policy denied in the last hour
     Refused(DeniedConnectionsArgs),
     /// List network policy rules
-    Rules(RulesArgs),
+    Rules(ListNetworkRulesArgs),
     /// Check whether network policy allows a connection, and show the deciding rule
     Test(PolicyTestArgs),
 }

@@ -162,7 +162,7 @@ fn parse_role(text: &str) -> Result<Role, String> {
         .map_err(|_| format!("invalid role {text:?}, only worker and manager are supported"))
 }
 
-const LISTING: TableLayout = TableLayout {
+const NODE_TABLE: TableLayout = TableLayout {
     template: "{{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Hostname}}\t{{.Status}}\t\
                {{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}",
     headings: &[
@@ -241,8 +241,8 @@ async fn list(shell: &mut Shell, args: &ListArgs) -> anyhow::Result<()> {
     let reached = |node: &reply::ApiNode| reachability::reached(node, &nodes);
     let rows = nodes.iter().map(|it| row(it, &info.swarm).with("Reached", reached(it))).collect();
     let is_special = nodes.iter().any(|node| node.description.machine.nat_addr.is_some());
-    let template = if is_special { NAT_TABLE_TEMPLATE } else { LISTING.template };
-    TableLayout { template, ..LISTING }.print(&mut shell.out, args.format.as_deref(), rows)
+    let template = if is_special { NAT_TABLE_TEMPLATE } else { NODE_TABLE.template };
+    TableLayout { template, ..NODE_TABLE }.print(&mut shell.out, args.format.as_deref(), rows)
 }
 
 fn row(node: &reply::ApiNode, swarm: &reply::SwarmInfo) -> Row {

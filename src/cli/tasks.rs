@@ -50,7 +50,7 @@ impl PsArgs {
     }
 }
 
-const LISTING: TableLayout = TableLayout {
+const TASK_TABLE: TableLayout = TableLayout {
     template: "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t\
                {{.Error}}\t{{.Ports}}",
     headings: &[
@@ -176,7 +176,7 @@ pub(crate) async fn print(
             );
         }
     }
-    LISTING.print(&mut shell.out, args.format.as_deref(), rows)
+    TASK_TABLE.print(&mut shell.out, args.format.as_deref(), rows)
 }
 
 fn row(task: &reply::ApiTask, name: &str, node: &str, args: &PsArgs, now: Timestamp) -> Row {

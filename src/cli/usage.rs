@@ -170,12 +170,12 @@ fn limit_of(response: &UsageResponse, task: &TaskReadings) -> u64 {
     node.map_or(0, |node| non_negative(node.memory_bytes))
 }
 
-fn task_row(response: &UsageResponse, task: &TaskReadings, ids: IdWidth) -> Row {
+fn task_row(response: &UsageResponse, task: &TaskReadings, ids: IdTruncation) -> Row {
     let usage = latest(&task.usage);
     let limit = limit_of(response, task);
     let id = |id: &str| match ids {
-        IdWidth::Full => id.to_owned(),
-        IdWidth::Short => units::short_id(id).to_owned(),
+        IdTruncation::Full => id.to_owned(),
+        IdTruncation::Short => units::short_id(id).to_owned(),
     };
     let row = Row::default()
         .with("ID", id(&task.id))
@@ -243,7 +243,8 @@ fn render(response: &UsageResponse) -> anyhow::Result<String> {
         let cpu = |task: &TaskReadings| task.usage.last().map(|it| it.values.nano_cpus);
         tasks.sort_by_key(|task| std::cmp::Reverse(cpu(task)));
         tasks.truncate(TOP_TASK_COUNT);
-        let rows = tasks.into_iter().map(|task| task_row(response, task, IdWidth::Short)).collect();
+        let rows =
+            tasks.into_iter().map(|task| task_row(response, task, IdTruncation::Short)).collect();
         text = [text, SERVICES.text(None, service_rows(response))?, TASKS.text(None, rows)?]
             .join("\n");
     }
@@ -270,7 +271,7 @@ impl StatsArgs {
     /// Updates the display until the user presses Ctrl-C.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let pace = if self.no_stream { RefreshMode::Once } else { RefreshMode::Live };
-        let ids = if self.no_trunc { IdWidth::Full } else { IdWidth::Short };
+        let ids = if self.no_trunc { IdTruncation::Full } else { IdTruncation::Short };
         loop {
             let (mut rows, mut shown) = (Vec::new(), Vec::new());
             let names: Vec<Option<&str>> = match self.services.as_slice() {
@@ -298,7 +299,7 @@ impl StatsArgs {
 
 /// Whether IDs are shown in full or truncated.
 #[derive(Clone, Copy)]
-enum IdWidth {
+enum IdTruncation {
     Full,
     Short,
 }

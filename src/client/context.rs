@@ -16,7 +16,7 @@ pub(crate) const DEFAULT_CONTEXT: &str = "default";
 
 /// The options that select a daemon, in order of precedence.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct EndpointChoice {
+pub(crate) struct DaemonSelection {
     /// The value of `--host`.
     pub(crate) host: Option<String>,
     /// The value of `--socket`.
@@ -25,7 +25,7 @@ pub(crate) struct EndpointChoice {
     pub(crate) context: Option<String>,
 }
 
-impl EndpointChoice {
+impl DaemonSelection {
     /// Returns the selected daemon's address, or `None` for the default.
     ///
     /// # Errors

@@ -21,7 +21,7 @@ const ROLLBACK_COMPLETED_PREFIX: &str = "rollback completed: ";
 
 /// The kind of change to a service whose completion the client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AwaitedChange {
+pub(crate) enum AwaitedServiceChange {
     /// A new spec was submitted, so a rollback counts as a failure.
     Update,
     /// A rollback to the previous spec was requested, so a rollback is the expected result.
@@ -102,8 +102,8 @@ pub(crate) async fn fetch_snapshot(client: &Client, id: &str) -> anyhow::Result<
 }
 
 /// Tracks the convergence of a service across snapshots.
-pub(crate) struct ConvergenceTracker {
-    change: AwaitedChange,
+pub(crate) struct ServiceConvergenceTracker {
+    change: AwaitedServiceChange,
     /// The daemon's status message for a rollback of the service, or `None` if no rollback has been observed.
     pub(crate) rolled_back: Option<String>,
     /// The time since which all tasks have been running.
@@ -112,9 +112,9 @@ pub(crate) struct ConvergenceTracker {
     progress_deadline: ProgressDeadline,
 }
 
-impl ConvergenceTracker {
+impl ServiceConvergenceTracker {
     /// Creates a tracker that has not seen a snapshot yet.
-    pub(crate) fn new(change: AwaitedChange) -> Self {
+    pub(crate) fn new(change: AwaitedServiceChange) -> Self {
         let (begun, progress_deadline) = (Moment::now(), ProgressDeadline::default());
         Self { change, rolled_back: None, converged: None, begun, progress_deadline }
     }
@@ -139,7 +139,7 @@ impl ConvergenceTracker {
             ),
             // Every change of a service resets the update status, so this rollback belongs to the
             // change that is waited for.
-            "rollback_completed" if self.change == AwaitedChange::Update => bail!(
+            "rollback_completed" if self.change == AwaitedServiceChange::Update => bail!(
                 "the update was rolled back: {}; see `swarm service ps {name}`",
                 message.strip_prefix(ROLLBACK_COMPLETED_PREFIX).unwrap_or(message)
             ),
@@ -180,7 +180,7 @@ impl ConvergenceTracker {
 /// # Errors
 /// Fails if the service cannot converge or the daemon is unreachable.
 pub(crate) async fn wait_until_converged(client: &Client, id: &str) -> anyhow::Result<()> {
-    let mut follower = ConvergenceTracker::new(AwaitedChange::Update);
+    let mut follower = ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
     while !follower.step(&fetch_snapshot(client, id).await?)? {
         os::sleep(POLL_INTERVAL).await;
     }

@@ -70,13 +70,13 @@ pub(crate) enum Timestamps {
 }
 
 /// A parsed log line with its timestamp and its task's attributes.
-pub(crate) struct TaskLine<'a> {
+pub(crate) struct TaskLogLine<'a> {
     pub(crate) time: Option<&'a str>,
     pub(crate) attributes: BTreeMap<String, String>,
     pub(crate) message: &'a [u8],
 }
 
-impl<'a> TaskLine<'a> {
+impl<'a> TaskLogLine<'a> {
     pub(crate) fn parse(payload: &'a [u8], times: Timestamps) -> anyhow::Result<Self> {
         let mut rest = payload;
         let mut word = || -> anyhow::Result<&'a str> {
@@ -139,10 +139,10 @@ mod tests {
     #[test]
     fn lines_carry_time_and_attributes() {
         let payload = b"2026-11-21T06:13:35.7Z com.docker.swarm.task.id=t,k=a%20b+c hello world\n";
-        let line = TaskLine::parse(payload, Timestamps::Present).unwrap();
+        let line = TaskLogLine::parse(payload, Timestamps::Present).unwrap();
         assert_eq!(line.time, Some("2026-11-21T06:13:35.7Z"));
         assert_eq!(line.details(), "k=a b c");
         assert_eq!(line.message, b"hello world\n");
-        assert!(TaskLine::parse(b"nospace", Timestamps::Absent).is_err());
+        assert!(TaskLogLine::parse(b"nospace", Timestamps::Absent).is_err());
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::reply;
 use crate::domain::node::{NodeStatus, Reachability};
 use crate::domain::service::progress::{
-    DesiredSlots, SlotCounts, SlotState, SlotTask, has_slot_on, slot_states,
+    DesiredSlots, SlotCounts, SlotState, SlotTaskSummary, has_slot_on, slot_states,
 };
 use crate::domain::{Node, ServiceSpec, TaskState, Timestamp};
 use crate::values::units;
@@ -128,11 +128,11 @@ fn parse_slot_key<'a>(spec: &ServiceSpec, name: &'a str) -> SlotKey<'a> {
     if spec.mode.is_per_node() { (0, name) } else { (name.parse().unwrap_or_default(), "") }
 }
 
-fn slot_task<'a>(task: &'a reply::ApiTask, key: SlotKey<'a>) -> SlotTask<'a, SlotKey<'a>> {
+fn slot_task<'a>(task: &'a reply::ApiTask, key: SlotKey<'a>) -> SlotTaskSummary<'a, SlotKey<'a>> {
     let time = |text: &str| units::parse_time(text).unwrap_or_default();
     // Docker reports `complete` as the desired state of a job's tasks.
     let desired = Some(state(&task.desired_state)).filter(|state| *state != TaskState::Complete);
-    SlotTask {
+    SlotTaskSummary {
         slot: key,
         created_at: time(&task.created_at),
         ended_at: time(&task.updated_at),

@@ -27,7 +27,7 @@ use crate::env::{Env, ExponentialBackoff};
 /// The interval between checks of whether another daemon or supervisor has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The backoff between restarts of a failing daemon.
-const BACK_OFF: ExponentialBackoff =
+const RESTART_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(POLL_INTERVAL, Duration::from_secs(10));
 /// The uptime after which the backoff is reset.
 const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(60);
@@ -122,7 +122,7 @@ async fn restart(settings: &Settings, env: &Env) -> anyhow::Result<()> {
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut back_off = BACK_OFF;
+    let mut back_off = RESTART_BACKOFF;
     let mut locked_since = None;
     // The path is read once: after an update has replaced the file, the system returns a path that
     // does not exist.
@@ -148,7 +148,10 @@ async fn restart(settings: &Settings, env: &Env) -> anyhow::Result<()> {
         }
         locked_since = is_state_dir_locked(settings).then(|| locked_since.unwrap_or(now));
         if locked_since.is_some_and(|since| now.since(since) > TAKEOVER_TIMEOUT) {
-            bail!("another swarm daemon is using the state directory {}; stop it first", settings.state_dir.display());
+            bail!(
+                "another swarm daemon is using the state directory {}; stop it first",
+                settings.state_dir.display()
+            );
         }
         let pause = back_off.advance();
         tracing::error!(%status, pause_ms = pause.as_millis(), "the daemon failed; restarting it");

@@ -118,7 +118,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     };
     let server = api::serve(listen, deps, &scope).await?;
     duties::start_use_cases(server.use_cases());
-    let sockets = swarm_api::ContainerSockets {
+    let sockets = swarm_api::ContainerApiSockets {
         node: node.clone(),
         api: server.remote(),
         scope: scope.clone(),

@@ -125,7 +125,7 @@ struct SettingsFile {
     metrics_addr: Option<SocketAddr>,
     api_port: Option<u16>,
     log: Option<String>,
-    policy: FilePolicy,
+    policy: PolicySection,
     format_hold: Option<DurationSetting>,
     backup: Option<BackupFile>,
 }
@@ -134,7 +134,7 @@ struct SettingsFile {
 /// cluster permits them. For a missing key, only the cluster's policy applies.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-struct FilePolicy {
+struct PolicySection {
     docker_socket: Option<bool>,
     host_network: Option<bool>,
     unconfined: Option<bool>,
@@ -144,7 +144,7 @@ struct FilePolicy {
     devices: Option<Vec<String>>,
 }
 
-impl FilePolicy {
+impl PolicySection {
     fn policy(self) -> anyhow::Result<SpecPolicy> {
         let open = SpecPolicy::everything();
         let is_left_out = self.devices.is_none();

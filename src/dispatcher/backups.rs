@@ -35,7 +35,7 @@ pub struct DumpLoadCommand {
 
 /// A part of a dump, or of the output of the command that loads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OutputChunk {
+pub enum DumpOutputChunk {
     /// A part of the dump, or of the command's standard output.
     Stdout(Bytes),
     /// A part of the command's standard error.
@@ -101,10 +101,10 @@ impl DumpStream {
     ///
     /// # Errors
     /// When the restore fails, or the node is lost.
-    pub async fn next(&mut self) -> Result<Option<OutputChunk>, TunnelError> {
+    pub async fn next(&mut self) -> Result<Option<DumpOutputChunk>, TunnelError> {
         let chunk = |DumpOutput { data, is_stderr }| match is_stderr {
-            true => OutputChunk::Stderr(data),
-            false => OutputChunk::Stdout(data),
+            true => DumpOutputChunk::Stderr(data),
+            false => DumpOutputChunk::Stdout(data),
         };
         Ok(next_message(&mut self.tunnel, &self.node).await?.map(chunk))
     }

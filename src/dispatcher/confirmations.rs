@@ -15,7 +15,7 @@ const MAX_UNCONFIRMED: usize = 32;
 /// Tracks the assignment messages that were sent to an agent, and the state revision up to which the agent has confirmed
 /// that it applied them.
 #[derive(Debug, Default)]
-pub(super) struct ConfirmationTracker {
+pub(super) struct AppliedAssignmentsTracker {
     /// For each unconfirmed message: the Raft log position of its assignments, and the state revision of its shared
     /// endpoints.
     sent: VecDeque<(Position, Revision)>,
@@ -28,7 +28,7 @@ pub(super) struct ConfirmationTracker {
     heartbeats: VecDeque<(u64, Instant)>,
 }
 
-impl ConfirmationTracker {
+impl AppliedAssignmentsTracker {
     /// Records that a message was sent which brings the agent's assignments to the Raft log position `to`, and which has
     /// the shared endpoints up to `revision`.
     pub(super) fn record_sent(&mut self, to: Position, revision: Revision) {
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn confirmation_covers_applied_messages_and_irrelevant_changes() {
-        let mut session = ConfirmationTracker::default();
+        let mut session = AppliedAssignmentsTracker::default();
         session.record_sent(at(10), Revision(10));
         assert_eq!(session.record_applied(at(0)), Revision(0));
         assert_eq!(session.record_applied(at(10)), Revision(10));
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn heartbeat_is_acknowledged_once_it_reached_the_leader() {
         let second = |it| Instant(std::time::Duration::from_secs(it));
-        let mut session = ConfirmationTracker::default();
+        let mut session = AppliedAssignmentsTracker::default();
         session.record_heartbeat(1_000, second(50));
         session.record_heartbeat(2_000, second(51));
         assert_eq!(session.take_acked_heartbeat(second(49)), None);
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn unconfirmed_messages_are_bounded() {
-        let mut session = ConfirmationTracker::default();
+        let mut session = AppliedAssignmentsTracker::default();
         for index in 1..1_000 {
             session.record_sent(at(index), Revision(index));
         }

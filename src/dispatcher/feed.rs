@@ -40,7 +40,7 @@ const MAX_CACHED_DIFFS: usize = 32;
 
 /// A snapshot of the state, with the data that every session derives from it. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FeedSnapshot {
+pub(crate) struct StateFeedSnapshot {
     pub(crate) view: View,
     /// The service endpoints that the assignments of all nodes share, computed from this state snapshot or a slightly
     /// older one.
@@ -65,7 +65,7 @@ pub(crate) struct EndpointUpdate {
     pub(crate) encoded: Bytes,
 }
 
-impl FeedSnapshot {
+impl StateFeedSnapshot {
     /// Returns the diff from the shared endpoints `since`, which a session has already sent, to the current shared
     /// endpoints `others`. The result is cached for other sessions.
     pub(crate) fn endpoint_update(
@@ -105,12 +105,12 @@ impl FeedSnapshot {
 /// Publishes the newest cluster state to the agent sessions as a [`StateFeedSnapshot`]. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct StateFeed {
-    frames: watch::Receiver<FeedSnapshot>,
+    frames: watch::Receiver<StateFeedSnapshot>,
 }
 
 impl StateFeed {
     /// Returns a watch receiver that always has the newest state snapshot.
-    pub(crate) fn watch(&self) -> watch::Receiver<FeedSnapshot> {
+    pub(crate) fn watch(&self) -> watch::Receiver<StateFeedSnapshot> {
         self.frames.clone()
     }
 }
@@ -120,14 +120,14 @@ pub(crate) fn start(store: &Store, env: &Env, scope: &Scope) -> StateFeed {
     let mut views = store.watch();
     let view = views.borrow_and_update().clone();
     let shared = endpoints::all(&view, None);
-    let (sender, frames) = watch::channel(FeedSnapshot::default().next(view, shared));
+    let (sender, frames) = watch::channel(StateFeedSnapshot::default().next(view, shared));
     scope.spawn("feed", follow(views, sender, Arc::clone(&env.clock)));
     StateFeed { frames }
 }
 
 async fn follow(
     mut views: watch::Receiver<View>,
-    sender: watch::Sender<FeedSnapshot>,
+    sender: watch::Sender<StateFeedSnapshot>,
     clock: Arc<dyn Clock>,
 ) {
     let (mut updated_at, mut others_wait, mut cooldown) =

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::UsageBroker;
-use crate::domain::node::usage::{UsageKind, UsageQuery};
+use crate::domain::node::usage::{UsageQuery, UsageReportKind};
 use crate::env::Env;
-use crate::leader::LoadTable;
+use crate::leader::ServiceLoadTable;
 use crate::raft::{Store, while_leading};
 
 /// Interval between two measurements. The planner estimates the usage of tasks that were scheduled since.
@@ -14,15 +14,15 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// While this manager is the leader, periodically records the resource usage of all nodes for the planner. Runs until the
 /// store is dropped.
-pub(crate) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
+pub(crate) async fn run(env: Env, store: Store, usage: UsageBroker, loads: ServiceLoadTable) {
     while_leading(&store, |_| sample_hosts(&env, &usage, &loads)).await;
 }
 
-async fn sample_hosts(env: &Env, usage: &UsageBroker, loads: &LoadTable) {
+async fn sample_hosts(env: &Env, usage: &UsageBroker, loads: &ServiceLoadTable) {
     loop {
         // A new leader has more urgent work, and most of its agents have not connected yet.
         env.clock.sleep(SAMPLE_INTERVAL).await;
-        let query = UsageQuery { about: UsageKind::Nodes, ..UsageQuery::default() };
+        let query = UsageQuery { about: UsageReportKind::Nodes, ..UsageQuery::default() };
         let readings = usage.query(&query).await;
         loads.record_host_usage(readings.into_iter().map(|it| (it.node, it.host)).collect());
     }

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::UsageBroker;
-use crate::domain::node::usage::{NodeUsage, UsageKind, UsageQuery};
+use crate::domain::node::usage::{NodeUsage, UsageQuery, UsageReportKind};
 use crate::domain::service::autoscale::ServiceUsage;
 use crate::domain::{ServiceId, Task, TaskState, Timestamp};
 use crate::env::Env;
-use crate::leader::{LoadTable, autoscaled_services};
+use crate::leader::{ServiceLoadTable, autoscaled_services};
 use crate::raft::{Store, while_leading};
 use crate::state::State;
 
@@ -20,12 +20,12 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// While this manager is the leader, periodically records the load of autoscaled services for the planner. Runs until the
 /// store is dropped.
-pub(crate) async fn run(env: Env, store: Store, usage: UsageBroker, loads: LoadTable) {
+pub(crate) async fn run(env: Env, store: Store, usage: UsageBroker, loads: ServiceLoadTable) {
     while_leading(&store, |_| sample_services(&env, &store, &usage, &loads)).await;
 }
 
 /// Discards the measured loads when the leadership ends, so that a later term does not scale by them.
-struct ClearOnDrop<'a>(&'a LoadTable);
+struct ClearOnDrop<'a>(&'a ServiceLoadTable);
 
 impl Drop for ClearOnDrop<'_> {
     fn drop(&mut self) {
@@ -33,7 +33,7 @@ impl Drop for ClearOnDrop<'_> {
     }
 }
 
-async fn sample_services(env: &Env, store: &Store, usage: &UsageBroker, loads: &LoadTable) {
+async fn sample_services(env: &Env, store: &Store, usage: &UsageBroker, loads: &ServiceLoadTable) {
     let _clear = ClearOnDrop(loads);
     let mut views = store.watch();
     loop {
@@ -49,7 +49,7 @@ async fn sample_services(env: &Env, store: &Store, usage: &UsageBroker, loads: &
             // Connections to a service may arrive at any node, even one without its tasks, so all nodes are queried.
             let counts = autoscaled_services(&view).any(|(_, policy)| policy.requests.is_some());
             let all = async {
-                let query = UsageQuery { about: UsageKind::Nodes, ..UsageQuery::default() };
+                let query = UsageQuery { about: UsageReportKind::Nodes, ..UsageQuery::default() };
                 if counts { usage.query(&query).await } else { Vec::new() }
             };
             let (readings, nodes) = futures::future::join(usage.query(&query), all).await;

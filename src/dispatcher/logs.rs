@@ -136,7 +136,7 @@ impl LogBroker {
     fn read(&self, mut cursor: LogCursor, items: mpsc::Sender<AgentLogItem>) {
         let broker = self.clone();
         self.scope.spawn("log-subscription", async move {
-            while broker.forward(&mut cursor, &items).await == ForwardOutcome::Resubscribe {
+            while broker.forward(&mut cursor, &items).await == LogForwardOutcome::Resubscribe {
                 cursor.prepare_retry();
             }
             broker.report_missing(&cursor, &items).await;
@@ -148,7 +148,7 @@ impl LogBroker {
         &self,
         cursor: &mut LogCursor,
         items: &mpsc::Sender<AgentLogItem>,
-    ) -> ForwardOutcome {
+    ) -> LogForwardOutcome {
         let (id, selection) = (self.env.entropy.id(), cursor.selection());
         let local = self.subscribe_local(id, &selection);
         let mut parts: Vec<MessageStream> = vec![Box::pin(ReceiverStream::new(local))];
@@ -160,20 +160,20 @@ impl LogBroker {
             let now = self.env.clock.instant();
             let due = cursor.next_check(now);
             if cursor.missing().next().is_none() || (!has_more && !cursor.will_retry()) {
-                break ForwardOutcome::Finished;
+                break LogForwardOutcome::Finished;
             }
             let wait = || self.env.clock.sleep(due.unwrap_or(now).since(now));
             tokio::select! {
                 biased;
-                () = items.closed() => break ForwardOutcome::Finished,
-                () = wait(), if due.is_some() && cursor.is_interrupted => break ForwardOutcome::Resubscribe,
+                () = items.closed() => break LogForwardOutcome::Finished,
+                () = wait(), if due.is_some() && cursor.is_interrupted => break LogForwardOutcome::Resubscribe,
                 line = lines.next(), if has_more => match line {
                     Some(line) if line.task.is_empty() => cursor.record_interruption(now),
                     Some(line) => if cursor.accept(&line)
                         && let Some(item) = to_item(line)
                         && items.send(item).await.is_err()
                     {
-                        break ForwardOutcome::Finished;
+                        break LogForwardOutcome::Finished;
                     },
                     None => has_more = false,
                 },
@@ -373,7 +373,7 @@ type MessageStream = Pin<Box<dyn Stream<Item = LogMessage> + Send>>;
 
 /// Why forwarding logs to a reader has stopped.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ForwardOutcome {
+enum LogForwardOutcome {
     /// All logs were forwarded, or the reader has disconnected.
     Finished,
     /// The log stream of a task was interrupted and may be available again.

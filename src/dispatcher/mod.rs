@@ -29,13 +29,13 @@ mod volumes;
 
 pub use attachments::{AttachError, NetworkAttachments};
 pub use audit::{AuditLog, AuditStorage, AuditVerification};
-pub use backups::{BackupLocationContent, DumpLoadCommand, OutputChunk};
+pub use backups::{BackupLocationContent, DumpLoadCommand, DumpOutputChunk};
 pub use logs::{AgentLogItem, LogBroker, LogSelection};
 pub use tunnels::NodeTunnels;
 pub use usage::UsageBroker;
 pub use volumes::{
-    BackupOptions, CopyRole, RestoreOptions, StagedRestore, TransferPassKind, TransferProgress,
-    TransferRequest, VolumeDiskUsage, VolumeTransfer,
+    BackupOptions, RestoreOptions, StagedRestore, TransferPassKind, TransferProgress,
+    TransferRequest, VolumeCopyRole, VolumeDiskUsage, VolumeTransfer,
 };
 
 pub use crate::transport::TunnelError;
@@ -56,7 +56,7 @@ use crate::env::{Env, Scope};
 use crate::identity::NodeIdentity;
 use crate::leader::{DialManager, LeaseSender};
 use crate::raft::Store;
-use crate::transport::{ConnectionSlots, MAX_MESSAGE, PeerIdentity, peer};
+use crate::transport::{ConnectionSlots, MAX_GRPC_MESSAGE_BYTES, PeerIdentity, peer};
 use crate::wire::manager::audit_server::AuditServer;
 use crate::wire::manager::usage_server::UsageServer;
 use crate::wire::node::attachments_server::AttachmentsServer;
@@ -236,7 +236,7 @@ impl Dispatcher {
     pub fn server(&self) -> DispatcherServer<Self> {
         DispatcherServer::new(self.clone())
             .max_decoding_message_size(MAX_AGENT_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_MESSAGE)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES)
     }
 
     /// The gRPC service for the logs of tasks.
@@ -250,8 +250,8 @@ impl Dispatcher {
     #[must_use]
     pub fn tunnels_server(&self) -> LinesServer<NodeTunnels> {
         LinesServer::new(self.shared.tunnels.clone())
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE)
+            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES)
     }
 
     /// The gRPC service through which other managers query the usage of nodes.

@@ -24,7 +24,7 @@ const MAX_ADDRESSES: usize = 64;
 const MAX_ALARMS: usize = 16;
 /// How many times a session writes its description again after it was overwritten in the state. Without a limit, two
 /// machines with one identity, such as copies of a disk, would overwrite each other's description indefinitely.
-const MAX_AMENDMENTS: u32 = 3;
+const MAX_DESCRIPTION_REWRITES: u32 = 3;
 
 /// An agent's description of its machine.
 #[derive(Debug)]
@@ -57,8 +57,9 @@ impl NodeReport {
     /// Returns the state change that writes the node's description again if the cluster state differs from it, at most
     /// `MAX_DESCRIPTION_REWRITES` times per session.
     pub(super) fn amendment(&mut self, node: &Node, format: Format) -> Option<Change> {
-        let change =
-            self.change(Some(node), node.id, format).filter(|_| self.amendments < MAX_AMENDMENTS);
+        let change = self
+            .change(Some(node), node.id, format)
+            .filter(|_| self.amendments < MAX_DESCRIPTION_REWRITES);
         self.amendments += u32::from(change.is_some());
         change
     }

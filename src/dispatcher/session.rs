@@ -11,8 +11,8 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
 use super::SessionContext;
-use super::confirmations::ConfirmationTracker;
-use super::feed::FeedSnapshot;
+use super::confirmations::AppliedAssignmentsTracker;
+use super::feed::StateFeedSnapshot;
 use super::node_report::{self, MAX_TEXT_BYTES, NodeReport, sanitize};
 use super::status::StatusBatch;
 use super::trust::TrustBundleSync;
@@ -66,7 +66,7 @@ pub(super) struct AgentSession {
     committed: watch::Sender<u64>,
     reports: u64,
     sent: Option<Assignments>,
-    confirmations: ConfirmationTracker,
+    confirmations: AppliedAssignmentsTracker,
     /// Whether a task of the node is draining.
     drains: bool,
     /// Whether the agent supports endpoint updates that are encoded once for all nodes, including incremental changes to
@@ -101,7 +101,7 @@ impl AgentSession {
             committed,
             reports: 0,
             sent: None,
-            confirmations: ConfirmationTracker::default(),
+            confirmations: AppliedAssignmentsTracker::default(),
             drains: false,
             takes_shared: false,
             managers: Arc::default(),
@@ -167,8 +167,9 @@ impl AgentSession {
     /// Waits for the agent's Hello.
     async fn receive_hello(&self, inbox: &mut impl AgentMessageStream) -> Result<Hello, Status> {
         let first = self.shared.env.clock.timeout(HELLO_TIMEOUT, inbox.next()).await;
-        let message =
-            first.map_err(|_| Status::deadline_exceeded("timed out waiting for the agent's Hello message"))?;
+        let message = first.map_err(|_| {
+            Status::deadline_exceeded("timed out waiting for the agent's Hello message")
+        })?;
         match message.transpose()?.and_then(|message| message.kind) {
             Some(FromAgent::Hello(hello)) if hello.reports.len() > MAX_HELLO_REPORTS => {
                 Err(Status::invalid_argument("the agent's Hello message reports too many tasks"))
@@ -182,7 +183,7 @@ impl AgentSession {
     /// refuses older assignments.
     async fn catch_up(
         &self,
-        frames: &mut watch::Receiver<FeedSnapshot>,
+        frames: &mut watch::Receiver<StateFeedSnapshot>,
         hello: &Hello,
     ) -> Result<(), Status> {
         let known = hello.position.map(Position::from).unwrap_or_default();
@@ -295,7 +296,7 @@ impl AgentSession {
     async fn exchange(
         &mut self,
         inbox: &mut impl AgentMessageStream,
-        frames: &mut watch::Receiver<FeedSnapshot>,
+        frames: &mut watch::Receiver<StateFeedSnapshot>,
     ) -> Result<(), Status> {
         let mut has_leader = self.shared.reporter.has_leader();
         let mut committed = self.committed.subscribe();
@@ -390,7 +391,7 @@ impl AgentSession {
     }
 
     /// Sends the agent everything that has changed since the last update.
-    async fn update(&mut self, frame: &FeedSnapshot, acked: u64) -> Result<(), Status> {
+    async fn update(&mut self, frame: &StateFeedSnapshot, acked: u64) -> Result<(), Status> {
         let node = self.peer.node;
         if frame.view.cluster.is_some() && frame.view.node(node).is_none() {
             // Frames lag behind the store: a node that has just joined is in the next frame.
@@ -413,7 +414,7 @@ impl AgentSession {
     }
 
     /// Sends the agent the changes of its assignments.
-    async fn assign(&mut self, frame: &FeedSnapshot) -> Result<(), Status> {
+    async fn assign(&mut self, frame: &StateFeedSnapshot) -> Result<(), Status> {
         let (view, shared) = (&frame.view, &frame.shared);
         let revision = Revision(shared.view.position.index);
         let next = match &self.sent {

@@ -23,7 +23,8 @@ use crate::env::{Env, Scope};
 use crate::leader::DialManager;
 use crate::raft::Store;
 use crate::transport::{
-    MAX_MESSAGE, TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelError, TunnelFrames, TunnelStream, peer,
+    MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelError, TunnelFrames, TunnelStream,
+    peer,
 };
 use crate::wire::node::line_request::Kind;
 use crate::wire::node::lines_client::LinesClient;
@@ -46,12 +47,12 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Buffer size in bytes for each direction of a node's connection to the API.
-const API_BUFFER: usize = 64 << 10;
+const API_BUFFER_BYTES: usize = 64 << 10;
 
 type AgentOutbox = mpsc::Sender<Result<ManagerMessage, Status>>;
 type TunnelId = [u8; 16];
 /// Serves the API on a connection, for a client with the given role.
-type ServeApi = dyn Fn(DuplexStream, AccessRole) + Send + Sync;
+type ApiConnectionHandler = dyn Fn(DuplexStream, AccessRole) + Send + Sync;
 
 /// An agent's session with this manager.
 #[derive(Clone, Debug)]
@@ -95,7 +96,7 @@ pub struct NodeTunnels {
     /// The connected agents and the pending tunnel requests. The lock is held for map operations only.
     registry: Arc<Mutex<TunnelRegistry>>,
     /// The handler for API connections that nodes forward to this manager, once the daemon has set it.
-    api: Arc<OnceLock<Box<ServeApi>>>,
+    api: Arc<OnceLock<Box<ApiConnectionHandler>>>,
 }
 
 impl std::fmt::Debug for NodeTunnels {
@@ -333,8 +334,8 @@ impl NodeTunnels {
         // The queue is empty, so the first frame has room.
         drop(outgoing.try_send(LineFrame { head, ..LineFrame::default() }));
         let mut client = LinesClient::new((self.dial)(manager))
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
+            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         let call = client.reach(ReceiverStream::new(frames));
         match self.env.clock.timeout(CALLBACK_TIMEOUT + RELAY_TIMEOUT_MARGIN, call).await {
             Ok(answer) => Ok(Tunnel::new(outgoing, Box::pin(answer?.into_inner()))),
@@ -421,7 +422,7 @@ impl lines_server::Lines for NodeTunnels {
         let role = self.role_of(node, &head.role)?;
         let serve =
             self.api.get().ok_or_else(|| Status::unavailable("this manager is starting"))?;
-        let (near, far) = tokio::io::duplex(API_BUFFER);
+        let (near, far) = tokio::io::duplex(API_BUFFER_BYTES);
         let (outgoing, receiver) = mpsc::channel(TUNNEL_QUEUE_CAPACITY);
         let tunnel = Tunnel::new(outgoing, Box::pin(frames));
         self.scope.spawn("api-tunnel", async move {

@@ -26,7 +26,7 @@ use crate::wire::types;
 
 /// Timeout for agents to return current usage readings. `HISTORY_TIMEOUT` applies to past readings, which agents read
 /// from disk.
-const CURRENT_TIMEOUT: Duration = Duration::from_millis(1_000);
+const CURRENT_USAGE_TIMEOUT: Duration = Duration::from_millis(1_000);
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Additional time for a query that is relayed through another manager.
 const RELAY_TIMEOUT_MARGIN: Duration = Duration::from_millis(300);
@@ -35,9 +35,9 @@ const QUEUE_CAPACITY: usize = 256;
 /// Maximum size of another manager's response, in bytes.
 pub(super) const MAX_REPLY_BYTES: usize = 64 << 20;
 
-type ReportSender = mpsc::Sender<(NodeId, UsageReport)>;
+type UsageReportSender = mpsc::Sender<(NodeId, UsageReport)>;
 
-type PendingQueries = BTreeMap<u64, ReportSender>;
+type PendingUsageQueries = BTreeMap<u64, UsageReportSender>;
 
 /// Queries the resource usage of all nodes and tasks, through any manager. Cheap to clone.
 #[derive(Clone)]
@@ -47,7 +47,7 @@ pub struct UsageBroker {
     dial: DialManager,
     tunnels: NodeTunnels,
     /// The usage queries that wait for responses from agents, by ID. The lock is held for map operations only.
-    pending_queries: Arc<Mutex<PendingQueries>>,
+    pending_queries: Arc<Mutex<PendingUsageQueries>>,
 }
 
 impl std::fmt::Debug for UsageBroker {
@@ -63,7 +63,7 @@ impl UsageBroker {
         Self { env, store, dial, tunnels, pending_queries: Arc::default() }
     }
 
-    fn pending_queries(&self) -> MutexGuard<'_, PendingQueries> {
+    fn pending_queries(&self) -> MutexGuard<'_, PendingUsageQueries> {
         // The map is consistent after every operation, so a panic of another lock holder does no harm.
         self.pending_queries.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -94,7 +94,7 @@ impl UsageBroker {
         let (responses, mut reports) = mpsc::channel(QUEUE_CAPACITY);
         let id = self.env.entropy.number();
         let mut pending = self.send(id, query, responses);
-        let limit = if query.since.is_some() { HISTORY_TIMEOUT } else { CURRENT_TIMEOUT };
+        let limit = if query.since.is_some() { HISTORY_TIMEOUT } else { CURRENT_USAGE_TIMEOUT };
         let mut readings = Vec::new();
         let collect = async {
             while !pending.is_empty()
@@ -117,7 +117,7 @@ impl UsageBroker {
     }
 
     /// Sends a query to agents. Returns the nodes to which it was sent.
-    fn send(&self, id: u64, query: &UsageQuery, responses: ReportSender) -> BTreeSet<NodeId> {
+    fn send(&self, id: u64, query: &UsageQuery, responses: UsageReportSender) -> BTreeSet<NodeId> {
         let view = self.store.view();
         let on = |task| view.task(task).and_then(|task| task.node);
         let wanted: BTreeSet<_> = query.tasks.iter().copied().filter_map(on).collect();
@@ -145,7 +145,7 @@ impl UsageBroker {
     /// Queries the other managers for the readings of their agents.
     async fn query_remote(&self, query: &UsageQuery) -> Vec<NodeUsage> {
         let limit = RELAY_TIMEOUT_MARGIN
-            + if query.since.is_some() { HISTORY_TIMEOUT } else { CURRENT_TIMEOUT };
+            + if query.since.is_some() { HISTORY_TIMEOUT } else { CURRENT_USAGE_TIMEOUT };
         let ask = |addr| async move {
             let mut client =
                 UsageClient::new((self.dial)(addr)).max_decoding_message_size(MAX_REPLY_BYTES);

@@ -55,7 +55,7 @@ pub enum TransferPassKind {
 
 /// The role of a finished copy: standby or active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CopyRole {
+pub enum VolumeCopyRole {
     /// The copy is a standby copy of the original; no container starts on it.
     Standby,
     /// Containers use the copy from now on.
@@ -319,9 +319,9 @@ impl NodeTunnels {
         &self,
         node: NodeId,
         volume: &str,
-        step: CopyRole,
+        step: VolumeCopyRole,
     ) -> Result<(), TunnelError> {
-        let (volume, begin) = (volume.to_owned(), step == CopyRole::Active);
+        let (volume, begin) = (volume.to_owned(), step == VolumeCopyRole::Active);
         let kind = Some(Request::VolumeAdoption(VolumeAdoption { volume, begin }));
         self.open(node, LineRequest { kind }).await.map(drop)
     }
@@ -409,7 +409,11 @@ impl VolumeTransfer {
     }
 
     async fn next(&mut self) -> Result<Frame, TunnelError> {
-        let ended = || Err(TunnelError::Broken("one of the two nodes has ended the volume transfer early".to_owned()));
+        let ended = || {
+            Err(TunnelError::Broken(
+                "one of the two nodes has ended the volume transfer early".to_owned(),
+            ))
+        };
         self.reports.recv().await.unwrap_or_else(ended)
     }
 
@@ -441,8 +445,8 @@ impl VolumeTransfer {
     ///
     /// # Errors
     /// When the target does not confirm it.
-    pub async fn end(mut self, role: CopyRole) -> Result<(), TunnelError> {
-        let usable = role == CopyRole::Active;
+    pub async fn end(mut self, role: VolumeCopyRole) -> Result<(), TunnelError> {
+        let usable = role == VolumeCopyRole::Active;
         self.target.send(encoded(Frame::End(VolumeEnd { usable }))).await?;
         while !matches!(self.next().await?, Frame::End(_)) {}
         Ok(())

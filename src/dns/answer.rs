@@ -10,7 +10,7 @@ use hickory_server::proto::rr::rdata::{A, AAAA, PTR, SRV};
 use hickory_server::proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_server::server::Request;
 
-use super::zone::{ClientView, NameEntry, ReverseLookup, Zone};
+use super::zone::{ClientVisibleNetworks, NameRecords, ReverseLookup, Zone};
 
 /// How long a client may cache an answer, in seconds: clients stop using a task this soon after it
 /// stops serving.
@@ -128,7 +128,7 @@ pub(super) fn failure(request: &[u8], code: ResponseCode) -> QueryDecision {
 fn add_cluster_records(
     reply: &mut Message,
     zone: &Zone,
-    view: &ClientView<'_>,
+    view: &ClientVisibleNetworks<'_>,
     query: &Query,
 ) -> bool {
     reply.metadata.authoritative = true;
@@ -175,7 +175,7 @@ fn absolute(name: &str) -> Option<Name> {
     Some(name)
 }
 
-fn addresses(name: &Name, wanted: RecordType, entry: &NameEntry) -> Vec<Record> {
+fn addresses(name: &Name, wanted: RecordType, entry: &NameRecords) -> Vec<Record> {
     let data = entry.addresses.iter().filter_map(|addr| match (addr, wanted) {
         (IpAddr::V4(addr), RecordType::A | RecordType::ANY) => Some(RData::A(A(*addr))),
         (IpAddr::V6(addr), RecordType::AAAA | RecordType::ANY) => Some(RData::AAAA(AAAA(*addr))),

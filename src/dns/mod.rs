@@ -32,11 +32,11 @@ use tokio::sync::watch;
 
 use crate::domain::{AssignmentSet, NodeId, TaskId};
 use crate::env::{Env, Scope};
-use server::{QueryLimits, SharedServer, serve_tcp, serve_udp};
+use server::{DnsServerState, QueryLimits, serve_tcp, serve_udp};
 use upstream::Upstream;
 use zone::Zone;
 
-pub use zone_client::{Propagation, RecordChange, TxtRecord, ZoneClient};
+pub use zone_client::{Propagation, PublicZoneClient, RecordChange, TxtRecord};
 
 /// The number of attempts to bind an ephemeral port for both UDP and TCP. Several may be needed, because a port that is
 /// free for UDP may be in use for TCP.
@@ -107,7 +107,7 @@ pub async fn start(
     let (udp, tcp, port) =
         bind(settings.port).await.map_err(|source| Error::Bind { port: settings.port, source })?;
     let node = settings.node;
-    let shared = Arc::new(SharedServer {
+    let shared = Arc::new(DnsServerState {
         upstream: Upstream::new(env.clone(), settings.upstreams),
         env,
         port,
@@ -186,7 +186,7 @@ fn next_zone(before: &Zone, sources: &mut Sources, node: NodeId) -> Zone {
 }
 
 /// Rebuilds the zone on each change of the sources, until one of them closes.
-async fn watch_sources(shared: Arc<SharedServer>, mut sources: Sources, node: NodeId) {
+async fn watch_sources(shared: Arc<DnsServerState>, mut sources: Sources, node: NodeId) {
     loop {
         let changed = tokio::select! {
             changed = sources.assignments.changed() => changed,

@@ -34,7 +34,7 @@ const SOCKET_ERROR_DELAY: Duration = Duration::from_millis(50);
 
 /// The state that all async tasks of the DNS server share.
 #[derive(Debug)]
-pub(super) struct SharedServer {
+pub(super) struct DnsServerState {
     pub(super) env: Env,
     /// The port that this server listens on.
     pub(super) port: u16,
@@ -62,7 +62,7 @@ impl Default for QueryLimits {
     }
 }
 
-impl SharedServer {
+impl DnsServerState {
     /// Whether the client's query rate permits another query now.
     fn admits(&self, client: IpAddr) -> bool {
         self.limits.rate.admits(client, self.env.clock.instant())
@@ -118,7 +118,7 @@ fn fail(query: &[u8]) -> Option<Vec<u8>> {
 
 /// Serves UDP queries for ever. Names of the cluster are answered at once; forwarded queries wait
 /// in tasks of their own.
-pub(super) async fn serve_udp(shared: Arc<SharedServer>, socket: Arc<UdpSocket>) {
+pub(super) async fn serve_udp(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
     let mut buffer = vec![0; usize::from(u16::MAX)];
     loop {
         let (length, client) = match socket.recv_from(&mut buffer).await {
@@ -165,7 +165,7 @@ async fn send(socket: &UdpSocket, reply: &[u8], client: SocketAddr) {
 }
 
 /// Accepts TCP connections for ever.
-pub(super) async fn serve_tcp(shared: Arc<SharedServer>, listener: TcpListener) {
+pub(super) async fn serve_tcp(shared: Arc<DnsServerState>, listener: TcpListener) {
     loop {
         match listener.accept().await {
             Ok((stream, client)) => {
@@ -190,7 +190,7 @@ pub(super) async fn serve_tcp(shared: Arc<SharedServer>, listener: TcpListener) 
 
 /// Serves one TCP connection, one message after the other, until it closes or is idle for too long.
 async fn serve_stream(
-    shared: &SharedServer,
+    shared: &DnsServerState,
     client: IpAddr,
     mut stream: TcpStream,
 ) -> std::io::Result<()> {

@@ -60,7 +60,8 @@ pub(super) fn sign(mut message: Message, key: &TsigKey, now: u64) -> Result<Vec<
         .map_err(|error| error.to_string())?;
     signed.append(&mut variables);
     let mac = crypto::hmac_named(&key.algorithm, key.secret.expose(), &signed);
-    let mac = mac.ok_or_else(|| format!("the TSIG key algorithm {} is not supported", key.algorithm))?;
+    let mac =
+        mac.ok_or_else(|| format!("the TSIG key algorithm {} is not supported", key.algorithm))?;
     message.signature = Some(Box::new(make_tsig_record(name, bare.set_mac(mac))));
     encode(&message)
 }

@@ -194,7 +194,11 @@ pub(super) async fn exchange_tcp(server: SocketAddr, sent: &[u8]) -> std::io::Re
     stream.write_all(&[&length.to_be_bytes(), sent].concat()).await?;
     let mut buffer = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut buffer).await?;
-    if is_reply_to(sent, &buffer) { Ok(buffer) } else { Err(std::io::Error::other("the name server's response does not match the DNS query")) }
+    if is_reply_to(sent, &buffer) {
+        Ok(buffer)
+    } else {
+        Err(std::io::Error::other("the name server's response does not match the DNS query"))
+    }
 }
 
 /// Whether a message is the reply to a query: same id, same question.

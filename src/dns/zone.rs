@@ -21,7 +21,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use crate::domain::network::endpoint::{Endpoint, EndpointSet};
-use crate::domain::network::{DualSubnet, Subnet};
+use crate::domain::network::{DualStackSubnets, Subnet};
 use crate::domain::service::PortConfig;
 use crate::domain::task::Slot;
 use crate::domain::{AssignmentSet, NetworkId, NodeId, Table, Task, TaskId, TaskState};
@@ -49,7 +49,7 @@ struct NetworkRecords {
     suffix: String,
     subnet: Option<Subnet>,
     /// Both subnets, if the tasks have IPv6 addresses, too.
-    dual: Option<DualSubnet>,
+    dual: Option<DualStackSubnets>,
     /// Whether the network is internal, without a route to the outside.
     is_internal: bool,
     /// The endpoints of each service, by the service's name in lower case.
@@ -60,7 +60,7 @@ struct NetworkRecords {
 
 /// The DNS records of one name. If it has neither addresses nor SRV targets, the name exists but has no records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct NameEntry {
+pub(super) struct NameRecords {
     /// The addresses of the service or the tasks.
     pub(super) addresses: BTreeSet<IpAddr>,
     /// The ports of SRV records, each with the name of a task that has it.
@@ -69,7 +69,7 @@ pub(super) struct NameEntry {
 
 /// The networks whose names one DNS client may resolve.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ClientView<'a> {
+pub(super) struct ClientVisibleNetworks<'a> {
     networks: BTreeMap<NetworkId, &'a NetworkRecords>,
     locally_unhealthy: &'a BTreeSet<TaskId>,
     /// Whether all networks of the client are internal: names outside of the cluster are not
@@ -171,13 +171,17 @@ impl Zone {
 
     /// Returns the networks that a client may resolve: its own for a task, all for the node itself; `None` for any other
     /// client.
-    pub(super) fn view(&self, client: IpAddr) -> Option<ClientView<'_>> {
+    pub(super) fn view(&self, client: IpAddr) -> Option<ClientVisibleNetworks<'_>> {
         let is_host = self.is_host(client) || self.gateways.contains(&client);
         let seen = |wanted: &dyn Fn(&NetworkId, &NetworkRecords) -> bool| {
             let networks = self.networks.iter().filter(|(id, names)| wanted(id, names));
             let networks: BTreeMap<_, _> = networks.map(|(id, names)| (*id, names)).collect();
             let is_internal_only = !is_host && networks.values().all(|names| names.is_internal);
-            ClientView { networks, locally_unhealthy: &self.locally_unhealthy, is_internal_only }
+            ClientVisibleNetworks {
+                networks,
+                locally_unhealthy: &self.locally_unhealthy,
+                is_internal_only,
+            }
         };
         if is_host {
             return Some(seen(&|_, _| true));
@@ -203,7 +207,7 @@ impl Zone {
     }
 
     /// Looks up the name of an address for a client.
-    pub(super) fn reverse(&self, view: &ClientView<'_>, addr: IpAddr) -> ReverseLookup {
+    pub(super) fn reverse(&self, view: &ClientVisibleNetworks<'_>, addr: IpAddr) -> ReverseLookup {
         let holders = view.networks.values().filter(|names| names.contains(addr));
         let mut known = holders.filter_map(|names| Some((names.name_of(addr)?, &names.suffix)));
         let known =
@@ -213,10 +217,10 @@ impl Zone {
     }
 }
 
-impl ClientView<'_> {
+impl ClientVisibleNetworks<'_> {
     /// Looks up a name (lower case, no final dot); `None` if no network of the client has it.
-    pub(super) fn entry(&self, name: &str) -> Option<NameEntry> {
-        let mut found: Option<NameEntry> = None;
+    pub(super) fn entry(&self, name: &str) -> Option<NameRecords> {
+        let mut found: Option<NameRecords> = None;
         for names in self.networks.values() {
             let short = name.strip_suffix(names.suffix.as_str());
             for name in [Some(name), short].into_iter().flatten() {
@@ -271,11 +275,11 @@ impl NetworkRecords {
         &self,
         name: &str,
         locally_unhealthy: &BTreeSet<TaskId>,
-        found: &mut Option<NameEntry>,
+        found: &mut Option<NameRecords>,
     ) {
         let mut own = None;
         self.look_up_ipv4(name, locally_unhealthy, &mut own);
-        let Some(NameEntry { addresses, services }) = own else { return };
+        let Some(NameRecords { addresses, services }) = own else { return };
         let found = found.get_or_insert_default();
         // External endpoints have only IPv4 addresses.
         let is_external = |addr: &Ipv4Addr| {
@@ -297,7 +301,7 @@ impl NetworkRecords {
         &self,
         name: &str,
         locally_unhealthy: &BTreeSet<TaskId>,
-        found: &mut Option<NameEntry>,
+        found: &mut Option<NameRecords>,
     ) {
         let serves = |it: &&Endpoint| it.serving && !locally_unhealthy.contains(&it.task);
         let own_address = |it: &Endpoint| (serves(&it) || it.unconfirmed).then_some(it.addr);

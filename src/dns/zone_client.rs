@@ -55,7 +55,7 @@ pub struct Propagation {
 
 /// A client that queries DNS zones and changes them with dynamic updates.
 #[derive(Debug)]
-pub struct ZoneClient {
+pub struct PublicZoneClient {
     env: Env,
     /// The recursive resolvers, for queries without a specific server.
     upstream: Upstream,
@@ -65,7 +65,7 @@ pub struct ZoneClient {
     configured: Vec<SocketAddr>,
 }
 
-impl ZoneClient {
+impl PublicZoneClient {
     /// Creates a client that uses `resolvers` for recursive queries, by default those of the host.
     #[must_use]
     pub fn new(env: &Env, resolvers: Option<Vec<SocketAddr>>) -> Self {

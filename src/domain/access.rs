@@ -35,7 +35,7 @@ use super::{Extra, Labels, Timestamp};
 /// The maximum number of accounts in a cluster. All accounts are stored in one replicated object.
 pub const ACCOUNTS_MAX: usize = 100;
 /// The maximum number of keys, and of grants, per account.
-const ENTRIES_MAX: usize = 20;
+const MAX_KEYS_OR_GRANTS_PER_ACCOUNT: usize = 20;
 /// The maximum validity period of a key.
 pub const MAX_KEY_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 
@@ -279,9 +279,9 @@ impl Account {
         if self.grants.contains(&grant) {
             return Ok(());
         }
-        if self.grants.len() >= ENTRIES_MAX {
+        if self.grants.len() >= MAX_KEYS_OR_GRANTS_PER_ACCOUNT {
             return Err(format!(
-                "{} already has the maximum of {ENTRIES_MAX} grants: revoke one first",
+                "{} already has the maximum of {MAX_KEYS_OR_GRANTS_PER_ACCOUNT} grants: revoke one first",
                 self.name
             ));
         }
@@ -313,9 +313,9 @@ impl Account {
         self.keys.retain(|it| {
             !it.is_expired(Timestamp(key.from.0.saturating_sub(EXPIRED_KEY_RETENTION_NANOS)))
         });
-        if self.keys.len() >= ENTRIES_MAX {
+        if self.keys.len() >= MAX_KEYS_OR_GRANTS_PER_ACCOUNT {
             return Err(format!(
-                "{} already has the maximum of {ENTRIES_MAX} keys: remove one first (`swarm \
+                "{} already has the maximum of {MAX_KEYS_OR_GRANTS_PER_ACCOUNT} keys: remove one first (`swarm \
                  token ls {0}`)",
                 self.name
             ));

@@ -11,7 +11,7 @@ pub use inventory::{
     AcmeOrderRecord, AcmePlan, AcmeStep, CertificateInventory, CertificateProgress,
     CertificateState,
 };
-pub use site::{SiteCertificate, check_pem};
+pub use site::{ProxyCertificateInfo, check_pem};
 pub use tsig_key::TsigKey;
 
 use super::Secret;

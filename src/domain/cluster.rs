@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::alert::{Alert, FiringAlert};
 use super::access::AccessSpec;
 use super::certificate::AcmeSpec;
-use self::alert::{Alert, FiringAlert};
 use super::container::null_default;
 use super::node::NodeSpec;
 use super::route::ProxySpec;

@@ -15,7 +15,7 @@ use super::{Extra, Labels, Meta, NetworkId, NodeId};
 
 mod ipv6;
 
-pub use ipv6::{DualSubnet, Subnet6};
+pub use ipv6::{DualStackSubnets, Subnet6};
 
 /// The label that links the engine's bridge network to its cluster network, by ID.
 pub const BRIDGE_LABEL: &str = "com.docker.swarm.network.id";
@@ -159,8 +159,8 @@ impl Network {
 
     /// The IPv4 and IPv6 subnets, if the network is dual-stack.
     #[must_use]
-    pub fn dual(&self) -> Option<DualSubnet> {
-        self.ipv6.map(|ipv6| DualSubnet { ipv4: self.subnet, ipv6 })
+    pub fn dual(&self) -> Option<DualStackSubnets> {
+        self.ipv6.map(|ipv6| DualStackSubnets { ipv4: self.subnet, ipv6 })
     }
 
     /// Whether traffic between nodes is encrypted in this network.

@@ -41,7 +41,7 @@ pub struct RouteTable {
     /// The routes in descending priority. A request takes the first one that matches.
     pub routes: Vec<Route>,
     /// The backend pools, by name.
-    pub pools: BTreeMap<String, TaskPool>,
+    pub pools: BTreeMap<String, RouteBackendPool>,
     /// The problems found in the labels.
     pub notes: Vec<RouteDiagnostic>,
 }
@@ -110,7 +110,7 @@ pub enum RouteRule {
 
 /// A backend pool: the tasks across which a route's requests are load-balanced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskPool {
+pub struct RouteBackendPool {
     /// The services whose tasks make up the pool.
     pub members: Vec<PoolMember>,
     /// The protocol used to connect to the tasks.

@@ -9,16 +9,25 @@ pub mod mode;
 pub mod once;
 pub mod placement;
 pub mod policy;
+mod ports;
 pub mod progress;
 pub mod scaling_schedule;
 pub mod slot_command;
 pub mod versions;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use self::autoscale::{Autoscale, AutoscaleState};
+use self::instance::ExternalInstance;
+use self::job::CronJobHistory;
+pub use self::mode::Mode;
+use self::placement::Placement;
+use self::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
+pub use self::ports::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
+use self::slot_command::SlotCommand;
+use self::versions::VersionHealth;
 use super::admission::MountScope;
 use super::container::auxiliary::Companion;
 use super::container::resources::ResourceRequirements;
@@ -26,14 +35,6 @@ use super::container::{Healthcheck, RegistryAuth, null_default};
 use super::meta::prune_empty;
 use super::network::NetworkAttachmentSpec;
 use super::network::rule::NetworkRule;
-use self::autoscale::{Autoscale, AutoscaleState};
-use self::instance::ExternalInstance;
-use self::job::CronJobHistory;
-pub use self::mode::Mode;
-use self::placement::Placement;
-use self::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
-use self::slot_command::SlotCommand;
-use self::versions::VersionHealth;
 use super::task::TaskAddress;
 use super::{Extra, Labels, Meta, Nanos, ServiceId, Timestamp, container::ContainerSpec};
 
@@ -176,97 +177,6 @@ pub struct LogDriver {
     pub options: Labels,
 }
 
-/// How clients reach the service.
-#[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct EndpointSpec {
-    /// Whether the service's DNS name resolves to a virtual IP or to the tasks' addresses.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mode: Option<EndpointMode>,
-    /// Ports that are published outside of the cluster's networks.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
-    pub ports: Vec<PortConfig>,
-    /// Unknown JSON fields, preserved for forward compatibility.
-    #[serde(flatten)]
-    pub extra: Extra,
-}
-
-/// Whether a service's DNS name resolves to a virtual IP or to the tasks' addresses (Docker: endpoint mode).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum EndpointMode {
-    /// One virtual IP, which load-balances connections across the tasks.
-    #[default]
-    Vip,
-    /// The addresses of the tasks.
-    Dnsrr,
-}
-
-/// A published port.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct PortConfig {
-    /// Optional name of the port.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub name: String,
-    /// `tcp`, `udp` or `sctp`.
-    pub protocol: Protocol,
-    /// Port in the container.
-    pub target_port: u16,
-    /// Port on the host; 0 lets the engine choose.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub published_port: u16,
-    /// Whether the port is open on every node, or only on those that run a task.
-    pub publish_mode: PublishMode,
-    /// The only address of the host on which the port is open; all addresses if absent or unspecified (`0.0.0.0`).
-    #[serde(
-        rename = "HostIP",
-        skip_serializing_if = "Option::is_none",
-        deserialize_with = "host_ip"
-    )]
-    pub host_ip: Option<IpAddr>,
-}
-
-/// Transport protocol of a port.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-#[serde(rename_all = "lowercase")]
-pub enum Protocol {
-    /// TCP.
-    #[default]
-    Tcp,
-    /// UDP.
-    Udp,
-    /// SCTP.
-    Sctp,
-}
-
-impl Protocol {
-    /// Docker's name of the protocol.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Sctp => "sctp",
-        }
-    }
-}
-
-/// Whether a published port is open on every node or only on the nodes that run a task of the service.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-#[serde(rename_all = "lowercase")]
-pub enum PublishMode {
-    /// The port is open on every node.
-    #[default]
-    Ingress,
-    /// The port is open only on the nodes that run a task of the service.
-    Host,
-}
-
 /// An immutable version of a service's spec; tasks refer to it by number.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SpecVersion {
@@ -328,18 +238,6 @@ pub struct JobRun {
     pub since: VersionNumber,
     /// When the run began; zero if it has not begun yet.
     pub started_at: Timestamp,
-}
-
-impl PortConfig {
-    /// Whether `found`, a port whose number has been allocated, satisfies this port request of a service spec.
-    #[must_use]
-    pub fn is_answered_by(&self, found: &Self) -> bool {
-        let published_port = match self.published_port {
-            0 if found.published_port != 0 => found.published_port,
-            number => number,
-        };
-        Self { published_port, ..self.clone() } == *found
-    }
 }
 
 impl Service {
@@ -496,21 +394,6 @@ impl ServiceSpec {
             .stop_grace_period
             .unwrap_or(TaskTemplate::DEFAULT_STOP_GRACE_PERIOD)
     }
-}
-
-fn host_ip<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<IpAddr>, D::Error> {
-    let text = Option::<String>::deserialize(from)?.unwrap_or_default();
-    if text.is_empty() {
-        return Ok(None);
-    }
-    let wrong = || serde::de::Error::custom(format!("{text:?} is not an IP address"));
-    let addr: IpAddr = text.parse().map_err(|_| wrong())?;
-    Ok(Some(addr).filter(|addr| !addr.is_unspecified()))
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(value: &u16) -> bool {
-    *value == 0
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::service::{PortConfig, VersionNumber};
 use self::condition::TaskCondition;
+use super::service::{PortConfig, VersionNumber};
 use super::volume::data_set::TaskVolume;
 use super::{Meta, NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::copy::CopyMarker;
 use super::container::is_false;
 use super::node::{Availability, Reachability};
 use super::task::Slot;
-use self::copy::CopyMarker;
 use super::{Labels, Node, Timestamp};
 
 /// The label of a volume or service that sets its volume affinity: `bind`, `prefer`, `free` or `shared`.

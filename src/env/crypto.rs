@@ -20,7 +20,7 @@ pub use site_key::check_site_key;
 pub use tag::DigestKey;
 
 /// Number of bytes that encryption adds to a message: a 12-byte nonce and a 16-byte authentication tag.
-pub const OVERHEAD: usize = aead::NONCE_LEN + 16;
+pub const ENCRYPTION_OVERHEAD_BYTES: usize = aead::NONCE_LEN + 16;
 
 /// The error for data that cannot be decrypted: another key, another purpose, or damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,7 +65,7 @@ impl EncryptionKey {
     pub fn encrypt(&self, entropy: &dyn Entropy, purpose: &[u8], plain: &[u8]) -> Vec<u8> {
         let mut nonce = [0; aead::NONCE_LEN];
         entropy.fill(&mut nonce);
-        let mut encrypted = Vec::with_capacity(plain.len() + OVERHEAD);
+        let mut encrypted = Vec::with_capacity(plain.len() + ENCRYPTION_OVERHEAD_BYTES);
         encrypted.extend_from_slice(&nonce);
         encrypted.extend_from_slice(plain);
         #[expect(clippy::expect_used, reason = "fails only beyond 256 GiB")]
@@ -210,7 +210,7 @@ mod tests {
     fn decryption_needs_the_same_key_and_purpose() {
         let key = EncryptionKey::new(&[7; 32]);
         let encrypted = key.encrypt(&OsEntropy, b"log", b"a secret");
-        assert_eq!(encrypted.len(), 8 + OVERHEAD);
+        assert_eq!(encrypted.len(), 8 + ENCRYPTION_OVERHEAD_BYTES);
         assert!(!encrypted.windows(6).any(|part| part == b"secret"));
         assert_eq!(key.decrypt(b"log", &encrypted), Ok(b"a secret".to_vec()));
         assert_eq!(key.decrypt(b"snapshot", &encrypted), Err(DecryptError));

@@ -157,9 +157,11 @@ impl SystemDevice {
         let is_sled = SledDisk::exists(dir) || journaled::exists(dir);
         let found = match (is_sled, SegmentDisk::exists(dir)) {
             (true, true) => {
-                let what =
-                    format!("{} holds two logs in different storage formats: a sled database and \
-                         segment files", dir.display());
+                let what = format!(
+                    "{} holds two logs in different storage formats: a sled database and \
+                         segment files",
+                    dir.display()
+                );
                 return Err(OpenError::Damaged(what));
             }
             (true, false) => LogStorageFormat::Sled,

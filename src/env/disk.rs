@@ -347,14 +347,14 @@ pub fn open_probed(dir: &Path) -> Result<SledDisk, OpenError> {
     })
 }
 
-type ProbeResultSender = mpsc::Sender<Result<SledDisk, OpenError>>;
+type DatabaseOpenResultSender = mpsc::Sender<Result<SledDisk, OpenError>>;
 
 const PROBE_THREAD_NAME: &str = "raft-probe";
 /// The channel for the result of the running [`open_probed`] call, through which the panic hook reports a panic of sled.
 /// A check that has panicked never finishes.
-static RUNNING_PROBE: Mutex<Weak<ProbeResultSender>> = Mutex::new(Weak::new());
+static RUNNING_PROBE: Mutex<Weak<DatabaseOpenResultSender>> = Mutex::new(Weak::new());
 
-fn probe() -> MutexGuard<'static, Weak<ProbeResultSender>> {
+fn probe() -> MutexGuard<'static, Weak<DatabaseOpenResultSender>> {
     RUNNING_PROBE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -210,7 +210,9 @@ fn parse_rule(item: &str) -> Result<FailpointRule, String> {
         None if effect == "abort" => (FailpointEffect::Abort, nth.or(Some(1))),
         Some(("pause", text)) => (FailpointEffect::Pause(parse_pause(text)?), nth),
         Some(_) | None => {
-            return Err(format!("{effect:?} is not a valid effect; write abort or pause:TIME (200ms, 2s)"));
+            return Err(format!(
+                "{effect:?} is not a valid effect; write abort or pause:TIME (200ms, 2s)"
+            ));
         }
     };
     Ok(FailpointRule { point, effect, nth, hits: AtomicU32::new(0) })
@@ -226,7 +228,10 @@ fn parse_pause(text: &str) -> Result<Duration, String> {
         }
     };
     if pause > MAX_PAUSE {
-        return Err(format!("{text} is too long: a pause must be at most {} s", MAX_PAUSE.as_secs()));
+        return Err(format!(
+            "{text} is too long: a pause must be at most {} s",
+            MAX_PAUSE.as_secs()
+        ));
     }
     Ok(pause)
 }

@@ -75,8 +75,8 @@ fn with_journal(
     is_complete: LogCompletenessCheck<'_>,
 ) -> Result<Arc<dyn LogDisk>, OpenError> {
     let pending = match &database {
-        Ok(database) => PendingChanges::between(&journal, database)?,
-        Err(_) => PendingChanges::all(&journal),
+        Ok(database) => PendingDatabaseChanges::between(&journal, database)?,
+        Err(_) => PendingDatabaseChanges::all(&journal),
     };
     if !pending.is_empty() && !is_complete(&journal) {
         return match database {
@@ -106,9 +106,11 @@ fn with_journal(
 /// Opens a log of which only the database is valid, and creates its journal.
 fn with_database(dir: &Path, database: SledDisk) -> Result<Arc<dyn LogDisk>, OpenError> {
     match begin_journal(dir, &database) {
-        Ok(journal) => {
-            Ok(Arc::new(JournaledDisk::start(journal, database, PendingChanges::default())?))
-        }
+        Ok(journal) => Ok(Arc::new(JournaledDisk::start(
+            journal,
+            database,
+            PendingDatabaseChanges::default(),
+        )?)),
         Err(error) => {
             tracing::error!(%error, "cannot create the journal of the raft log: only the log's sled database is \
                  used until the daemon restarts");
@@ -151,7 +153,7 @@ fn copy(from: &dyn LogDisk, first: u64, to: &dyn LogDisk) -> io::Result<()> {
 
 /// The changes in the journal that are not in the database yet.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct PendingChanges {
+struct PendingDatabaseChanges {
     /// The first log index from which records must be copied to the database.
     first: Option<u64>,
     /// The log index up to which records must be removed from the database.
@@ -159,7 +161,7 @@ struct PendingChanges {
     named: BTreeMap<String, Vec<u8>>,
 }
 
-impl PendingChanges {
+impl PendingDatabaseChanges {
     fn all(journal: &SegmentDisk) -> Self {
         Self { first: Some(0), purged: None, named: journal.all_meta() }
     }
@@ -225,7 +227,7 @@ struct PendingChangeQueue {
 
 #[derive(Debug, Default)]
 struct ChangeQueueState {
-    pending: PendingChanges,
+    pending: PendingDatabaseChanges,
     is_closed: bool,
 }
 
@@ -244,7 +246,7 @@ impl PendingChangeQueue {
     }
 
     /// Waits for pending changes and takes them; `None` once the log is closed and nothing is left.
-    fn next(&self) -> Option<PendingChanges> {
+    fn next(&self) -> Option<PendingDatabaseChanges> {
         let is_idle = |state: &mut ChangeQueueState| state.pending.is_empty() && !state.is_closed;
         let state = self.changed.wait_while(self.state(), is_idle);
         let pending = std::mem::take(&mut state.unwrap_or_else(PoisonError::into_inner).pending);
@@ -269,7 +271,7 @@ impl JournaledDisk {
     fn start(
         journal: SegmentDisk,
         database: SledDisk,
-        pending: PendingChanges,
+        pending: PendingDatabaseChanges,
     ) -> io::Result<Self> {
         let journal = Arc::new(journal);
         let state = Mutex::new(ChangeQueueState { pending, is_closed: false });

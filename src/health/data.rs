@@ -13,17 +13,17 @@ use crate::domain::volume::copy::CopyKind;
 use crate::domain::volume::{DataNodeUnavailable, volume_name};
 use crate::domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp, VolumeClaim};
 use crate::state::State;
-use crate::state::data::copies::{CurrentCopy, VolumeClaimView};
-use crate::state::data::group::{GroupMember, VolumeGroup, refusal_to_run};
-use crate::state::data::placement::{SlotRequest, VolumePlacement, VolumePlacementError};
-use crate::state::data::placer::VolumePlacer;
+use crate::state::data::copies::{CurrentVolumeCopy, StateWithVolumeClaims};
+use crate::state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
+use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
+use crate::state::data::placer::VolumePlacementResolver;
 
 /// One alarm for each service that waits for its data, or whose volume is missing.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
     if state.claims.is_empty() && state.nodes.values().all(|node| node.volumes().is_empty()) {
         return Vec::new();
     }
-    let (data, placer, mut found) = (state.data(), VolumePlacer::default(), Vec::new());
+    let (data, placer, mut found) = (state.data(), VolumePlacementResolver::default(), Vec::new());
     for service in state.user_services() {
         let Some(spec) = state.current_spec(service) else { continue };
         let is_held = |task: &&Arc<Task>| {
@@ -58,11 +58,12 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
 /// Why slots of services cannot run by their current specs, whether or not they have a task yet.
 #[must_use]
 pub fn waiting_reasons(state: &State, slots: Vec<(String, Slot)>) -> Vec<String> {
-    let (data, placer, mut reported) = (state.data(), VolumePlacer::default(), BTreeSet::new());
+    let (data, placer, mut reported) =
+        (state.data(), VolumePlacementResolver::default(), BTreeSet::new());
     let of_slot = |(service, slot): (String, Slot)| {
         let spec = state.current_spec(state.service_named(&service).filter(|it| !it.removing)?)?;
         let volumes = spec.tied_volumes(slot);
-        let placement = placer.place(data, SlotRequest { spec, slot, volumes: &volumes });
+        let placement = placer.place(data, SlotPlacementRequest { spec, slot, volumes: &volumes });
         let (_, text) =
             problem(data, spec, &placement).or_else(|| excluded(data, (spec, slot), &placement))?;
         reported.insert(service.clone()).then(|| format!("{service} cannot start: {text}"))
@@ -74,7 +75,7 @@ type VolumeProblem = (AlarmName, String);
 
 /// The volume problem that keeps a slot from running, apart from constraints and resources.
 fn problem(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     spec: &ServiceSpec,
     placement: &VolumePlacement,
 ) -> Option<VolumeProblem> {
@@ -95,7 +96,7 @@ fn problem(
             let name = format!("{}/{volume}", host(data, copy.node));
             // Do not suggest `volume use` if it would replace the data of another replica.
             let is_current_data =
-                |it: &CurrentCopy| it.data_set().is_some() && it.data_set() == copy.data_set;
+                |it: &CurrentVolumeCopy| it.data_set().is_some() && it.data_set() == copy.data_set;
             let is_of_others = data.is_written(volume)
                 && !data.claims.on_copy(copy.node, volume).any(|it| it.detached)
                 || data.current_copies(volume).iter().any(is_current_data);
@@ -119,7 +120,7 @@ fn problem(
 }
 
 /// Reports a service's volume that is missing while no task waits for it, or a global service that no node can run.
-fn without_task(data: VolumeClaimView<'_>, spec: &ServiceSpec) -> Option<VolumeProblem> {
+fn without_task(data: StateWithVolumeClaims<'_>, spec: &ServiceSpec) -> Option<VolumeProblem> {
     let is_mounted = |slot, volume: &str| {
         spec.tied_volumes(slot).iter().any(|it| it.name == volume && it.tie.needs_current_copy())
     };
@@ -141,12 +142,12 @@ fn without_task(data: VolumeClaimView<'_>, spec: &ServiceSpec) -> Option<VolumeP
     // Placing the service like a replica reveals where its data is.
     let (slot, mut volumes) = (Slot::Number(1), spec.tied_volumes(Slot::Number(1)));
     volumes.retain(|it| !it.tie.is_writer());
-    let placement =
-        VolumePlacer::default().place(data, SlotRequest { spec, slot, volumes: &volumes });
+    let placement = VolumePlacementResolver::default()
+        .place(data, SlotPlacementRequest { spec, slot, volumes: &volumes });
     problem(data, spec, &placement).or_else(|| excluded(data, (spec, slot), &placement))
 }
 
-fn host(data: VolumeClaimView<'_>, node: NodeId) -> String {
+fn host(data: StateWithVolumeClaims<'_>, node: NodeId) -> String {
     data.state.node(node).map(|it| it.title()).unwrap_or_default()
 }
 
@@ -156,9 +157,9 @@ fn described(kind: CopyKind, as_of: Option<Timestamp>) -> String {
 }
 
 fn node_away(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     spec: &ServiceSpec,
-    copy: &CurrentCopy,
+    copy: &CurrentVolumeCopy,
     away: DataNodeUnavailable,
 ) -> VolumeProblem {
     let (host, volume) = (data.host(copy), copy.volume());
@@ -183,7 +184,11 @@ fn node_away(
     (name, format!("its volume {volume} is on {host}, which {state}: {ways}"))
 }
 
-fn missing(data: VolumeClaimView<'_>, spec: &ServiceSpec, copy: &CurrentCopy) -> VolumeProblem {
+fn missing(
+    data: StateWithVolumeClaims<'_>,
+    spec: &ServiceSpec,
+    copy: &CurrentVolumeCopy,
+) -> VolumeProblem {
     let (host, volume, ways) = (data.host(copy), copy.volume(), recovery_options(data, spec, copy));
     let text = format!(
         "its volume {volume} is missing on {host}, as it was removed or its disk is not mounted: bring it back{ways}"
@@ -194,9 +199,9 @@ fn missing(data: VolumeClaimView<'_>, spec: &ServiceSpec, copy: &CurrentCopy) ->
 /// The alarm for a volume that is current according to its volume claims, but has a marker file saying that it is not.
 /// This happens if the cluster was restored from an older backup, or a command was interrupted.
 fn contradicted(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     spec: &ServiceSpec,
-    copy: &CurrentCopy,
+    copy: &CurrentVolumeCopy,
     kind: CopyKind,
 ) -> VolumeProblem {
     let (name, host) = (data.title(copy), data.host(copy));
@@ -217,11 +222,11 @@ fn contradicted(
 /// The alarm for a service whose tasks have their own volumes on several nodes and also share one, which no move can
 /// resolve.
 fn own_and_shared(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     spec: &ServiceSpec,
-    [one, other]: [&CurrentCopy; 2],
+    [one, other]: [&CurrentVolumeCopy; 2],
 ) -> Option<VolumeProblem> {
-    let is_own = |copy: &CurrentCopy| {
+    let is_own = |copy: &CurrentVolumeCopy| {
         // Compares the mount source, since the volume name may differ from slot to slot.
         let is_same_mount = |claim: &VolumeClaim| {
             copy.claims().iter().any(|it| it.service == spec.name && it.source == claim.source)
@@ -242,11 +247,11 @@ fn own_and_shared(
 
 /// The alarm for a task whose two volumes are on different nodes.
 fn split(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     spec: &ServiceSpec,
-    [one, other]: [&CurrentCopy; 2],
+    [one, other]: [&CurrentVolumeCopy; 2],
 ) -> VolumeProblem {
-    let move_command = |from: &CurrentCopy, to: &CurrentCopy| {
+    let move_command = |from: &CurrentVolumeCopy, to: &CurrentVolumeCopy| {
         let VolumeGroup { copies, members } = VolumeGroup::of(data, vec![from.clone()]);
         if copies.iter().any(|it| data.current_copy(to.node(), it.volume()).is_some()) {
             return None;
@@ -281,7 +286,7 @@ fn split(
 }
 
 /// The command that removes the mount of a copy's volume from a service. The data stays.
-fn unmount_command(spec: &ServiceSpec, copy: &CurrentCopy) -> Option<String> {
+fn unmount_command(spec: &ServiceSpec, copy: &CurrentVolumeCopy) -> Option<String> {
     let is_meant = |source: &str| {
         let mut slots = copy.claims().iter().map(|it| it.slot);
         slots
@@ -293,7 +298,7 @@ fn unmount_command(spec: &ServiceSpec, copy: &CurrentCopy) -> Option<String> {
 
 /// The alarm for a task whose data is on a node that is up but cannot run the task.
 fn excluded(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     (spec, slot): (&ServiceSpec, Slot),
     placement: &VolumePlacement,
 ) -> Option<VolumeProblem> {
@@ -308,7 +313,7 @@ fn excluded(
         let node = state.node(copy.node())?;
         let group = VolumeGroup::of(data, vec![copy.clone()]);
         let slot_there = if spec.mode.is_per_node() { Slot::Node(node.id) } else { slot };
-        let own = [GroupMember::new(service, state.current_spec(service)?, slot_there)];
+        let own = [VolumeGroupMember::new(service, state.current_spec(service)?, slot_there)];
         let refusal = match slot {
             Slot::Node(own) if own != node.id => format!("its task runs on {}", host(data, own)),
             _ => refusal_to_run(state, node, &own)?,
@@ -341,7 +346,11 @@ fn excluded(
 }
 
 /// The options for continuing without a copy, each preceded by a semicolon.
-fn recovery_options(data: VolumeClaimView<'_>, spec: &ServiceSpec, copy: &CurrentCopy) -> String {
+fn recovery_options(
+    data: StateWithVolumeClaims<'_>,
+    spec: &ServiceSpec,
+    copy: &CurrentVolumeCopy,
+) -> String {
     [with_copy(data, copy), with_backup(data, spec, copy), Some(empty(data, copy))]
         .into_iter()
         .flatten()
@@ -350,7 +359,7 @@ fn recovery_options(data: VolumeClaimView<'_>, spec: &ServiceSpec, copy: &Curren
 
 /// The option to continue with the newest complete copy on a reachable node, together with the other volumes that must be on
 /// that node.
-fn with_copy(data: VolumeClaimView<'_>, copy: &CurrentCopy) -> Option<String> {
+fn with_copy(data: StateWithVolumeClaims<'_>, copy: &CurrentVolumeCopy) -> Option<String> {
     let group = VolumeGroup::of(data, vec![copy.clone()]);
     let usable = |node: &Node, volume: &str| {
         let has_data = data.reported(node.id, volume).is_some_and(|it| !it.empty);
@@ -378,7 +387,7 @@ fn with_copy(data: VolumeClaimView<'_>, copy: &CurrentCopy) -> Option<String> {
     let (node, other) = candidates
         .max_by_key(|(_, other)| other.map_or(Some(Timestamp(u64::MAX)), |it| it.as_of))?;
     let volumes =
-        group.copies.iter().map(CurrentCopy::volume).filter(|it| usable(node, it).is_some());
+        group.copies.iter().map(CurrentVolumeCopy::volume).filter(|it| usable(node, it).is_some());
     let names: Vec<_> = volumes.map(|volume| format!("{}/{volume}", node.title())).collect();
     let what = other.map_or_else(|| "copy".to_owned(), |it| described(it.kind, it.as_of));
     let loss = if other.is_some() { ", without later writes" } else { "" };
@@ -393,9 +402,9 @@ fn with_copy(data: VolumeClaimView<'_>, copy: &CurrentCopy) -> Option<String> {
 }
 
 fn with_backup(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     spec: &ServiceSpec,
-    copy: &CurrentCopy,
+    copy: &CurrentVolumeCopy,
 ) -> Option<String> {
     let (volume, slot) = (copy.volume(), copy.claims().first()?.slot);
     let is_meant =
@@ -415,12 +424,17 @@ fn with_backup(
             "; or restore {which}: `swarm volume restore {node}/{volume} --from {}`",
             plan.to
         ),
-        false => format!("; or start with an empty volume and restore {which}, a dump in {}", plan.to),
+        false => {
+            format!("; or start with an empty volume and restore {which}, a dump in {}", plan.to)
+        }
     })
 }
 
-fn empty(data: VolumeClaimView<'_>, copy: &CurrentCopy) -> String {
-    format!("; or, to abandon the data and start with an empty volume, `swarm volume detach {}`", data.title(copy))
+fn empty(data: StateWithVolumeClaims<'_>, copy: &CurrentVolumeCopy) -> String {
+    format!(
+        "; or, to abandon the data and start with an empty volume, `swarm volume detach {}`",
+        data.title(copy)
+    )
 }
 
 #[cfg(test)]

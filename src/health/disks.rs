@@ -1,7 +1,7 @@
 //! Alarms for full disks: the disk of a manager's Raft log, and the disks that hold any node's containers and volumes.
 
 use super::alarm::AlarmName;
-use super::facts::{DataDisk, LocalStatus};
+use super::facts::{DataDisk, LocalNodeStatus};
 
 /// The free space in bytes below which the `disk-low` alarm is raised.
 const DISK_LOW_THRESHOLD: u64 = 512 << 20;
@@ -9,7 +9,7 @@ const DISK_LOW_THRESHOLD: u64 = 512 << 20;
 const DISK_FULL_THRESHOLD: u64 = 64 << 20;
 
 /// Returns the most urgent alarm about the node's disks, with its message.
-pub(super) fn condition(local: &LocalStatus) -> Option<(AlarmName, String)> {
+pub(super) fn condition(local: &LocalNodeStatus) -> Option<(AlarmName, String)> {
     if let Some(lack) = local.log_disk.as_ref().and_then(|room| room.write_error.as_ref()) {
         return Some((
             AlarmName::DiskFull,

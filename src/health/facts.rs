@@ -13,7 +13,7 @@ pub struct HealthInputs<'a> {
     /// The current time.
     pub now: Timestamp,
     /// The status of this node.
-    pub local: &'a LocalStatus,
+    pub local: &'a LocalNodeStatus,
     /// The replicated state, on a manager whose store is open. It may be out of date.
     pub state: Option<&'a State>,
 }
@@ -34,7 +34,7 @@ pub enum NodePhase {
     Manager,
     /// A manager that waits for its unlock key.
     Locked,
-    /// The node cannot work in its role; [`LocalStatus::error`] has the reason.
+    /// The node cannot work in its role; [`LocalNodeStatus::error`] has the reason.
     Broken,
 }
 
@@ -77,7 +77,7 @@ impl CertificateValidity {
 
 /// A node's own status, which it can determine without the replicated state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LocalStatus {
+pub struct LocalNodeStatus {
     /// The node's ID, once it has joined.
     pub node: Option<NodeId>,
     /// The address at which other nodes reach this node.

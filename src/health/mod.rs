@@ -29,12 +29,12 @@ mod tests;
 
 pub use alarm::{Alarm, AlarmName, REMOVED, Severity, alarms};
 pub use facts::{
-    CertificateValidity, DataDisk, HealthInputs, LocalStatus, LogDiskSpace, NodePhase, name_of,
+    CertificateValidity, DataDisk, HealthInputs, LocalNodeStatus, LogDiskSpace, NodePhase, name_of,
 };
 pub use image_volumes::{image_volume_warnings, reported_image_volumes};
 pub use images::{different_images, newer_images};
 pub use report::{ClusterSummary, HealthReport, ServiceHint, report};
 pub use reported::alarms_to_report;
 pub use services::ServiceHealth;
-pub use tracker::{AlarmTracker, HealthChange, RaisedAlarm};
+pub use tracker::{AlarmTracker, AlarmTransition, RaisedAlarm};
 pub use web_ports::web_port_conflicts;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::domain::service::progress::{
-    DesiredSlots, SlotCounts, SlotState, SlotTask, has_slot_on, slot_states,
+    DesiredSlots, SlotCounts, SlotState, SlotTaskSummary, has_slot_on, slot_states,
 };
 use crate::domain::task::Slot;
 use crate::domain::{Service, Task, TaskState};
@@ -45,10 +45,10 @@ pub(super) fn progress_with_slots<'a>(
     (progress, states)
 }
 
-fn slot_task<'a>(state: &State, task: &'a Task) -> SlotTask<'a, Slot> {
+fn slot_task<'a>(state: &State, task: &'a Task) -> SlotTaskSummary<'a, Slot> {
     // It is unknown whether a task on an unreachable node still runs.
     let is_unseen = task.status.state == TaskState::Running && state.is_on_unreachable_node(task);
-    SlotTask {
+    SlotTaskSummary {
         slot: task.slot,
         created_at: task.meta.created_at,
         ended_at: task.meta.updated_at,

@@ -26,25 +26,25 @@ pub struct HealthReport {
     pub cluster: Option<ClusterSummary>,
     /// The pending upgrade of the cluster's data format version, if a manager supports a newer version than the one in
     /// use.
-    pub upgrade: Option<FormatUpgrade>,
+    pub upgrade: Option<DataFormatUpgrade>,
 }
 
 /// A pending upgrade of the cluster's data format version, which takes effect once all managers support it
 /// (docs/decisions.md#formats).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FormatUpgrade {
+pub struct DataFormatUpgrade {
     /// The data format version in use.
     pub used: Format,
     /// The newest data format version that any manager supports.
     pub known: Format,
     /// The managers that do not support the new data format version yet; only the leader has this list.
-    pub blockers: Option<Vec<FormatUpgradeBlocker>>,
+    pub blockers: Option<Vec<DataFormatUpgradeBlocker>>,
 }
 
 /// A manager that blocks an upgrade of the cluster's data format version, because its release does not support the new
 /// version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FormatUpgradeBlocker {
+pub struct DataFormatUpgradeBlocker {
     /// The manager's name.
     pub node: String,
     /// The manager's node ID.
@@ -142,7 +142,7 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
 
 /// Returns the pending upgrade of the data format version and the managers that block it; `planner/format` waits for the
 /// same managers.
-fn upgrade(state: &State, formats: Option<&BTreeMap<NodeId, Format>>) -> Option<FormatUpgrade> {
+fn upgrade(state: &State, formats: Option<&BTreeMap<NodeId, Format>>) -> Option<DataFormatUpgrade> {
     let used = state.format();
     let is_manager =
         |node: &&Node| node.manager.is_some_and(|part| part.membership != Membership::Removed);
@@ -154,16 +154,16 @@ fn upgrade(state: &State, formats: Option<&BTreeMap<NodeId, Format>>) -> Option<
     }
     let blockers = formats.map(|_| {
         let late = managers().filter(|node| supported(node) < Some(known));
-        let blocker = |node: &Node| FormatUpgradeBlocker {
+        let blocker = |node: &Node| DataFormatUpgradeBlocker {
             node: name_of(node),
             id: node.id,
             supported: supported(node),
         };
-        let mut blockers: Vec<FormatUpgradeBlocker> = late.map(blocker).collect();
+        let mut blockers: Vec<DataFormatUpgradeBlocker> = late.map(blocker).collect();
         blockers.sort();
         blockers
     });
-    Some(FormatUpgrade { used, known, blockers })
+    Some(DataFormatUpgrade { used, known, blockers })
 }
 
 fn summarize(state: &State, now: Timestamp) -> ClusterSummary {

@@ -47,12 +47,12 @@ mod tests {
     use super::*;
     use crate::domain::Timestamp;
     use crate::health::alerts::{AlertEvaluator, UsageSample};
-    use crate::health::{DataDisk, LocalStatus, alarms};
+    use crate::health::{DataDisk, LocalNodeStatus, alarms};
     use crate::state::fixtures::{commit, node, node_id, put, small};
     use crate::state::{Precondition, State};
 
     /// A cluster whose worker `n2` has reported the alarms of these facts.
-    fn reported_by_worker(local: &LocalStatus, reachability: Reachability) -> State {
+    fn reported_by_worker(local: &LocalNodeStatus, reachability: Reachability) -> State {
         let (mut state, mut worker) = (small(), node(2));
         let reports = alarms_to_report(&HealthInputs { now: Timestamp(0), local, state: None });
         worker.description.as_mut().unwrap().alarms = reports;
@@ -62,19 +62,19 @@ mod tests {
     }
 
     fn seen_by_manager(state: &State) -> Vec<String> {
-        let local = LocalStatus { node: Some(node_id(1)), ..LocalStatus::default() };
+        let local = LocalNodeStatus { node: Some(node_id(1)), ..LocalNodeStatus::default() };
         let found = alarms(&HealthInputs { now: state.clock, local: &local, state: Some(state) });
         found.iter().map(|it| format!("{}/{}", it.name.as_str(), it.subject)).collect()
     }
 
-    fn full_disk() -> LocalStatus {
+    fn full_disk() -> LocalNodeStatus {
         let data_disk = Some(DataDisk { path: "/var/lib/docker".to_owned(), free: 0 });
-        LocalStatus { data_disk, ..LocalStatus::default() }
+        LocalNodeStatus { data_disk, ..LocalNodeStatus::default() }
     }
 
     #[test]
     fn managers_show_reported_alarms_while_the_node_is_up() {
-        let local = LocalStatus {
+        let local = LocalNodeStatus {
             backup_overdue: Some("none since Monday".to_owned()),
             has_clock_stepped: true,
             duplicate_identities: [node_id(3)].into(),

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::report::{FormatUpgrade, FormatUpgradeBlocker};
+use super::report::{DataFormatUpgrade, DataFormatUpgradeBlocker};
 use super::services::service_health;
 use super::*;
 use crate::domain::cluster::{CertificateAuthority, RootRotation, TrustBundle};
@@ -24,8 +24,8 @@ fn at(seconds: u64) -> Timestamp {
 }
 
 /// The local status of a healthy manager.
-fn healthy_status() -> LocalStatus {
-    LocalStatus {
+fn healthy_status() -> LocalNodeStatus {
+    LocalNodeStatus {
         node: Some(node_id(1)),
         name: "n1".into(),
         phase: NodePhase::Manager,
@@ -33,7 +33,7 @@ fn healthy_status() -> LocalStatus {
         is_connected: Some(true),
         log_disk: Some(LogDiskSpace { free: 1 << 40, write_error: None }),
         certificate: Some(CertificateValidity { from: at(0), until: at(1_000) }),
-        ..LocalStatus::default()
+        ..LocalNodeStatus::default()
     }
 }
 
@@ -62,7 +62,7 @@ fn change(state: &mut State, node: Node) {
     commit(state, vec![put(node, Precondition::Any)]).0.unwrap();
 }
 
-fn found(local: &LocalStatus, state: Option<&State>) -> Vec<(&'static str, String)> {
+fn found(local: &LocalNodeStatus, state: Option<&State>) -> Vec<(&'static str, String)> {
     let facts = HealthInputs { now: at(100), local, state };
     alarms(&facts).into_iter().map(|alarm| (alarm.name.as_str(), alarm.subject)).collect()
 }
@@ -86,12 +86,13 @@ fn healthy_cluster_raises_no_alarm() {
 
 #[test]
 fn every_local_problem_raises_its_alarm() {
-    let of = |change: &dyn Fn(&mut LocalStatus)| {
+    let of = |change: &dyn Fn(&mut LocalNodeStatus)| {
         let mut local = healthy_status();
         change(&mut local);
         found(&local, None)
     };
-    let one = |name, change: &dyn Fn(&mut LocalStatus)| assert_eq!(of(change), [pair(name, "n1")]);
+    let one =
+        |name, change: &dyn Fn(&mut LocalNodeStatus)| assert_eq!(of(change), [pair(name, "n1")]);
     one("node-broken", &|it| it.phase = NodePhase::Broken);
     one("manager-locked", &|it| it.phase = NodePhase::Locked);
     one("no-quorum", &|it| it.has_leader = Some(false));
@@ -129,7 +130,7 @@ fn every_local_problem_raises_its_alarm() {
         [pair("manager-locked", "n1"), pair("certificate-expiring", "n1")],
         "it is not renewed while it is locked"
     );
-    assert_eq!(of(&|it| *it = LocalStatus::default()), [], "in no swarm");
+    assert_eq!(of(&|it| *it = LocalNodeStatus::default()), [], "in no swarm");
     assert_eq!(
         of(&|it| {
             it.phase = NodePhase::Locked;
@@ -159,11 +160,14 @@ fn node_problems_in_the_state_are_raised_once() {
     let mut degraded = voter(1);
     degraded.description.as_mut().unwrap().degraded = "no engine".into();
     change(&mut state, degraded);
-    let local =
-        LocalStatus { name: "its-host".into(), degraded: "no engine".into(), ..healthy_status() };
+    let local = LocalNodeStatus {
+        name: "its-host".into(),
+        degraded: "no engine".into(),
+        ..healthy_status()
+    };
     assert_eq!(found(&local, Some(&state)), [pair("node-degraded", "n1")], "not twice");
 
-    let local = LocalStatus { duplicate_identities: [node_id(2)].into(), ..healthy_status() };
+    let local = LocalNodeStatus { duplicate_identities: [node_id(2)].into(), ..healthy_status() };
     let state = managers();
     assert_eq!(found(&local, Some(&state)), [pair("identity-twice", "n2")]);
 }
@@ -226,7 +230,7 @@ fn lagging_clock_raises_an_alarm() {
 #[test]
 fn invalid_certificate_alarm_suggests_checking_the_clock_first() {
     let told = |from, until| {
-        let local = LocalStatus {
+        let local = LocalNodeStatus {
             certificate: Some(CertificateValidity { from, until }),
             ..healthy_status()
         };
@@ -247,13 +251,13 @@ fn every_alarm_says_what_to_do() {
     let mut silent = voter(3);
     silent.manager = silent.manager.map(|part| ManagerStatus { silent: true, ..part });
     change(&mut state, silent);
-    let local = LocalStatus { has_leader: Some(false), ..healthy_status() };
+    let local = LocalNodeStatus { has_leader: Some(false), ..healthy_status() };
     let facts = HealthInputs { now: at(100), local: &local, state: Some(&state) };
     let texts: Vec<String> = alarms(&facts).into_iter().map(|alarm| alarm.text).collect();
     assert!(texts[0].contains("more than half of 3 (n1, n2, n3)"), "{texts:?}");
     assert!(texts[1].contains(&format!("swarm node replace {}", node_id(3))), "{texts:?}");
     // A host whose own address has changed cannot get a quorum by waiting for the others.
-    let local = LocalStatus { addr: Some([10, 0, 7, 7].into()), ..local };
+    let local = LocalNodeStatus { addr: Some([10, 0, 7, 7].into()), ..local };
     let facts = HealthInputs { now: at(100), local: &local, state: Some(&state) };
     let first = alarms(&facts).remove(0).text;
     assert!(first.starts_with("run `swarm recover --manager ADDRESS` here"), "{first}");
@@ -284,17 +288,17 @@ fn alarm_is_raised_once_after_its_delay_and_cleared_once() {
     assert_eq!(tracker.update(at(20), vec![alarm("a")]), []);
     assert_eq!(tracker.raised(), []);
     let raised = RaisedAlarm { alarm: alarm("b"), since: at(20) };
-    assert_eq!(tracker.update(at(28), vec![alarm("b")]), [HealthChange::Raised(raised.clone())]);
+    assert_eq!(tracker.update(at(28), vec![alarm("b")]), [AlarmTransition::Raised(raised.clone())]);
     assert_eq!(tracker.raised(), [raised]);
     assert_eq!(tracker.update(at(31), vec![alarm("c")]), [], "it is known");
     let newest = RaisedAlarm { alarm: alarm("c"), since: at(20) };
-    assert_eq!(tracker.update(at(34), vec![]), [HealthChange::Cleared(newest)]);
+    assert_eq!(tracker.update(at(34), vec![]), [AlarmTransition::Cleared(newest)]);
     assert_eq!(tracker.raised(), []);
     // The clock is set back while the condition holds: its delay starts again, without counting the step.
     assert_eq!(tracker.update(at(9_000), vec![alarm("d")]), []);
     assert_eq!(tracker.update(at(40), vec![alarm("d")]), []);
     let raised = RaisedAlarm { alarm: alarm("d"), since: at(40) };
-    assert_eq!(tracker.update(at(48), vec![alarm("d")]), [HealthChange::Raised(raised)]);
+    assert_eq!(tracker.update(at(48), vec![alarm("d")]), [AlarmTransition::Raised(raised)]);
 }
 
 #[test]
@@ -345,7 +349,7 @@ fn reason_is_the_last_failure_and_an_update_does_not_raise_the_desired_count() {
 
 #[test]
 fn node_removed_while_running_reports_its_removal() {
-    let local = LocalStatus {
+    let local = LocalNodeStatus {
         is_connected: Some(false),
         is_removed: true,
         phase: NodePhase::Worker,
@@ -357,7 +361,7 @@ fn node_removed_while_running_reports_its_removal() {
     assert_eq!(report(&facts, &[]).verdict, "this node was removed from the swarm");
     // A manager that was replaced sees no leader any more, which must not be reported as a lost
     // majority.
-    let local = LocalStatus { has_leader: Some(false), phase: NodePhase::Manager, ..local };
+    let local = LocalNodeStatus { has_leader: Some(false), phase: NodePhase::Manager, ..local };
     let state = managers();
     let facts = HealthInputs { now: at(100), local: &local, state: Some(&state) };
     let found = alarms(&facts);
@@ -371,7 +375,7 @@ fn managers_that_block_a_format_upgrade_are_listed_if_known() {
     let upgrade = |state: &State, formats: Option<&[(u8, u32)]>| {
         let known = |(node, format): &(u8, u32)| (node_id(*node), Format(*format));
         let formats = formats.map(|all| all.iter().map(known).collect());
-        let local = LocalStatus { formats, ..healthy_status() };
+        let local = LocalNodeStatus { formats, ..healthy_status() };
         let report = report(&HealthInputs { now: at(100), local: &local, state: Some(state) }, &[]);
         assert!(report.is_healthy, "nothing is wrong with it");
         report.upgrade
@@ -382,9 +386,9 @@ fn managers_that_block_a_format_upgrade_are_listed_if_known() {
         commit(state, vec![put]).0.unwrap();
     };
     used(&mut state, 3);
-    let only_leader = FormatUpgrade { used: Format(3), known: Format(5), blockers: None };
+    let only_leader = DataFormatUpgrade { used: Format(3), known: Format(5), blockers: None };
     assert_eq!(upgrade(&state, None), Some(only_leader));
-    let hold = |node: u8, knows: Option<u32>| FormatUpgradeBlocker {
+    let hold = |node: u8, knows: Option<u32>| DataFormatUpgradeBlocker {
         node: format!("n{node}"),
         id: node_id(node),
         supported: knows.map(Format),
@@ -434,7 +438,7 @@ fn a_task_that_starts_is_no_failure() {
 #[test]
 fn verdict_reflects_the_node_phase() {
     let verdict = |phase, has_leader| {
-        let local = LocalStatus { phase, has_leader, ..healthy_status() };
+        let local = LocalNodeStatus { phase, has_leader, ..healthy_status() };
         report(&HealthInputs { now: at(100), local: &local, state: None }, &[]).verdict
     };
     assert_eq!(verdict(NodePhase::Outside, None), "this node is not part of a swarm");

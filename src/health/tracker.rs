@@ -16,7 +16,7 @@ pub struct RaisedAlarm {
 
 /// A change of the raised alarms.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum HealthChange {
+pub enum AlarmTransition {
     /// The alarm was raised.
     Raised(RaisedAlarm),
     /// The alarm was cleared.
@@ -38,7 +38,7 @@ enum IsRaised {
 
 impl AlarmTracker {
     /// Takes the conditions that hold now, and returns the changes in the order of the conditions.
-    pub fn update(&mut self, now: Timestamp, alarms: Vec<Alarm>) -> Vec<HealthChange> {
+    pub fn update(&mut self, now: Timestamp, alarms: Vec<Alarm>) -> Vec<AlarmTransition> {
         let mut before = std::mem::take(&mut self.known);
         let mut changes = Vec::new();
         for alarm in alarms {
@@ -52,13 +52,13 @@ impl AlarmTracker {
             let lasted = now.0.saturating_sub(since.0) / 1_000_000_000;
             let is_due = is_raised == IsRaised::NotYet && lasted >= key.0.raise_delay_seconds();
             if is_due {
-                changes.push(HealthChange::Raised(raised.clone()));
+                changes.push(AlarmTransition::Raised(raised.clone()));
             }
             let is_raised = if is_due { IsRaised::Yes } else { is_raised };
             self.known.insert(key, (raised, is_raised));
         }
         let cleared = before.into_values().filter(|(_, is_raised)| *is_raised == IsRaised::Yes);
-        changes.extend(cleared.map(|(raised, _)| HealthChange::Cleared(raised)));
+        changes.extend(cleared.map(|(raised, _)| AlarmTransition::Cleared(raised)));
         changes
     }
 

@@ -28,21 +28,21 @@ pub struct VolumeRow {
     pub state: VolumeState,
     /// Whether this is the current copy of the volume, or a standby, incomplete or outdated one; `None` if it holds no
     /// data that the cluster tracks.
-    pub standing: Option<CopyStatus>,
+    pub standing: Option<VolumeCopyStatus>,
     /// The slots that can run only on this volume's node, excluding those of global services.
     pub tied: Vec<String>,
 }
 
 /// Whether a copy of a volume is the current one, or a standby, outdated or incomplete copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CopyStatus {
+pub enum VolumeCopyStatus {
     /// The copy that tasks use.
     Current,
     /// A copy on which no task starts, with the time of its data if known.
     Other(CopyKind, Option<Timestamp>),
 }
 
-impl CopyStatus {
+impl VolumeCopyStatus {
     /// Returns the status as the command line shows it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -143,22 +143,22 @@ pub fn volumes(state: &State) -> Vec<VolumeRow> {
     found.into_iter().map(row).collect()
 }
 
-fn copy_status(state: &State, node: NodeId, name: &str) -> Option<CopyStatus> {
+fn copy_status(state: &State, node: NodeId, name: &str) -> Option<VolumeCopyStatus> {
     let data = state.data();
     let current = data.current_copy(node, name);
     match data.other_copy(node, name) {
         // Ignore the marker file of a copy that is being moved or restored, since the file is about to be removed.
         Some(other) if !current.as_ref().is_some_and(|it| it.is_in_maintenance()) => {
-            Some(CopyStatus::Other(other.kind, other.as_of))
+            Some(VolumeCopyStatus::Other(other.kind, other.as_of))
         }
-        _ if current.is_some() => Some(CopyStatus::Current),
+        _ if current.is_some() => Some(VolumeCopyStatus::Current),
         // The node may have been removed, and its reports with it.
         _ => {
             let given_up = data
                 .claims
                 .on_copy(node, name)
                 .find(|it| it.detached && it.presence > VolumePresence::Reserved);
-            given_up.map(|it| CopyStatus::Other(CopyKind::Superseded, Some(it.since)))
+            given_up.map(|it| VolumeCopyStatus::Other(CopyKind::Superseded, Some(it.since)))
         }
     }
 }

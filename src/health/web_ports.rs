@@ -9,14 +9,14 @@ const WEB_PORTS: [u16; 2] = [80, 443];
 
 /// A port of the reverse proxy that a service publishes instead.
 #[derive(Debug)]
-struct PortConflict {
+struct ProxyPortConflict {
     port: u16,
     holder: String,
     /// The routes of other services that would otherwise be served on this port.
     routes: Vec<Route>,
 }
 
-impl PortConflict {
+impl ProxyPortConflict {
     fn text(&self) -> String {
         let count = self.routes.len();
         let routes = if count == 1 { "a route".to_owned() } else { format!("{count} routes") };
@@ -32,7 +32,7 @@ impl PortConflict {
 }
 
 /// Finds the conflicts. Traefik labels are ignored: if another proxy holds the port, they are only leftovers.
-fn conflicts(state: &State) -> Vec<PortConflict> {
+fn conflicts(state: &State) -> Vec<ProxyPortConflict> {
     let held =
         WEB_PORTS.into_iter().filter_map(|port| Some((port, &state.service_at_port(port)?.name)));
     let held: Vec<_> = held.collect();
@@ -46,7 +46,7 @@ fn conflicts(state: &State) -> Vec<PortConflict> {
     });
     let conflicts = held.into_iter().map(|(port, holder)| {
         let routes = all.iter().filter(|it| it.service != *holder && (port == 80 || it.https));
-        PortConflict { port, holder: holder.clone(), routes: routes.cloned().collect() }
+        ProxyPortConflict { port, holder: holder.clone(), routes: routes.cloned().collect() }
     });
     conflicts.filter(|it| !it.routes.is_empty()).collect()
 }
@@ -65,7 +65,7 @@ pub(super) fn notes(state: &State) -> impl Iterator<Item = RouteDiagnostic> + us
 /// redirects.
 pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> + use<> {
     let is_serious =
-        |it: &PortConflict| it.port == 443 || it.routes.iter().any(|route| !route.https);
+        |it: &ProxyPortConflict| it.port == 443 || it.routes.iter().any(|route| !route.https);
     conflicts(state).into_iter().filter(is_serious).map(|it| Alarm {
         name: AlarmName::PortTaken,
         subject: format!("port {}", it.port),
@@ -80,8 +80,8 @@ pub fn web_port_conflicts(state: &State, spec: &ServiceSpec) -> Vec<String> {
     if !spec.labels.contains_key(ROUTE) && !ports.any(|it| WEB_PORTS.contains(&it.published_port)) {
         return Vec::new();
     }
-    let concerns = |it: &&PortConflict| {
+    let concerns = |it: &&ProxyPortConflict| {
         it.holder == spec.name || it.routes.iter().any(|route| route.service == spec.name)
     };
-    conflicts(state).iter().filter(concerns).map(PortConflict::sentence).collect()
+    conflicts(state).iter().filter(concerns).map(ProxyPortConflict::sentence).collect()
 }

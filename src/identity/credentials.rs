@@ -148,12 +148,12 @@ pub enum KeyProtection {
 #[derive(Clone, Debug)]
 pub struct CertificateDir {
     file: PathBuf,
-    storage: Arc<Mutex<KeyStorage>>,
+    storage: Arc<Mutex<PrivateKeyStorageSettings>>,
 }
 
 /// The form in which the private key is written, and the key that encrypts it.
 #[derive(Debug, Default)]
-struct KeyStorage {
+struct PrivateKeyStorageSettings {
     protection: KeyProtection,
     key: Option<EncryptionKey>,
 }
@@ -169,12 +169,12 @@ impl CertificateDir {
 
     /// Sets the encryption key, and the form in which private keys are written from now on. Accesses no file yet.
     pub fn set_encryption_key(&self, key: EncryptionKey, protection: KeyProtection) {
-        *self.storage() = KeyStorage { protection, key: Some(key) };
+        *self.storage() = PrivateKeyStorageSettings { protection, key: Some(key) };
     }
 
     /// Discards the encryption key; private keys are written in plain text from now on.
     pub fn clear_encryption_key(&self) {
-        *self.storage() = KeyStorage::default();
+        *self.storage() = PrivateKeyStorageSettings::default();
     }
 
     /// Sets whether the private key is stored in plain text or encrypted, and durably rewrites the file if that changes.
@@ -187,7 +187,7 @@ impl CertificateDir {
         let content = files::read(&self.file).map_err(|error| self.error("read", &error))?;
         if let Some(content) = content.filter(|content| protection_of(content) != protection) {
             let credentials = self.parse(&content, storage.key.as_ref())?;
-            let changed = KeyStorage { protection, key: storage.key.clone() };
+            let changed = PrivateKeyStorageSettings { protection, key: storage.key.clone() };
             self.write(&credentials, &changed)?;
         }
         storage.protection = protection;
@@ -242,11 +242,15 @@ impl CertificateDir {
 
     /// Locks the key storage settings. The lock is held while the file is written, so that a certificate renewal does not
     /// overlap with encrypting or decrypting the stored key.
-    fn storage(&self) -> MutexGuard<'_, KeyStorage> {
+    fn storage(&self) -> MutexGuard<'_, PrivateKeyStorageSettings> {
         self.storage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self, credentials: &Credentials, storage: &KeyStorage) -> Result<(), IdentityError> {
+    fn write(
+        &self,
+        credentials: &Credentials,
+        storage: &PrivateKeyStorageSettings,
+    ) -> Result<(), IdentityError> {
         let content = match (storage.protection, &storage.key) {
             (KeyProtection::Plain, _) => credentials.to_file(credentials.key_pem.expose()),
             (KeyProtection::Encrypted, Some(key)) => {

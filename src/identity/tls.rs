@@ -291,7 +291,7 @@ pub(super) fn provider() -> CryptoProvider {
 }
 
 pub(super) fn time(clock: &Arc<dyn Clock>) -> Arc<dyn TimeProvider> {
-    Arc::new(CertificateTime { clock: Arc::clone(clock) })
+    Arc::new(ClockTimeProvider { clock: Arc::clone(clock) })
 }
 
 fn finished(mut client: ClientConfig) -> Arc<ClientConfig> {
@@ -351,11 +351,11 @@ fn check_signatures(chain: &[CertificateDer<'_>], roots_pem: &str) -> Result<(),
 
 /// Gives rustls the time of the node's clock.
 #[derive(Debug)]
-struct CertificateTime {
+struct ClockTimeProvider {
     clock: Arc<dyn Clock>,
 }
 
-impl TimeProvider for CertificateTime {
+impl TimeProvider for ClockTimeProvider {
     fn current_time(&self) -> Option<UnixTime> {
         let now = std::time::Duration::from_nanos(self.clock.now().0);
         Some(UnixTime::since_unix_epoch(now))

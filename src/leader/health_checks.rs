@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use crate::domain::ServiceId;
 use crate::domain::service::instance::{
-    CheckResult, ExternalInstance, InstanceCheck, InstanceCheckReport,
+    CheckResult, ExternalInstance, InstanceCheck, InstanceHealthCheckReport,
 };
 use crate::env::{Env, Instant, Scope};
 use crate::raft::{Store, while_leading};
@@ -31,7 +31,7 @@ type InstanceKey = (ServiceId, SocketAddrV4);
 
 /// The schedule and the latest result of the health check of one external service instance.
 #[derive(Clone, Debug)]
-struct CheckState {
+struct InstanceHealthCheckState {
     check: InstanceCheck,
     next: Instant,
     is_running: bool,
@@ -39,7 +39,7 @@ struct CheckState {
     last_result: Option<CheckResult>,
 }
 
-impl CheckState {
+impl InstanceHealthCheckState {
     fn new(check: InstanceCheck) -> Self {
         Self { check, next: Instant::default(), is_running: false, failures: 0, last_result: None }
     }
@@ -54,7 +54,7 @@ pub(super) struct HealthChecks {
 #[derive(Debug, Default)]
 struct Inner {
     /// All instances, and the services with a new result. The lock is held for map operations only.
-    table: Mutex<(BTreeMap<InstanceKey, CheckState>, BTreeSet<ServiceId>)>,
+    table: Mutex<(BTreeMap<InstanceKey, InstanceHealthCheckState>, BTreeSet<ServiceId>)>,
     changed: Notify,
 }
 
@@ -99,7 +99,10 @@ fn checked(state: &State) -> impl Iterator<Item = (ServiceId, &ExternalInstance)
 }
 
 impl HealthChecks {
-    fn table(&self) -> MutexGuard<'_, (BTreeMap<InstanceKey, CheckState>, BTreeSet<ServiceId>)> {
+    fn table(
+        &self,
+    ) -> MutexGuard<'_, (BTreeMap<InstanceKey, InstanceHealthCheckState>, BTreeSet<ServiceId>)>
+    {
         // The maps are consistent after every operation, so a poisoned lock is harmless.
         self.inner.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -115,7 +118,7 @@ impl HealthChecks {
         for (service, instance) in checked(state) {
             let Ok((at, Some(check))) = instance.registration.read() else { continue };
             let entry = known.remove(&(service, at)).filter(|it| it.check == check);
-            let mut entry = entry.unwrap_or_else(|| CheckState::new(check.clone()));
+            let mut entry = entry.unwrap_or_else(|| InstanceHealthCheckState::new(check.clone()));
             if !entry.is_running && entry.next <= now && room > 0 {
                 room -= 1;
                 (entry.is_running, entry.next) = (true, now.after(check.interval));
@@ -147,10 +150,10 @@ impl HealthChecks {
         *self.table() = (BTreeMap::new(), BTreeSet::new());
     }
 
-    pub(super) fn snapshot(&self) -> BTreeMap<InstanceKey, InstanceCheckReport> {
-        let verdict = |entry: &CheckState| {
+    pub(super) fn snapshot(&self) -> BTreeMap<InstanceKey, InstanceHealthCheckReport> {
+        let verdict = |entry: &InstanceHealthCheckState| {
             let (check, outcome) = (entry.check.clone(), entry.last_result.clone()?);
-            Some(InstanceCheckReport { check, outcome })
+            Some(InstanceHealthCheckReport { check, outcome })
         };
         let table = self.table();
         table.0.iter().filter_map(|(key, entry)| Some((*key, verdict(entry)?))).collect()

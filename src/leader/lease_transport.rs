@@ -51,7 +51,7 @@ pub struct GrpcLeaseTransport {
     dial: DialManager,
     clock: Arc<dyn Clock>,
     /// The stream to the last leader; `None` while a batch is in flight.
-    requests: Mutex<Option<RequestStream<LeaseCalls>>>,
+    requests: Mutex<Option<RequestStream<LeaseRenewalRpcs>>>,
 }
 
 impl std::fmt::Debug for GrpcLeaseTransport {
@@ -67,7 +67,7 @@ impl GrpcLeaseTransport {
         Self { dial, clock, requests: Mutex::new(None) }
     }
 
-    fn cached_stream(&self) -> MutexGuard<'_, Option<RequestStream<LeaseCalls>>> {
+    fn cached_stream(&self) -> MutexGuard<'_, Option<RequestStream<LeaseRenewalRpcs>>> {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -78,7 +78,7 @@ impl LeaseTransport for GrpcLeaseTransport {
         let cached_stream =
             self.cached_stream().take().filter(|cached_stream| cached_stream.calls().addr == addr);
         let mut requests = cached_stream.unwrap_or_else(|| {
-            let calls = LeaseCalls { addr, dial: Arc::clone(&self.dial) };
+            let calls = LeaseRenewalRpcs { addr, dial: Arc::clone(&self.dial) };
             RequestStream::new(calls, Arc::clone(&self.clock))
         });
         let response = requests.send(batch).await;
@@ -89,13 +89,13 @@ impl LeaseTransport for GrpcLeaseTransport {
 
 /// The RPCs that carry batches of lease renewals to one manager: the stream `Leases.Keep`, or the unary `Leases.Renew` if
 /// the manager runs the previous release.
-struct LeaseCalls {
+struct LeaseRenewalRpcs {
     addr: SocketAddr,
     dial: DialManager,
 }
 
 #[async_trait]
-impl StreamOrUnaryCalls for LeaseCalls {
+impl StreamOrUnaryCalls for LeaseRenewalRpcs {
     type Request = LeaseBatch;
     type Reply = LeaseReply;
 

@@ -19,7 +19,7 @@ use crate::raft::Leadership;
 /// Number of session takeovers after which the leader concludes that two agents share one node identity. A takeover is a
 /// new session that replaces a live one, and counts if it is within `TAKEOVER_WINDOW` of the previous one. Two such
 /// agents displace each other every few seconds.
-const TAKEOVER_THRESHOLD: u32 = 4;
+const SESSION_TAKEOVER_THRESHOLD: u32 = 4;
 const TAKEOVER_WINDOW: Duration = Duration::from_secs(60);
 
 /// A manager's report on one agent's session, which renews the node's lease.
@@ -132,7 +132,7 @@ impl LeaseTable {
         let table = self.table();
         let is_contested = |entry: &LeaseEntry| {
             let (count, at) = entry.takeovers;
-            count >= TAKEOVER_THRESHOLD && now.since(at) < TAKEOVER_WINDOW
+            count >= SESSION_TAKEOVER_THRESHOLD && now.since(at) < TAKEOVER_WINDOW
         };
         let contested = table.iter().flatten().filter(|(_, entry)| is_contested(entry));
         contested.map(|(node, _)| *node).collect()

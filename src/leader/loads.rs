@@ -17,7 +17,7 @@ use crate::state::State;
 
 /// The last measured load of an autoscaled service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LoadEntry {
+pub(super) struct ServiceLoadEntry {
     pub(super) load: ServiceUsage,
     /// If the service has more tasks than it needs: since when that has been so, and the highest number of tasks that it
     /// has needed in that time.
@@ -26,7 +26,7 @@ pub(super) struct LoadEntry {
 
 /// The measured loads of all autoscaled services. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct LoadTable {
+pub struct ServiceLoadTable {
     inner: Arc<Inner>,
 }
 
@@ -34,7 +34,7 @@ pub struct LoadTable {
 struct Inner {
     /// All loads, and the services whose number of tasks may have to change. The lock is held for
     /// map operations only.
-    table: Mutex<(BTreeMap<ServiceId, LoadEntry>, BTreeSet<ServiceId>)>,
+    table: Mutex<(BTreeMap<ServiceId, ServiceLoadEntry>, BTreeSet<ServiceId>)>,
     /// The resource usage of each node's host.
     hosts: Mutex<BTreeMap<NodeId, Usage>>,
     changed: Notify,
@@ -46,8 +46,10 @@ pub fn autoscaled_services(state: &State) -> impl Iterator<Item = (ServiceId, Au
     wanted.filter_map(|service| Some((service.id, service.autoscale.clone()?)))
 }
 
-impl LoadTable {
-    fn table(&self) -> MutexGuard<'_, (BTreeMap<ServiceId, LoadEntry>, BTreeSet<ServiceId>)> {
+impl ServiceLoadTable {
+    fn table(
+        &self,
+    ) -> MutexGuard<'_, (BTreeMap<ServiceId, ServiceLoadEntry>, BTreeSet<ServiceId>)> {
         // The maps are consistent after every operation, so a poisoned lock is harmless.
         self.inner.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -75,7 +77,7 @@ impl LoadTable {
             if wanted != replicas {
                 due.insert(id);
             }
-            entries.insert(id, LoadEntry { load: *load, low });
+            entries.insert(id, ServiceLoadEntry { load: *load, low });
         }
         if !due.is_empty() {
             self.inner.changed.notify_one();
@@ -97,7 +99,7 @@ impl LoadTable {
         *self.table() = (BTreeMap::new(), BTreeSet::new());
     }
 
-    pub(super) fn snapshot(&self) -> BTreeMap<ServiceId, LoadEntry> {
+    pub(super) fn snapshot(&self) -> BTreeMap<ServiceId, ServiceLoadEntry> {
         self.table().0.clone()
     }
 
@@ -124,7 +126,7 @@ mod tests {
         let spec = ServiceSpec { mode, ..ServiceSpec::default() };
         let scaled = Service { autoscale: Some(policy), ..service(2, 1) };
         commit(&mut state, vec![create(scaled), create(version(2, 1, spec))]).0.unwrap();
-        let loads = LoadTable::default();
+        let loads = ServiceLoadTable::default();
         let hear = |second, cpus: u64| {
             let load = ServiceUsage {
                 tasks: 4,

@@ -24,7 +24,7 @@ pub use lease_transport::{
     DialManager, GrpcLeaseTransport, LeaseError, LeaseRpc, LeaseSender, LeaseTransport,
 };
 pub use leases::{LeaseRenewal, LeaseResponse, LeaseTable};
-pub use loads::{LoadTable, autoscaled_services};
+pub use loads::{ServiceLoadTable, autoscaled_services};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,12 +36,12 @@ use crate::domain::cluster::timing::Timing;
 use crate::domain::service::UpdateState;
 use crate::domain::{ServiceId, Task, TaskState, Timestamp};
 use crate::env::{Env, InjectedBug, Instant, Scope};
-use crate::planner::{DirtyObjects, ObservedState, Plan, Planner, RaftEffect};
+use crate::planner::{DirtyObjects, LeaderObservations, Plan, Planner, RaftEffect};
 use crate::raft::{self, Leadership, ProposeError, Store};
 use crate::state::{Change, Object, ObjectKey, Precondition, View};
 use address::LeaderAddress;
 use health_checks::HealthChecks;
-use observations::Observations;
+use observations::PlannerInputBuilder;
 
 /// How long the leader waits for a proposed batch of changes to be applied, before it proposes an empty batch to find out
 /// the outcome.
@@ -50,7 +50,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// delaying the replacement of tasks on lost nodes. It is safe to stop a plan after any batch.
 const PLAN_EXECUTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a change of the Raft group's membership or leadership; after it, the leader plans again.
-const EFFECT_TIMEOUT: Duration = Duration::from_secs(10);
+const RAFT_GROUP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a manager waits for a change of leadership after its leadership term has ended. Without this delay, a leader
 /// that is transferring its leadership would retry in a busy loop, since it accepts no entries but still counts as the
 /// leader.
@@ -61,7 +61,7 @@ const MAX_CONSECUTIVE_REJECTIONS: u32 = 8;
 const REJECTION_BACKOFF: Duration = Duration::from_millis(50);
 /// How often an idle leader examines all objects, so that a missed event delays a decision but
 /// never loses it.
-const FULL_PASS_INTERVAL: Duration = Duration::from_secs(30);
+const FULL_RECONCILE_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of tasks at which planning moves to a blocking thread, since it could otherwise delay heartbeats.
 const BLOCKING_PLAN_THRESHOLD: usize = 1_000;
 
@@ -73,7 +73,7 @@ pub struct LeaderLoop {
     raft: raft::Handle,
     store: Store,
     leases: LeaseTable,
-    loads: LoadTable,
+    loads: ServiceLoadTable,
     checks: HealthChecks,
     scope: Scope,
 }
@@ -84,7 +84,7 @@ pub struct AgentReports {
     /// The leases that agents renew.
     pub leases: LeaseTable,
     /// The resources that tasks of autoscaled services use.
-    pub loads: LoadTable,
+    pub loads: ServiceLoadTable,
 }
 
 /// Why a leadership term ended.
@@ -153,11 +153,11 @@ impl LeaderLoop {
         let mut events = self.store.events();
         let mut members = self.raft.members();
         let base = self.env.clock.now().max(self.store.view().clock);
-        let mut observations = Observations::new(base, started, self.timing());
-        let mut timers = Timers::default();
+        let mut observations = PlannerInputBuilder::new(base, started, self.timing());
+        let mut timers = ReplanTimers::default();
         let mut planner = Planner::default();
         let mut dirty = DirtyObjects::All;
-        let mut full_pass_due = started.after(FULL_PASS_INTERVAL);
+        let mut full_pass_due = started.after(FULL_RECONCILE_INTERVAL);
         let mut rejections = 0;
         loop {
             let leads = |now: &Leadership| now.is_self && now.term == term;
@@ -168,10 +168,10 @@ impl LeaderLoop {
             let now = self.env.clock.instant();
             dirty.merge(timers.due(observations.time_of(now)));
             if now >= full_pass_due {
-                full_pass_due = now.after(FULL_PASS_INTERVAL);
+                full_pass_due = now.after(FULL_RECONCILE_INTERVAL);
                 dirty = DirtyObjects::All;
                 let view = self.store.view();
-                self.leases.prune(now, FULL_PASS_INTERVAL, |node| view.node(node).is_none());
+                self.leases.prune(now, FULL_RECONCILE_INTERVAL, |node| view.node(node).is_none());
             }
             let group = members.borrow_and_update().clone();
             let address = LeaderAddress::of(&group, &self.env);
@@ -195,7 +195,7 @@ impl LeaderLoop {
                 PlanOutcome::Deposed => return TermEndReason::Deposed,
             };
             // Events that queued while the plan was executed make up the next pass's batch.
-            if drain(&mut events, &self.store, &mut dirty) == DrainOutcome::Events
+            if drain(&mut events, &self.store, &mut dirty) == EventDrainOutcome::Events
                 || dirty == DirtyObjects::All
             {
                 continue;
@@ -246,7 +246,7 @@ impl LeaderLoop {
     /// Runs the planner once on the current state. Returns the cluster time of the planner's inputs, and the plan.
     async fn pass(
         &self,
-        (planner, observations): (&mut Planner, &mut Observations),
+        (planner, observations): (&mut Planner, &mut PlannerInputBuilder),
         dirty: &DirtyObjects,
         members: raft::RaftGroup,
     ) -> (Timestamp, Plan) {
@@ -285,7 +285,7 @@ impl LeaderLoop {
     async fn plan(
         &self,
         planner: &mut Planner,
-        (view, observed): (&View, &ObservedState),
+        (view, observed): (&View, &LeaderObservations),
         dirty: &DirtyObjects,
     ) -> Plan {
         if view.tasks.len() < BLOCKING_PLAN_THRESHOLD {
@@ -323,7 +323,10 @@ impl LeaderLoop {
                 // Later batches depend on this one, and its outcome is unknown.
                 Err(ProposeError::Unknown) => return PlanOutcome::Replan,
                 Err(ProposeError::NoSpace(why)) => {
-                    tracing::error!(why, "cannot write the planner's changes to the Raft log: will retry");
+                    tracing::error!(
+                        why,
+                        "cannot write the planner's changes to the Raft log: will retry"
+                    );
                     self.env.clock.sleep(Duration::from_secs(1)).await;
                     return PlanOutcome::Replan;
                 }
@@ -375,7 +378,7 @@ impl LeaderLoop {
                 RaftEffect::LeaveJoint => raft.leave_joint().await,
             }
         };
-        match self.env.clock.timeout(EFFECT_TIMEOUT, act).await {
+        match self.env.clock.timeout(RAFT_GROUP_CHANGE_TIMEOUT, act).await {
             Ok(Ok(())) => PlanOutcome::Replan,
             Ok(Err(error)) => {
                 tracing::warn!(%error, ?effect, "cannot change the Raft group");
@@ -434,11 +437,11 @@ impl PlanOutcome {
 /// The times at which the planner must examine objects again. They are kept only in the leader's memory: at the start of
 /// a leadership term, the planner examines all objects and derives every timer from the state.
 #[derive(Debug, Default)]
-struct Timers {
+struct ReplanTimers {
     by_object: BTreeMap<ObjectKey, BTreeSet<Timestamp>>,
 }
 
-impl Timers {
+impl ReplanTimers {
     /// Replaces the timers of each object for which the planner has returned new ones.
     fn renew(&mut self, timers: &[(Timestamp, ObjectKey)]) {
         for (_, object) in timers {
@@ -469,7 +472,7 @@ impl Timers {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum DrainOutcome {
+enum EventDrainOutcome {
     Nothing,
     Events,
 }
@@ -479,18 +482,18 @@ fn drain(
     events: &mut tokio::sync::broadcast::Receiver<std::sync::Arc<Vec<crate::state::Event>>>,
     store: &Store,
     dirty: &mut DirtyObjects,
-) -> DrainOutcome {
+) -> EventDrainOutcome {
     use tokio::sync::broadcast::error::TryRecvError;
-    let mut woken = DrainOutcome::Nothing;
+    let mut woken = EventDrainOutcome::Nothing;
     loop {
         match events.try_recv() {
             Ok(batch) => {
                 dirty.merge(DirtyObjects::from_events(&store.view(), &batch));
-                woken = DrainOutcome::Events;
+                woken = EventDrainOutcome::Events;
             }
             Err(TryRecvError::Lagged(_)) => {
                 *dirty = DirtyObjects::All;
-                woken = DrainOutcome::Events;
+                woken = EventDrainOutcome::Events;
             }
             Err(TryRecvError::Empty | TryRecvError::Closed) => return woken,
         }
@@ -506,7 +509,7 @@ mod tests {
     fn a_timer_is_due_once_and_a_new_pass_replaces_it() {
         let service = ObjectKey::Service(ServiceId::from_bytes([1; 16]));
         let node = ObjectKey::Node(NodeId::from_bytes([2; 16]));
-        let mut timers = Timers::default();
+        let mut timers = ReplanTimers::default();
         timers.renew(&[(Timestamp(5), service), (Timestamp(9), service), (Timestamp(7), node)]);
         assert_eq!(timers.first(), Some(Timestamp(5)));
         let mut expected = DirtyObjects::none();

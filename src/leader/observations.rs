@@ -10,16 +10,16 @@ use std::net::IpAddr;
 
 use super::address::LeaderAddress;
 use super::leases::LeaseEntry;
-use super::loads::LoadEntry;
+use super::loads::ServiceLoadEntry;
 use crate::domain::cluster::timing::Timing;
 use crate::domain::{NodeId, ServiceId, Timestamp};
 use crate::env::Instant;
-use crate::planner::{self, Lease, ObservedState, ServiceLoad};
+use crate::planner::{self, LeaderObservations, Lease, ServiceLoad};
 use crate::raft;
 
 /// Converts between monotonic time and cluster time during one leadership term, and builds the planner's inputs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Observations {
+pub(super) struct PlannerInputBuilder {
     base: Timestamp,
     started: Instant,
     timing: Timing,
@@ -31,7 +31,7 @@ pub(super) struct Observations {
     moved_at: Option<Instant>,
 }
 
-impl Observations {
+impl PlannerInputBuilder {
     /// Creates the observations of a leadership term that began at `started`, when cluster time was `base`.
     pub(super) const fn new(base: Timestamp, started: Instant, timing: Timing) -> Self {
         Self {
@@ -85,7 +85,7 @@ impl Observations {
         seed: [u8; 32],
         leases: &BTreeMap<NodeId, LeaseEntry>,
         members: raft::RaftGroup,
-    ) -> ObservedState {
+    ) -> LeaderObservations {
         let leases = leases
             .iter()
             .map(|(node, entry)| {
@@ -100,7 +100,7 @@ impl Observations {
                 (*node, lease)
             })
             .collect();
-        ObservedState {
+        LeaderObservations {
             now: self.time_of(now),
             seed,
             leader_since: self.base,
@@ -125,9 +125,9 @@ impl Observations {
     /// The loads of autoscaled services, in cluster time.
     pub(super) fn loads(
         &self,
-        loads: &BTreeMap<ServiceId, LoadEntry>,
+        loads: &BTreeMap<ServiceId, ServiceLoadEntry>,
     ) -> BTreeMap<ServiceId, ServiceLoad> {
-        let measured = |entry: &LoadEntry| ServiceLoad {
+        let measured = |entry: &ServiceLoadEntry| ServiceLoad {
             load: entry.load,
             low: entry.low.map(|(since, enough)| (self.time_of(since), enough)),
         };
@@ -147,7 +147,7 @@ mod tests {
     fn small_wall_clock_steps_do_not_age_leases() {
         let second = |it: u64| Instant(Duration::from_secs(it));
         let mut term =
-            Observations::new(Timestamp(5_000_000_000_000), second(100), Timing::default());
+            PlannerInputBuilder::new(Timestamp(5_000_000_000_000), second(100), Timing::default());
         let node = NodeId::from_bytes([1; 16]);
         let table = LeaseTable::new(Timing::default().lease);
         table.open();
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn reachable_since_resets_when_the_address_returns() {
         let second = |it: u64| Instant(Duration::from_secs(it));
-        let mut term = Observations::new(Timestamp(0), second(10), Timing::default());
+        let mut term = PlannerInputBuilder::new(Timestamp(0), second(10), Timing::default());
         let mut since = |now: u64, is_held: bool| {
             term.record_address(second(now), LeaderAddress { addr: None, is_held });
             let group = raft::RaftGroup::default();
@@ -198,7 +198,8 @@ mod tests {
     #[test]
     fn cluster_time_follows_the_monotonic_clock_both_ways() {
         let started = Instant(Duration::from_secs(100));
-        let term = Observations::new(Timestamp(5_000_000_000_000), started, Timing::default());
+        let term =
+            PlannerInputBuilder::new(Timestamp(5_000_000_000_000), started, Timing::default());
         let later = Instant(Duration::from_secs(103));
         assert_eq!(term.time_of(later), Timestamp(5_003_000_000_000));
         assert_eq!(term.instant_of(Timestamp(5_003_000_000_000)), later);

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::address::{self, AdvertisedInterface};
-use super::manager::StartMode;
+use super::manager::ManagerStartMode;
 use super::membership::{NodeHandle, RunningNode};
 use super::worker::RunningWorker;
 use crate::api::ControlError;
@@ -107,7 +107,7 @@ impl NodeHandle {
         self.save(running);
         if listened_there && running.manager.is_some() {
             self.stop_manager(running).await;
-            if let Err(error) = self.start_manager(running, StartMode::Resume).await {
+            if let Err(error) = self.start_manager(running, ManagerStartMode::Resume).await {
                 running.start_error = format!("{error:#}");
                 self.retry_manager_start(&running.scope);
             }

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use super::membership::NodeHandle;
 use crate::domain::access::AccessRole;
-use crate::transport::{MAX_MESSAGE, TUNNEL_QUEUE_CAPACITY, TrafficClass, Tunnel};
+use crate::transport::{MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, TrafficClass, Tunnel};
 use crate::wire::node::lines_client::LinesClient;
 use crate::wire::node::{LineFrame, LineHead};
 
@@ -36,8 +36,8 @@ impl NodeHandle {
             // The queue is empty, so the first frame has room.
             drop(outgoing.try_send(LineFrame { head, ..LineFrame::default() }));
             let mut client = LinesClient::new(channels.channel_for(manager, TrafficClass::Bulk))
-                .max_decoding_message_size(MAX_MESSAGE)
-                .max_encoding_message_size(MAX_MESSAGE);
+                .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+                .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
             let call = client.ask(ReceiverStream::new(frames));
             match self.inner.env.clock.timeout(CONNECT_TIMEOUT, call).await {
                 Ok(Ok(response)) => {

@@ -25,7 +25,7 @@ use crate::env::{Env, Scope, files};
 use crate::raft::{Store, archive};
 use crate::state::View;
 pub(super) use plan::overdue;
-use plan::{BackupStep, BackupTimeSlots};
+use plan::{BackupScheduleAction, BackupTimeSlots};
 
 /// The timeout for the linearizable read of the cluster state that a backup starts with.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,11 +73,11 @@ impl BackupScheduler {
             }
             let now = self.env.clock.now();
             let pause = match slots.next(now, last) {
-                BackupStep::Wait(pause, due) => {
+                BackupScheduleAction::Wait(pause, due) => {
                     self.update_status(|it| it.next = Some(due));
                     pause
                 }
-                BackupStep::Now => match self.create_backup(now).await {
+                BackupScheduleAction::Now => match self.create_backup(now).await {
                     Ok((path, bytes)) => {
                         tracing::info!(path = %path.display(), bytes, "backup written and verified");
                         (last, failures) = (Some(now), 0);

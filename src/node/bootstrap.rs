@@ -56,13 +56,13 @@ pub struct Bootstrap {
 /// The error for address pools that cannot be used for networks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct PoolError(String);
+pub struct AddressPoolError(String);
 
 /// The address pools that the user gave, or Docker's default pool.
 ///
 /// # Errors
 /// When a pool is not a valid network, overlaps with another, or cannot hold subnets of that size.
-pub fn pools(given: &[String], subnet_size: u8) -> Result<Vec<AddressPool>, PoolError> {
+pub fn pools(given: &[String], subnet_size: u8) -> Result<Vec<AddressPool>, AddressPoolError> {
     let ranges = match given {
         [] => vec![DEFAULT_POOL],
         given => given.iter().map(|text| parse_cidr(text)).collect::<Result<_, _>>()?,
@@ -72,7 +72,7 @@ pub fn pools(given: &[String], subnet_size: u8) -> Result<Vec<AddressPool>, Pool
         let subnet_size =
             if subnet_size == 0 { DEFAULT_SUBNET_SIZE.max(prefix) } else { subnet_size };
         if subnet_size < prefix || subnet_size > 29 {
-            return Err(PoolError(format!(
+            return Err(AddressPoolError(format!(
                 "invalid subnet size {subnet_size}: it must be between {prefix} (the pool's \
                  prefix length) and 29"
             )));
@@ -80,7 +80,7 @@ pub fn pools(given: &[String], subnet_size: u8) -> Result<Vec<AddressPool>, Pool
         let pool = AddressPool { base, prefix, subnet_size };
         if let Some(other) = pools.iter().find(|it| as_subnet(**it).overlaps(as_subnet(pool))) {
             let text = format!("invalid default address pools: {other} and {pool} overlap");
-            return Err(PoolError(text));
+            return Err(AddressPoolError(text));
         }
         pools.push(pool);
     }
@@ -92,8 +92,9 @@ const fn as_subnet(pool: AddressPool) -> Subnet {
     Subnet { base: pool.base, prefix: pool.prefix }
 }
 
-fn parse_cidr(text: &str) -> Result<(Ipv4Addr, u8), PoolError> {
-    let invalid = |why: &str| PoolError(format!("invalid default address pool {text:?}: {why}"));
+fn parse_cidr(text: &str) -> Result<(Ipv4Addr, u8), AddressPoolError> {
+    let invalid =
+        |why: &str| AddressPoolError(format!("invalid default address pool {text:?}: {why}"));
     let network: ipnet::Ipv4Net =
         text.parse().map_err(|_| invalid("an IPv4 network is expected, such as 10.20.0.0/14"))?;
     if network.network() != network.addr() {
@@ -107,7 +108,7 @@ fn parse_cidr(text: &str) -> Result<(Ipv4Addr, u8), PoolError> {
 
 /// Returns the first subnet of the address pools that contains none of the addresses in `host` and leaves room for other
 /// networks.
-fn default_subnet(pools: &[AddressPool], host: &[IpAddr]) -> Result<Subnet, PoolError> {
+fn default_subnet(pools: &[AddressPool], host: &[IpAddr]) -> Result<Subnet, AddressPoolError> {
     let sized = |pool: &AddressPool| {
         let subnet_size = DEFAULT_NETWORK_SIZE.max(pool.prefix + 2).min(pool.subnet_size);
         AddressPool { subnet_size, ..*pool }
@@ -116,7 +117,7 @@ fn default_subnet(pools: &[AddressPool], host: &[IpAddr]) -> Result<Subnet, Pool
     let pools: Vec<_> = pools.iter().map(sized).collect();
     subnets::free_subnet(&pools, 0, &taken).ok_or_else(|| {
         let names: Vec<_> = pools.iter().map(ToString::to_string).collect();
-        PoolError(format!(
+        AddressPoolError(format!(
             "every subnet of the pool {} covers an address that this host has or has a route to; give another pool with --default-addr-pool",
             names.join(", ")
         ))
@@ -127,14 +128,17 @@ fn default_subnet(pools: &[AddressPool], host: &[IpAddr]) -> Result<Subnet, Pool
 ///
 /// # Errors
 /// When no subnet of the pool can be used.
-pub fn changes(mut bootstrap: Bootstrap, pools: &[AddressPool]) -> Result<Vec<Change>, PoolError> {
+pub fn changes(
+    mut bootstrap: Bootstrap,
+    pools: &[AddressPool],
+) -> Result<Vec<Change>, AddressPoolError> {
     // Users who may create services are root on the hosts anyway, so a new cluster permits
     // everything, as Docker does.
     bootstrap.spec.policy.get_or_insert_with(SpecPolicy::everything);
     bootstrap.spec.guard_hosts.get_or_insert(true);
     let subnet = default_subnet(pools, &bootstrap.host)?;
     let Some((pool, more_pools)) = pools.split_first() else {
-        return Err(PoolError("a cluster needs at least one address pool".to_owned()));
+        return Err(AddressPoolError("a cluster needs at least one address pool".to_owned()));
     };
     let cluster = Cluster {
         id: bootstrap.cluster,

@@ -41,7 +41,9 @@ impl RaftMembershipClient<'_> {
         let reply = response
             .with_context(|| format!("the manager at {manager} did not respond"))?
             .map_err(|status| anyhow::anyhow!("{}", status.message()))
-            .with_context(|| format!("the manager at {manager} refused to add this node to the Raft group"))?;
+            .with_context(|| {
+                format!("the manager at {manager} refused to add this node to the Raft group")
+            })?;
         let reply = reply.into_inner();
         let lock = autolock(reply.lock_generation, &reply.unlock_key)?;
         Ok((RaftId(reply.raft_id), lock))

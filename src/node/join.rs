@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::address;
-use super::manager::StartMode;
+use super::manager::ManagerStartMode;
 use super::membership::NodeHandle;
 use super::record::MembershipRecord;
 use super::worker::RunningWorker;
@@ -69,7 +69,7 @@ impl NodeHandle {
         }
         // A manager gets the autolock setting later, with its membership of the Raft group.
         let lock = Autolock::default();
-        self.persist_and_start(record, &enrolled.credentials, StartMode::Resume, lock).await
+        self.persist_and_start(record, &enrolled.credentials, ManagerStartMode::Resume, lock).await
     }
 
     /// Waits until the agent has a session with a manager.

@@ -42,17 +42,17 @@ pub(super) struct Keyring {
     path: PathBuf,
     certificates: CertificateDir,
     env: Env,
-    opened: Arc<Mutex<Option<DecryptedKey>>>,
+    opened: Arc<Mutex<Option<DecryptedDataKey>>>,
 }
 
 /// The decrypted key that encrypts this manager's data, and the autolock setting with which it is stored on disk.
 #[derive(Clone)]
-struct DecryptedKey {
+struct DecryptedDataKey {
     data_key: [u8; 32],
     lock: Autolock,
 }
 
-impl std::fmt::Debug for DecryptedKey {
+impl std::fmt::Debug for DecryptedDataKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Opened({:?})", self.lock)
     }
@@ -60,7 +60,7 @@ impl std::fmt::Debug for DecryptedKey {
 
 /// Whether the key that encrypts this manager's data is missing, stored unencrypted, or locked with the unlock key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StoredKeys {
+pub(super) enum DataKeyState {
     /// No data key: this node was never a manager.
     Missing,
     /// The data key is stored unencrypted and has been loaded.
@@ -103,15 +103,15 @@ impl Keyring {
     }
 
     /// Loads the data key if it is stored unencrypted, and returns its state on disk.
-    pub(super) fn load(&self) -> anyhow::Result<StoredKeys> {
+    pub(super) fn load(&self) -> anyhow::Result<DataKeyState> {
         Ok(match self.read()? {
-            None => StoredKeys::Missing,
+            None => DataKeyState::Missing,
             Some(KeyFile::Plain { generation, data_key }) => {
                 let lock = Autolock { generation, key: None };
-                self.cache_key(DecryptedKey { data_key, lock });
-                StoredKeys::Unencrypted
+                self.cache_key(DecryptedDataKey { data_key, lock });
+                DataKeyState::Unencrypted
             }
-            Some(KeyFile::Locked { .. }) => StoredKeys::Locked,
+            Some(KeyFile::Locked { .. }) => DataKeyState::Locked,
         })
     }
 
@@ -124,7 +124,7 @@ impl Keyring {
             .decrypt(&purpose(generation), &sealed)
             .map_err(|_| UnlockError::WrongKey)?;
         let data_key = <[u8; 32]>::try_from(opened.as_slice()).map_err(|_| self.damaged())?;
-        self.cache_key(DecryptedKey {
+        self.cache_key(DecryptedDataKey {
             data_key,
             lock: Autolock { generation, key: Some(key.clone()) },
         });
@@ -137,13 +137,14 @@ impl Keyring {
             return Ok(opened.data_key);
         }
         match self.load()? {
-            StoredKeys::Missing => {
-                let made = DecryptedKey { data_key: self.env.entropy.key(), lock: lock.clone() };
+            DataKeyState::Missing => {
+                let made =
+                    DecryptedDataKey { data_key: self.env.entropy.key(), lock: lock.clone() };
                 self.write(&made)?;
                 self.cache_key(made.clone());
                 Ok(made.data_key)
             }
-            StoredKeys::Unencrypted | StoredKeys::Locked => {
+            DataKeyState::Unencrypted | DataKeyState::Locked => {
                 let opened = self.opened().as_ref().map(|opened| opened.data_key);
                 opened.ok_or_else(|| anyhow::anyhow!("{} is locked", self.path.display()))
             }
@@ -165,7 +166,7 @@ impl Keyring {
             self.certificates.set_protection(KeyProtection::Encrypted)?;
         }
         if *wanted != opened.lock {
-            let changed = DecryptedKey { data_key: opened.data_key, lock: wanted.clone() };
+            let changed = DecryptedDataKey { data_key: opened.data_key, lock: wanted.clone() };
             self.write(&changed)?;
             *opened = changed;
             tracing::info!(
@@ -207,13 +208,13 @@ impl Keyring {
         std::fs::rename(&self.path, free).with_context(|| self.error_context())
     }
 
-    fn opened(&self) -> MutexGuard<'_, Option<DecryptedKey>> {
+    fn opened(&self) -> MutexGuard<'_, Option<DecryptedDataKey>> {
         self.opened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Remembers the data key, and gives the certificate directory the key that encrypts the
     /// private key.
-    fn cache_key(&self, opened: DecryptedKey) {
+    fn cache_key(&self, opened: DecryptedDataKey) {
         let protection = match opened.lock.key {
             Some(_) => KeyProtection::Encrypted,
             None => KeyProtection::Plain,
@@ -233,8 +234,8 @@ impl Keyring {
         parse(&content).map(Some).ok_or_else(|| self.damaged())
     }
 
-    fn write(&self, opened: &DecryptedKey) -> anyhow::Result<()> {
-        let DecryptedKey { data_key, lock } = opened;
+    fn write(&self, opened: &DecryptedDataKey) -> anyhow::Result<()> {
+        let DecryptedDataKey { data_key, lock } = opened;
         if *lock == Autolock::default() {
             return files::replace(&self.path, data_key).with_context(|| self.error_context());
         }

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use tokio::sync::mpsc;
 
 use super::keyring::UnlockError;
-use super::manager::StartMode;
+use super::manager::ManagerStartMode;
 use super::membership::{NodeHandle, internal, leave_result};
 use super::record::MembershipRecord;
 use super::worker::RunningWorker;
@@ -21,7 +21,7 @@ use crate::domain::node::Role;
 use crate::env::Scope;
 use crate::health::CertificateValidity;
 use crate::transport::{
-    AgentSessionStreams, DirectConnector, GrpcLink, LinkError, ManagerLink, Tunnel,
+    AgentSessionStreams, DirectTunnelConnector, GrpcManagerLink, LinkError, ManagerLink, Tunnel,
 };
 use crate::wire::node::{LineFrame, LogMessage};
 
@@ -38,21 +38,21 @@ pub(super) struct LockedNode {
 /// connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeferredManagerLink {
-    link: Arc<OnceLock<GrpcLink>>,
+    link: Arc<OnceLock<GrpcManagerLink>>,
 }
 
 impl DeferredManagerLink {
     /// Creates a link whose connection to the managers is already set.
-    pub(super) fn of(link: GrpcLink) -> Self {
+    pub(super) fn of(link: GrpcManagerLink) -> Self {
         Self { link: Arc::new(OnceLock::from(link)) }
     }
 
     /// Sets the connection to the managers. Later calls have no effect.
-    pub(super) fn set(&self, link: GrpcLink) {
+    pub(super) fn set(&self, link: GrpcManagerLink) {
         self.link.get_or_init(|| link);
     }
 
-    fn get(&self, addr: SocketAddr) -> Result<&GrpcLink, LinkError> {
+    fn get(&self, addr: SocketAddr) -> Result<&GrpcManagerLink, LinkError> {
         let reason = "this manager is locked: run `swarm unlock`";
         self.link.get().ok_or_else(|| LinkError::Unreachable { addr, reason: reason.to_owned() })
     }
@@ -72,7 +72,7 @@ impl ManagerLink for DeferredManagerLink {
         self.get(addr)?.accept_tunnel(addr, first).await
     }
 
-    fn direct(&self) -> Option<DirectConnector> {
+    fn direct(&self) -> Option<DirectTunnelConnector> {
         self.link.get()?.direct()
     }
 }
@@ -129,7 +129,7 @@ impl NodeHandle {
             let retired = self.discard_manager_state(&mut record);
             retired.map_err(|error| internal(format!("{error:#}")))?;
         }
-        match self.run(record, &credentials, StartMode::Resume, Some(kept)).await {
+        match self.run(record, &credentials, ManagerStartMode::Resume, Some(kept)).await {
             Ok(running) => {
                 *slot = Some(running);
                 Ok(())

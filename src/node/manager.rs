@@ -64,7 +64,7 @@ pub(super) struct RunningManager {
 /// How a manager gets its initial cluster state: by creating a cluster, by resuming its membership, or from a restore or
 /// recovery.
 #[derive(Debug)]
-pub(super) enum StartMode {
+pub(super) enum ManagerStartMode {
     /// A new cluster, with the changes that create its first objects.
     NewCluster(Vec<Change>),
     /// The manager resumes from the Raft log on disk. If there is none, it joins the existing Raft group, whose leader
@@ -178,8 +178,11 @@ impl RunningManager {
             Arc::new(GrpcLeaseTransport::new(dial(TrafficClass::Control), Arc::clone(&env.clock)));
         // Task output may wait for a slow reader; leases and proposals must not wait behind it, so
         // it has its own connection.
-        let links =
-            manager_services::ManagerLinks { timing, leases, dial: dial(TrafficClass::Bulk) };
+        let links = manager_services::ManagerPeerConnections {
+            timing,
+            leases,
+            dial: dial(TrafficClass::Bulk),
+        };
         let ManagerServices { dispatcher, leases } =
             manager_services::start(&env, record.node, &raft, links, scope);
         let manager = duties::Manager {
@@ -211,7 +214,7 @@ impl RunningManager {
             .add_service(ca::MembershipService::service(store.clone(), env.clone()));
         let serving = transport::ServerConfig {
             identity,
-            directory: Arc::new(ca::StateDirectory::new(store)),
+            directory: Arc::new(ca::StateBackedNodeDirectory::new(store)),
             routes,
             env,
             limits: transport::ConnectionLimits::default(),

@@ -13,7 +13,7 @@ use crate::raft;
 
 /// A manager's connections to the other managers, except Raft's own.
 #[derive(Clone)]
-pub struct ManagerLinks {
+pub struct ManagerPeerConnections {
     /// The intervals and timeouts that all services share.
     pub timing: Timing,
     /// The link that forwards agent leases to the leader.
@@ -22,7 +22,7 @@ pub struct ManagerLinks {
     pub dial: DialManager,
 }
 
-impl std::fmt::Debug for ManagerLinks {
+impl std::fmt::Debug for ManagerPeerConnections {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ManagerLinks").field("leases", &self.leases).finish_non_exhaustive()
     }
@@ -43,7 +43,7 @@ pub fn start(
     env: &Env,
     node: NodeId,
     raft: &raft::Handle,
-    links: ManagerLinks,
+    links: ManagerPeerConnections,
     scope: &Scope,
 ) -> ManagerServices {
     let (timing, store) = (links.timing, raft.store());

@@ -15,7 +15,7 @@ pub(super) use self::leave::leave_result;
 use super::group::RaftMembershipClient;
 use super::keyring::Keyring;
 use super::locked::{DeferredManagerLink, LockedNode};
-use super::manager::{RunningManager, StartMode};
+use super::manager::{ManagerStartMode, RunningManager};
 use super::record::MembershipRecord;
 use super::resume::is_transient;
 use super::settings::Settings;
@@ -29,7 +29,9 @@ use crate::env::{Env, Scope};
 use crate::identity::{Credentials, SharedIdentity};
 use crate::raft::Store;
 use crate::runtime::{Runtime, docker};
-use crate::transport::{AddressOverride, CertificateRenewal, Channels, GrpcLink, RenewalRequest};
+use crate::transport::{
+    AddressOverride, CertificateRenewal, Channels, GrpcManagerLink, RenewalRequest,
+};
 
 /// The delay between attempts to start this node or its manager, or to change its role.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -167,7 +169,7 @@ impl NodeHandle {
         &self,
         record: MembershipRecord,
         credentials: &Credentials,
-        start_mode: StartMode,
+        start_mode: ManagerStartMode,
         kept: Option<LockedNode>,
     ) -> anyhow::Result<RunningNode> {
         let env = &self.inner.env;
@@ -180,7 +182,7 @@ impl NodeHandle {
         };
         let channels = Channels::new(identity.clone(), env.clone(), scope.clone());
         self.inner.parts.send_modify(|parts| parts.identity = Some(identity.clone()));
-        let is_new = !matches!(start_mode, StartMode::Resume);
+        let is_new = !matches!(start_mode, ManagerStartMode::Resume);
         let mut running = RunningNode {
             record,
             identity: identity.clone(),
@@ -191,7 +193,7 @@ impl NodeHandle {
             start_error: String::new(),
             manager_overrides: Vec::new(),
         };
-        let link = GrpcLink::new(channels, env.clone(), scope.clone());
+        let link = GrpcManagerLink::new(channels, env.clone(), scope.clone());
         // The worker starts first: running containers need DNS, however long the log takes to open. A new node has no
         // containers yet, so its manager starts first.
         if let Some(kept) = kept {
@@ -226,7 +228,7 @@ impl NodeHandle {
     async fn start_worker_or_stop(
         &self,
         running: &mut RunningNode,
-        link: &GrpcLink,
+        link: &GrpcManagerLink,
     ) -> anyhow::Result<()> {
         let link = DeferredManagerLink::of(link.clone());
         let started = self.start_worker(&running.record, link, &running.scope).await;
@@ -354,12 +356,14 @@ impl NodeHandle {
         &self,
         record: MembershipRecord,
         credentials: &Credentials,
-        start_mode: StartMode,
+        start_mode: ManagerStartMode,
         lock: Autolock,
     ) -> Result<(), ControlError> {
         // After a crash, the next start resumes a join but discards a new swarm, because its user never got a response.
-        let record =
-            MembershipRecord { is_remnant: !matches!(start_mode, StartMode::Resume), ..record };
+        let record = MembershipRecord {
+            is_remnant: !matches!(start_mode, ManagerStartMode::Resume),
+            ..record
+        };
         if let Err(error) = self.persist_membership(&record, credentials, &lock) {
             self.remove_membership_files();
             return Err(internal(format!("{error:#}")));

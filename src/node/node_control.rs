@@ -11,7 +11,7 @@ use tokio::sync::MutexGuard;
 use super::address;
 use super::bootstrap::{self, Bootstrap};
 use super::group::RaftMembershipClient;
-use super::manager::{self, StartMode};
+use super::manager::{self, ManagerStartMode};
 use super::membership::{Inner, NodeHandle, RunningNode, internal};
 use super::record::MembershipRecord;
 use crate::api::{
@@ -101,8 +101,13 @@ impl NodeControl for NodeHandle {
             let mut record = MembershipRecord::new(cluster, node, advertise, listen);
             record.data_path = data_path;
             record.managers = vec![advertise];
-            self.persist_and_start(record, &credentials, StartMode::NewCluster(changes), autolock)
-                .await?;
+            self.persist_and_start(
+                record,
+                &credentials,
+                ManagerStartMode::NewCluster(changes),
+                autolock,
+            )
+            .await?;
             self.wait_connected().await?;
             self.wait_for_hostname(node).await;
             Ok(node)

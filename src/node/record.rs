@@ -57,7 +57,7 @@ fn is_first_folder(folder: &str) -> bool {
 
 /// The reason why the membership record (`node.json`) cannot be read or written.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RecordError {
+pub(super) enum MembershipRecordError {
     /// The file cannot be read or written.
     #[error("{}: {source}", path.display())]
     Io {
@@ -130,19 +130,21 @@ impl MembershipRecord {
     ///
     /// # Errors
     /// When the file exists but cannot be used.
-    pub(super) fn load(state_dir: &Path) -> Result<Option<Self>, RecordError> {
+    pub(super) fn load(state_dir: &Path) -> Result<Option<Self>, MembershipRecordError> {
         let path = Self::path(state_dir);
         let content = match files::read(&path) {
             Ok(content) => content,
-            Err(source) => return Err(RecordError::Io { path, source }),
+            Err(source) => return Err(MembershipRecordError::Io { path, source }),
         };
         let Some(content) = content else { return Ok(None) };
         let record: Self = match serde_json::from_slice(&content) {
             Ok(record) => record,
-            Err(error) => return Err(RecordError::Damaged { path, reason: error.to_string() }),
+            Err(error) => {
+                return Err(MembershipRecordError::Damaged { path, reason: error.to_string() });
+            }
         };
         if record.format > FORMAT {
-            return Err(RecordError::Newer { path, format: record.format });
+            return Err(MembershipRecordError::Newer { path, format: record.format });
         }
         Ok(Some(record))
     }
@@ -151,9 +153,9 @@ impl MembershipRecord {
     ///
     /// # Errors
     /// When the file cannot be written.
-    pub(super) fn save(&self, state_dir: &Path) -> Result<(), RecordError> {
+    pub(super) fn save(&self, state_dir: &Path) -> Result<(), MembershipRecordError> {
         let path = Self::path(state_dir);
-        let failed = |source| RecordError::Io { path: path.clone(), source };
+        let failed = |source| MembershipRecordError::Io { path: path.clone(), source };
         let content = serde_json::to_vec_pretty(self)
             .map_err(|error| failed(std::io::Error::other(error)))?;
         files::private_dir(state_dir).map_err(failed)?;
@@ -164,9 +166,9 @@ impl MembershipRecord {
     ///
     /// # Errors
     /// When the file cannot be removed.
-    pub(super) fn remove(state_dir: &Path) -> Result<(), RecordError> {
+    pub(super) fn remove(state_dir: &Path) -> Result<(), MembershipRecordError> {
         let path = Self::path(state_dir);
-        files::remove(&path).map_err(|source| RecordError::Io { path, source })
+        files::remove(&path).map_err(|source| MembershipRecordError::Io { path, source })
     }
 }
 
@@ -208,11 +210,14 @@ mod tests {
     fn damaged_file_and_newer_format_give_distinct_errors() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("node.json"), "{").unwrap();
-        assert!(matches!(MembershipRecord::load(dir.path()), Err(RecordError::Damaged { .. })));
+        assert!(matches!(
+            MembershipRecord::load(dir.path()),
+            Err(MembershipRecordError::Damaged { .. })
+        ));
         MembershipRecord { format: 9, ..record() }.save(dir.path()).unwrap();
         assert!(matches!(
             MembershipRecord::load(dir.path()),
-            Err(RecordError::Newer { format: 9, .. })
+            Err(MembershipRecordError::Newer { format: 9, .. })
         ));
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::address;
-use super::manager::{RecoveryInitialState, StartMode};
+use super::manager::{ManagerStartMode, RecoveryInitialState};
 use super::membership::{Inner, NodeHandle, RunningNode, internal};
 use super::record::MembershipRecord;
 use super::resume::is_transient;
@@ -71,7 +71,7 @@ impl NodeHandle {
         tracing::info!(cluster = %cluster.id, index = summary.index, "restoring a backup");
         let seed = Box::new(RecoveryInitialState { epoch, state, changes });
         let lock = cluster.autolock.clone();
-        self.persist_and_start(record, &credentials, StartMode::Recover(seed), lock).await?;
+        self.persist_and_start(record, &credentials, ManagerStartMode::Recover(seed), lock).await?;
         self.wait_connected().await?;
         Ok(identity.node)
     }
@@ -167,7 +167,7 @@ impl NodeHandle {
             // progress.
             old.save(&self.inner.settings.state_dir)?;
             let (credentials, _) = self.load_credentials()?;
-            self.run(old, &credentials, StartMode::Resume, None).await
+            self.run(old, &credentials, ManagerStartMode::Resume, None).await
         };
         let resumed = as_it_was.await.map_err(|error| self.report_and_retry_start(&error)).ok();
         (resumed, Err(error))
@@ -189,12 +189,12 @@ impl NodeHandle {
             credentials = issue_manager_credentials(cluster, Some(record.node), now)?.1;
             keyring.certificates().save(&credentials)?;
         }
-        self.run(record, &credentials, StartMode::Recover(Box::new(seed)), None).await
+        self.run(record, &credentials, ManagerStartMode::Recover(Box::new(seed)), None).await
     }
 
     /// Starts the manager again with its existing log.
     async fn restart_manager(&self, running: &mut RunningNode) {
-        if let Err(error) = self.start_manager(running, StartMode::Resume).await {
+        if let Err(error) = self.start_manager(running, ManagerStartMode::Resume).await {
             running.start_error = format!("{error:#}");
             tracing::error!(error = running.start_error, "cannot start the manager");
             if is_transient(&error) {

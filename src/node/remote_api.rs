@@ -28,15 +28,15 @@ const CERTIFICATE_RENEWAL_INTERVAL: Duration = Duration::from_secs(30 * 24 * 360
 
 /// The desired TLS configuration of the remote API port: its CA, and the names in its server certificate.
 #[derive(Clone, Debug, PartialEq)]
-struct PortSpec {
+struct RemoteApiTlsSpec {
     root: CertificateAuthority,
     /// All host names and addresses by which clients reach managers.
     names: Vec<String>,
 }
 
 /// The remote API port while it is listening.
-struct OpenPort {
-    spec: PortSpec,
+struct RemoteApiListener {
+    spec: RemoteApiTlsSpec,
     tls: watch::Sender<ServerTls>,
     made_at: Instant,
     scope: Scope,
@@ -51,7 +51,7 @@ pub(crate) struct RemoteApiPort {
     pub(crate) scope: Scope,
 }
 
-fn desired_spec(view: &View, now: Timestamp) -> Option<PortSpec> {
+fn desired_spec(view: &View, now: Timestamp) -> Option<RemoteApiTlsSpec> {
     let access = view.cluster.as_ref()?.spec.access.as_ref()?;
     if !access.is_used(now) || access.root_pem.is_empty() {
         return None;
@@ -68,7 +68,7 @@ fn desired_spec(view: &View, now: Timestamp) -> Option<PortSpec> {
     names.sort_unstable();
     names.dedup();
     let (root_pem, key_pem) = (access.root_pem.clone(), access.root_key.clone());
-    Some(PortSpec { root: CertificateAuthority { root_pem, key_pem }, names })
+    Some(RemoteApiTlsSpec { root: CertificateAuthority { root_pem, key_pem }, names })
 }
 
 impl RemoteApiPort {
@@ -112,8 +112,8 @@ impl RemoteApiPort {
 
     async fn reconcile(
         &self,
-        open: &mut Option<OpenPort>,
-        spec: Option<PortSpec>,
+        open: &mut Option<RemoteApiListener>,
+        spec: Option<RemoteApiTlsSpec>,
     ) -> anyhow::Result<()> {
         let clock = &self.env.clock;
         let Some(spec) = spec else {
@@ -142,7 +142,7 @@ impl RemoteApiPort {
         };
         let scope = self.scope.child("client port");
         let api = self.api.clone();
-        let serve = move |stream: crate::transport::ClientStream| {
+        let serve = move |stream: crate::transport::RemoteApiConnection| {
             let (addr, certificate, token) =
                 (stream.addr, stream.certificate.clone(), stream.token());
             api.serve(stream, addr, certificate.as_deref(), token);
@@ -150,7 +150,7 @@ impl RemoteApiPort {
         let serving = serve_clients(listener, config, self.env.clone(), scope.clone(), serve);
         scope.spawn("clients", serving);
         tracing::info!(port = self.port, "serving the remote API");
-        *open = Some(OpenPort { spec, tls, made_at: clock.instant(), scope });
+        *open = Some(RemoteApiListener { spec, tls, made_at: clock.instant(), scope });
         Ok(())
     }
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::keyring::StoredKeys;
-use super::manager::StartMode;
+use super::keyring::DataKeyState;
+use super::manager::ManagerStartMode;
 use super::membership::{NodeHandle, RETRY_DELAY, RunningNode};
 use super::record::MembershipRecord;
 use crate::api::{LocalNodeState, LocalState};
@@ -105,7 +105,7 @@ impl NodeHandle {
         // useless.
         let is_encrypted = keyring.certificates().protection()? == Some(KeyProtection::Encrypted);
         let found = keyring.load()?;
-        if found == StoredKeys::Locked
+        if found == DataKeyState::Locked
             && (is_encrypted || self.load_credentials()?.1 == Role::Manager)
         {
             self.start_locked(record).await?;
@@ -113,10 +113,10 @@ impl NodeHandle {
         }
         let (credentials, role) = self.load_credentials()?;
         let mut record = record;
-        if role == Role::Worker && (found != StoredKeys::Missing || record.raft.is_some()) {
+        if role == Role::Worker && (found != DataKeyState::Missing || record.raft.is_some()) {
             self.discard_manager_state(&mut record)?;
         }
-        self.run(record, &credentials, StartMode::Resume, None).await.map(Some)
+        self.run(record, &credentials, ManagerStartMode::Resume, None).await.map(Some)
     }
 
     /// Retries starting the manager until that succeeds, or the node leaves or becomes a worker.
@@ -130,7 +130,7 @@ impl NodeHandle {
                 let late = slot.as_mut().filter(|it| it.manager.is_none() && it.is_manager());
                 let Some(running) = late else { return };
                 running.record.managers = running.managers();
-                let started = node.start_manager(running, StartMode::Resume).await;
+                let started = node.start_manager(running, ManagerStartMode::Resume).await;
                 let start_error = started.as_ref().err().map(|error| format!("{error:#}"));
                 running.start_error = start_error.unwrap_or_default();
                 node.publish(running);

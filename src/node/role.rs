@@ -1,7 +1,7 @@
 //! Role changes: starts the node's manager, joins the Raft group, and stops the manager as the node's role requires.
 
 use super::group::RaftMembershipClient;
-use super::manager::{self, ManagerDeps, RunningManager, StartMode};
+use super::manager::{self, ManagerDeps, ManagerStartMode, RunningManager};
 use super::membership::{Inner, NodeHandle, RunningNode};
 use super::record::MembershipRecord;
 use crate::domain::node::Role;
@@ -28,24 +28,24 @@ impl NodeHandle {
     pub(super) async fn start_manager(
         &self,
         running: &mut RunningNode,
-        start_mode: StartMode,
+        start_mode: ManagerStartMode,
     ) -> anyhow::Result<()> {
         let Inner { settings, keyring, .. } = &*self.inner;
         let parts = self.manager_deps(running);
         let mut record = running.record.clone();
         let mut initial_changes = None;
         match start_mode {
-            StartMode::NewCluster(changes) => {
+            ManagerStartMode::NewCluster(changes) => {
                 record.raft = Some(RaftId(1));
                 initial_changes = Some(changes);
             }
-            StartMode::Recover(seed) => {
+            ManagerStartMode::Recover(seed) => {
                 record.raft = Some(seed.epoch);
                 record.raft_folder = seed.folder();
                 parts.write_seed_log(&record, *seed, &running.scope).await?;
                 record.is_remnant = false;
             }
-            StartMode::Resume if record.raft.is_none() => {
+            ManagerStartMode::Resume if record.raft.is_none() => {
                 let (raft_id, lock) = self.request_membership(&record, &running.channels).await?;
                 record.raft_folder = manager::prepare_raft_folder(
                     &settings.state_dir,
@@ -57,7 +57,7 @@ impl NodeHandle {
                 keyring.apply_autolock(&lock)?;
                 record.raft = Some(raft_id);
             }
-            StartMode::Resume => {}
+            ManagerStartMode::Resume => {}
         }
         let Some(raft_id) = record.raft else { return Ok(()) };
         if record != running.record {
@@ -194,7 +194,7 @@ impl NodeHandle {
         match role {
             Role::Manager if running.manager.is_none() => {
                 running.record.managers = running.managers();
-                self.start_manager(running, StartMode::Resume).await?;
+                self.start_manager(running, ManagerStartMode::Resume).await?;
             }
             Role::Worker if running.manager.is_some() || running.record.raft.is_some() => {
                 self.stop_manager(running).await;

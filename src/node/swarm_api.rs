@@ -31,7 +31,7 @@ use crate::raft::Store;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Serves the API sockets that are mounted into containers on this node.
-pub(crate) struct ContainerSockets {
+pub(crate) struct ContainerApiSockets {
     pub(crate) node: NodeHandle,
     pub(crate) api: RemoteApi,
     pub(crate) scope: Scope,
@@ -42,7 +42,7 @@ fn daemon_socket_path(socket: &Path) -> PathBuf {
     socket.with_extension("here")
 }
 
-impl ContainerSockets {
+impl ContainerApiSockets {
     /// Opens the container API socket of each access role as soon as a service needs that role.
     pub(crate) async fn run(self) {
         let clock = Arc::clone(&self.node.inner.env.clock);

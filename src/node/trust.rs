@@ -67,7 +67,7 @@ pub(super) fn sync_trusted_roots(running: &RunningNode, requests: mpsc::Sender<R
 impl NodeHandle {
     /// Watches the expiry of the certificate, and acts when it has expired.
     pub(super) fn watch_certificate_expiry(&self, running: &RunningNode) {
-        let expiry = ExpiryHandler {
+        let expiry = CertificateExpiryHandler {
             node: running.record.node,
             identity: running.identity.clone(),
             dir: self.inner.keyring.certificates(),
@@ -105,7 +105,7 @@ impl NodeHandle {
 }
 
 /// Handles an expired node certificate.
-struct ExpiryHandler {
+struct CertificateExpiryHandler {
     node: NodeId,
     identity: SharedIdentity,
     dir: CertificateDir,
@@ -113,7 +113,7 @@ struct ExpiryHandler {
     env: Env,
 }
 
-impl ExpiryHandler {
+impl CertificateExpiryHandler {
     /// Signs a new certificate if this node is a manager that is allowed to. Otherwise returns the message that tells the
     /// user what to do.
     async fn renew_or_explain(&self, scope: &Scope, message: String) -> String {
@@ -154,7 +154,11 @@ impl ExpiryHandler {
         let dir = self.dir.clone();
         match scope.blocking(move || dir.save(&credentials)).await {
             Some(saved) => saved?,
-            None => return Err(IdentityError::Key("the background task that saves the new certificate failed".to_owned())),
+            None => {
+                return Err(IdentityError::Key(
+                    "the background task that saves the new certificate failed".to_owned(),
+                ));
+            }
         }
         self.identity.replace(identity);
         Ok(())
@@ -260,7 +264,7 @@ mod tests {
             Cluster { id, authority: authority::create(id, founded).unwrap(), ..cluster() };
         let (who, credentials) = issue_manager_credentials(&cluster, None, founded).unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let expiry = |store| ExpiryHandler {
+        let expiry = |store| CertificateExpiryHandler {
             node: who.node,
             identity: SharedIdentity::new(credentials.identity(&env.clock).unwrap()),
             dir: CertificateDir::new(dir.path()),
@@ -269,7 +273,7 @@ mod tests {
         };
         let scope = Scope::root("test");
         let worker = expiry(watch::channel(None).1);
-        let renew_or_explain = async |expiry: &ExpiryHandler| {
+        let renew_or_explain = async |expiry: &CertificateExpiryHandler| {
             expiry.renew_or_explain(&scope, "do this".to_owned()).await
         };
         assert_eq!(renew_or_explain(&worker).await, "do this");

@@ -5,7 +5,7 @@ use super::backups::overdue;
 use super::membership::NodeHandle;
 use crate::agent;
 use crate::api::NodeDiagnostics;
-use crate::health::{CertificateValidity, DataDisk, LocalStatus, LogDiskSpace};
+use crate::health::{CertificateValidity, DataDisk, LocalNodeStatus, LogDiskSpace};
 use crate::identity::SharedIdentity;
 use crate::leader::LeaseTable;
 use crate::raft;
@@ -41,7 +41,7 @@ impl NodeHandle {
             let certificate = &identity.current().certificate;
             CertificateValidity { from: certificate.not_before, until: certificate.not_after }
         });
-        let local = LocalStatus {
+        let local = LocalNodeStatus {
             node: state.node,
             addr: state.addr,
             phase: state.part(),

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::record::MembershipRecord;
 use super::settings::Settings;
-use crate::agent::{self, LeaveKind};
+use crate::agent::{self, ClusterLeaveMode};
 use crate::api::LeaveMode;
 use crate::dns;
 use crate::domain::NodeId;
@@ -210,8 +210,8 @@ impl RunningWorker {
     /// an error message for each container that remains.
     pub(super) async fn tear_down(self, leave: LeaveMode) -> Vec<String> {
         let farewell = match leave {
-            LeaveMode::Gracefully => LeaveKind::Graceful,
-            LeaveMode::Force => LeaveKind::Forced,
+            LeaveMode::Gracefully => ClusterLeaveMode::Graceful,
+            LeaveMode::Force => ClusterLeaveMode::Forced,
         };
         let left = self.agent.clone().leave(farewell).await;
         let run_dir = self.run_dir.clone();

@@ -3,15 +3,15 @@
 use super::Handle;
 use super::conntrack;
 use super::conntrack::LocalAddresses;
-use super::desired::DesiredNetwork;
+use super::desired::DesiredNetworkState;
 
 impl Handle {
     /// Deletes the conntrack entries of tasks that no longer exist: at once, or after a short delay if a scan has just
     /// run.
     pub(super) async fn delete_stale_connections(
         &self,
-        next: &DesiredNetwork,
-        before: &DesiredNetwork,
+        next: &DesiredNetworkState,
+        before: &DesiredNetworkState,
     ) {
         let tasks = next.tasks.iter().flatten().map(|(_, addr)| *addr).collect();
         let nets: Vec<_> = next.segments.values().filter_map(|segment| segment.dual).collect();

@@ -8,10 +8,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::desired::ServiceDelta;
+use super::desired::EndpointChanges;
 use super::nfnetlink::{TrackedFlow, delete_flow, flows};
 use super::probe::probe;
-use crate::domain::network::DualSubnet;
+use crate::domain::network::DualStackSubnets;
 use crate::domain::service::Protocol;
 
 /// The addresses of this host and of its tasks.
@@ -20,7 +20,7 @@ pub(super) struct LocalAddresses {
     pub(super) host: BTreeSet<IpAddr>,
     pub(super) tasks: BTreeSet<Ipv4Addr>,
     /// The networks whose tasks have IPv6 addresses, too.
-    pub(super) nets: Vec<DualSubnet>,
+    pub(super) nets: Vec<DualStackSubnets>,
 }
 
 /// The minimum interval between scans for stale connections. The kernel walks its whole table for each scan, which takes
@@ -29,21 +29,21 @@ pub(super) const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The service changes for which the conntrack table has not been scanned yet.
 #[derive(Debug, Default)]
-pub(super) struct PendingScan {
-    changes: ServiceDelta,
+pub(super) struct PendingConntrackScan {
+    changes: EndpointChanges,
     local: LocalAddresses,
     /// Whether a conntrack scan is running, or `MIN_SCAN_INTERVAL` has not yet elapsed since the last one.
     is_busy: bool,
 }
 
-impl PendingScan {
+impl PendingConntrackScan {
     /// Queues a service change for a conntrack scan. Returns whether the caller must start the scan now; otherwise, a
     /// scan follows when the minimum interval has elapsed.
-    pub(super) fn add(&mut self, change: ServiceDelta, local: LocalAddresses) -> bool {
-        if !concerns_connections(&change) && self.changes == ServiceDelta::default() {
+    pub(super) fn add(&mut self, change: EndpointChanges, local: LocalAddresses) -> bool {
+        if !concerns_connections(&change) && self.changes == EndpointChanges::default() {
             return false;
         }
-        let ServiceDelta { gone, draining, newly_served_ports, serving_again } = change;
+        let EndpointChanges { gone, draining, newly_served_ports, serving_again } = change;
         let known = &mut self.changes;
         known.gone.retain(|addr| !serving_again.contains(addr));
         known.draining.retain(|addr| !serving_again.contains(addr));
@@ -56,20 +56,20 @@ impl PendingScan {
 
     /// Takes the queued changes for the next conntrack scan. Returns `None` if no change needs a scan; the next change is
     /// then scanned immediately.
-    pub(super) fn take(&mut self) -> Option<(ServiceDelta, LocalAddresses)> {
+    pub(super) fn take(&mut self) -> Option<(EndpointChanges, LocalAddresses)> {
         let changes = std::mem::take(&mut self.changes);
         self.is_busy = concerns_connections(&changes);
         self.is_busy.then(|| (changes, std::mem::take(&mut self.local)))
     }
 }
 
-fn concerns_connections(change: &ServiceDelta) -> bool {
+fn concerns_connections(change: &EndpointChanges) -> bool {
     !(change.gone.is_empty() && change.draining.is_empty() && change.newly_served_ports.is_empty())
 }
 
 /// Deletes the connections that changes have made stale, and returns their number. Blocks while the kernel lists all
 /// tracked connections.
-pub(super) fn delete_stale(delta: &ServiceDelta, local: &LocalAddresses) -> io::Result<usize> {
+pub(super) fn delete_stale(delta: &EndpointChanges, local: &LocalAddresses) -> io::Result<usize> {
     let stale = flows(&local.nets, |flow| is_stale(flow, delta, local))?;
     for flow in &stale {
         delete_flow(flow)?;
@@ -90,7 +90,7 @@ pub(super) fn delete_stale(delta: &ServiceDelta, local: &LocalAddresses) -> io::
 }
 
 /// Whether a tracked connection has a wrong destination after a change.
-fn is_stale(flow: &TrackedFlow, delta: &ServiceDelta, local: &LocalAddresses) -> bool {
+fn is_stale(flow: &TrackedFlow, delta: &EndpointChanges, local: &LocalAddresses) -> bool {
     let TrackedFlow { protocol, original_dst: (original_dst, port), reply_src, .. } = flow;
     let Some(protocol) = protocol else { return false };
     // A TCP connection stays with a task that is merely draining; UDP flows can move to any task.
@@ -106,7 +106,7 @@ fn is_stale(flow: &TrackedFlow, delta: &ServiceDelta, local: &LocalAddresses) ->
 
 /// Whether this node must reset a stale connection, because its client may be waiting for a task that exited without
 /// closing it. The reset is sent by the node that applied destination NAT, or by the client's own node.
-fn needs_reset(flow: &TrackedFlow, delta: &ServiceDelta, local: &LocalAddresses) -> bool {
+fn needs_reset(flow: &TrackedFlow, delta: &EndpointChanges, local: &LocalAddresses) -> bool {
     let client = flow.client.0;
     let is_near = local.tasks.contains(&client) || local.host.contains(&IpAddr::V4(client));
     flow.is_established && delta.gone.contains(flow.reply_src.ip()) && (is_dnat(flow) || is_near)
@@ -121,18 +121,18 @@ fn is_dnat(flow: &TrackedFlow) -> bool {
 mod tests {
     use super::*;
 
-    fn change(gone: &[u8], back: &[u8]) -> ServiceDelta {
+    fn change(gone: &[u8], back: &[u8]) -> EndpointChanges {
         let all = |numbers: &[u8]| numbers.iter().map(|it| Ipv4Addr::new(10, 0, 0, *it)).collect();
-        ServiceDelta { gone: all(gone), serving_again: all(back), ..ServiceDelta::default() }
+        EndpointChanges { gone: all(gone), serving_again: all(back), ..EndpointChanges::default() }
     }
 
-    fn add(backlog: &mut PendingScan, gone: &[u8], back: &[u8]) -> bool {
+    fn add(backlog: &mut PendingConntrackScan, gone: &[u8], back: &[u8]) -> bool {
         backlog.add(change(gone, back), LocalAddresses::default())
     }
 
     #[test]
     fn changes_within_the_interval_share_one_scan() {
-        let mut backlog = PendingScan::default();
+        let mut backlog = PendingConntrackScan::default();
         assert!(!add(&mut backlog, &[], &[1]), "new tasks make no connection stale");
         assert!(add(&mut backlog, &[1], &[]), "the first change is not kept waiting");
         assert_eq!(backlog.take().map(|it| it.0), Some(change(&[1], &[])));

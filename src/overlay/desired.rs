@@ -8,15 +8,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use super::difference::differences;
-use super::plan::{TunnelPlan, inner_port, tunnel};
-use super::policy::{self, PolicyContext};
-use super::port_proxy::ProxyPorts;
+use super::plan::{DesiredWireGuardTunnel, inner_port, tunnel};
+use super::policy::{self, NetworkPolicyInputs};
+use super::port_proxy::PortProxyListenPorts;
 use super::published::{self, HostPort, PortDestination, PublishedPorts, ReverseProxyPorts};
-use super::rules::{self, FragmentKey, RulesetFragment, RulesetFragments};
-use super::service::LocalService;
+use super::rules::{self, RulesetFragment, RulesetFragmentKey, RulesetFragments};
+use super::service::OverlayService;
 use crate::domain::network::endpoint::EndpointSet;
 use crate::domain::network::rule::ProtectedDestinations;
-use crate::domain::network::{DualSubnet, Subnet};
+use crate::domain::network::{DualStackSubnets, Subnet};
 use crate::domain::node::assignment::OverlayPeer;
 use crate::domain::service::Protocol;
 use crate::domain::{AssignmentSet, Network, NetworkId, NodeId, ServiceId, Table, TaskId};
@@ -26,7 +26,7 @@ const MAX_REMOVED_ADDRESSES: usize = 500;
 
 /// The desired state of one overlay network on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct NetworkSegment {
+pub(super) struct DesiredOverlayNetwork {
     /// The network's name, for messages.
     pub(super) network: String,
     /// The VXLAN network identifier.
@@ -34,7 +34,7 @@ pub(super) struct NetworkSegment {
     /// The first address and prefix length of the network.
     pub(super) subnet: (Ipv4Addr, u8),
     /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
-    pub(super) dual: Option<DualSubnet>,
+    pub(super) dual: Option<DualStackSubnets>,
     /// This node's gateway address in the network.
     pub(super) gateway: Ipv4Addr,
     /// This node's tunnel address (`local`), the cluster's VXLAN port (`port`), and this node's address on its physical
@@ -58,14 +58,14 @@ pub(super) struct NetworkSegment {
 /// Identifies a service on one network.
 pub(super) type ServiceKey = (NetworkId, ServiceId);
 /// The services by network and id.
-type Services = Table<ServiceKey, LocalService>;
+type Services = Table<ServiceKey, OverlayService>;
 
 /// A service that differs between the previous and the next desired network state, with its value in each.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ServiceChange<'a> {
     pub(super) key: ServiceKey,
-    pub(super) before: Option<&'a Arc<LocalService>>,
-    pub(super) after: Option<&'a Arc<LocalService>>,
+    pub(super) before: Option<&'a Arc<OverlayService>>,
+    pub(super) after: Option<&'a Arc<OverlayService>>,
 }
 
 /// Returns the services that differ between two desired network states.
@@ -80,7 +80,7 @@ pub(super) fn changed<'a>(
 impl ServiceChange<'_> {
     /// Returns the addresses of the service's removed tasks, and the addresses of its added tasks.
     fn tasks(&self) -> (Vec<Ipv4Addr>, Vec<Ipv4Addr>) {
-        let only = |one: Option<&Arc<LocalService>>, other: Option<&Arc<LocalService>>| {
+        let only = |one: Option<&Arc<OverlayService>>, other: Option<&Arc<OverlayService>>| {
             let tasks = one.into_iter().flat_map(|one| &one.tasks).copied();
             let is_known = |addr: &Ipv4Addr| other.is_some_and(|other| other.tasks.contains(addr));
             tasks.filter(|addr| !is_known(addr)).collect()
@@ -91,15 +91,15 @@ impl ServiceChange<'_> {
 
 /// The complete desired network configuration of a node. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct DesiredNetwork {
+pub(super) struct DesiredNetworkState {
     /// The assignments that the configuration is derived from.
     source: AssignmentSet,
     /// The VXLAN identifiers of the networks.
     vnis: Arc<BTreeMap<NetworkId, u32>>,
     /// The networks by VXLAN identifier.
-    pub(super) segments: Arc<BTreeMap<u32, NetworkSegment>>,
+    pub(super) segments: Arc<BTreeMap<u32, DesiredOverlayNetwork>>,
     /// The WireGuard tunnel, if one is needed.
-    pub(super) tunnel: Option<Arc<TunnelPlan>>,
+    pub(super) tunnel: Option<Arc<DesiredWireGuardTunnel>>,
     /// The addresses of all nodes that may send tunnel packets, this one included.
     pub(super) members: Arc<BTreeSet<IpAddr>>,
     /// All host IP addresses of this node and of the nodes that share an overlay network with it.
@@ -117,7 +117,7 @@ pub(super) struct DesiredNetwork {
     /// The addresses of removed tasks that have not been reassigned since, the newest last.
     pub(super) gone: Vec<Ipv4Addr>,
     /// The inputs of the network policy, apart from the services.
-    pub(super) policy_context: Arc<PolicyContext>,
+    pub(super) policy_context: Arc<NetworkPolicyInputs>,
     /// The nftables rules for this configuration.
     pub(super) fragments: RulesetFragments,
     /// Tasks of this node that receive no new connections, regardless of their status at the managers.
@@ -126,7 +126,7 @@ pub(super) struct DesiredNetwork {
 
 /// The changes of service endpoints that can make conntrack entries stale.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ServiceDelta {
+pub(super) struct EndpointChanges {
     /// The addresses of tasks that no longer exist.
     pub(super) gone: BTreeSet<Ipv4Addr>,
     /// The addresses of tasks that no longer receive new connections.
@@ -145,14 +145,14 @@ pub(super) struct LocalNetworkInputs<'a> {
     /// The ports of the host on which other programs listen.
     pub(super) taken: &'a BTreeSet<HostPort>,
     /// The listening ports of the port proxy for IPv6 clients.
-    pub(super) proxied: &'a ProxyPorts,
+    pub(super) proxied: &'a PortProxyListenPorts,
     /// The ports on which the reverse proxy listens; absent if there is none.
     pub(super) reverse_proxy: Option<ReverseProxyPorts>,
     /// The destinations that tasks can reach only if a network policy rule allows them explicitly.
     pub(super) guarded: &'a ProtectedDestinations,
 }
 
-impl DesiredNetwork {
+impl DesiredNetworkState {
     /// Computes a node's desired network from an assignment set. Networks in which the node has no gateway yet are
     /// omitted, and so are all networks while the node's own address is unknown.
     pub(super) fn next(
@@ -171,7 +171,7 @@ impl DesiredNetwork {
         next.locally_unhealthy = Arc::new(locally_unhealthy.map(|(task, _)| *task).collect());
         next.services = self.next_services(&next);
         let changed: Vec<_> = changed(&self.services, &next.services).collect();
-        let neighbours = |it: Option<&Arc<LocalService>>| it.map_or(0, |it| it.neighbours.len());
+        let neighbours = |it: Option<&Arc<OverlayService>>| it.map_or(0, |it| it.neighbours.len());
         let [before, after] = [
             changed.iter().map(|it| neighbours(it.before)).sum::<usize>(),
             changed.iter().map(|it| neighbours(it.after)).sum(),
@@ -200,13 +200,13 @@ impl DesiredNetwork {
                 vnis.insert(network.id, network.vni);
             }
         }
-        let peers = segments.values().flat_map(|it: &NetworkSegment| it.peers.keys());
+        let peers = segments.values().flat_map(|it: &DesiredOverlayNetwork| it.peers.keys());
         let peers = peers.filter_map(|node| set.peer(*node).map(|peer| &**peer)).chain([own]);
         let hosts =
             peers.flat_map(|peer| peer.others.iter().copied().chain([peer.underlay_addr()]));
         Self {
             hosts: Arc::new(hosts.collect()),
-            policy_context: Arc::new(PolicyContext::of(set, own, guarded)),
+            policy_context: Arc::new(NetworkPolicyInputs::of(set, own, guarded)),
             host_mode_ports: Arc::new(host_mode_ports(set)),
             tasks: Arc::new(tasks(set, &vnis)),
             members: Arc::new(members),
@@ -218,7 +218,7 @@ impl DesiredNetwork {
     }
 
     /// Returns the desired state of one network on this node.
-    fn segment(&self, network: NetworkId) -> Option<&NetworkSegment> {
+    fn segment(&self, network: NetworkId) -> Option<&DesiredOverlayNetwork> {
         self.segments.get(self.vnis.get(&network)?)
     }
 
@@ -244,7 +244,7 @@ impl DesiredNetwork {
         for key in touched {
             match next.segment(key.0).zip(source.endpoints.get(&key)) {
                 Some((segment, source)) => {
-                    let service = LocalService::of(source, segment, &next.locally_unhealthy);
+                    let service = OverlayService::of(source, segment, &next.locally_unhealthy);
                     services.insert(key, Arc::new(service));
                 }
                 None => drop(services.remove(&key)),
@@ -269,7 +269,8 @@ impl DesiredNetwork {
         let gone = self.gone.iter().copied().chain(ended.into_iter().flatten());
         let mut gone: Vec<_> = gone.filter(|addr| !added.contains(addr)).collect();
         if !gone.is_empty() && next.segments != self.segments {
-            let gateways = |it: &NetworkSegment| it.gateways.values().copied().collect::<Vec<_>>();
+            let gateways =
+                |it: &DesiredOverlayNetwork| it.gateways.values().copied().collect::<Vec<_>>();
             let gateways: BTreeSet<_> = next.segments.values().flat_map(gateways).collect();
             let is_ours = |addr| next.segments.values().any(|it| it.contains(addr));
             gone.retain(|addr| !gateways.contains(addr) && is_ours(*addr));
@@ -298,7 +299,7 @@ impl DesiredNetwork {
             return Arc::clone(&self.published);
         }
         let mut published = PublishedPorts::new(taken, proxied);
-        let is_open = |it: &Arc<LocalService>| !next.segments[&it.vni].is_internal;
+        let is_open = |it: &Arc<OverlayService>| !next.segments[&it.vni].is_internal;
         for (key, local_service) in next.services.iter().filter(|(_, it)| is_open(it)) {
             published.add(*key, local_service);
         }
@@ -310,8 +311,8 @@ impl DesiredNetwork {
     }
 
     /// The changes of tasks since an earlier state for which tracked connections must be deleted.
-    pub(super) fn delta_since(&self, before: &Self) -> ServiceDelta {
-        let mut delta = ServiceDelta::default();
+    pub(super) fn delta_since(&self, before: &Self) -> EndpointChanges {
+        let mut delta = EndpointChanges::default();
         for change in changed(&before.services, &self.services) {
             let (gone, added) = change.tasks();
             delta.gone.extend(gone);
@@ -336,37 +337,46 @@ impl DesiredNetwork {
         let Some(PortDestination::Service(key, _)) = self.published.ports.get(host_port) else {
             return false;
         };
-        let is_served =
-            |it: &Arc<LocalService>| !it.serving.is_empty() || !it.source.external_addrs.is_empty();
+        let is_served = |it: &Arc<OverlayService>| {
+            !it.serving.is_empty() || !it.source.external_addrs.is_empty()
+        };
         self.services.get(key).is_some_and(is_served)
     }
 
     /// Returns the ruleset fragments of the next state; unchanged ones are reused from this state.
     fn next_fragments(&self, next: &Self, changed: &[ServiceChange<'_>]) -> RulesetFragments {
         let mut fragments = self.fragments.clone();
-        let mut put = |key: FragmentKey, fragment: Option<RulesetFragment>| match fragment {
+        let mut put = |key: RulesetFragmentKey, fragment: Option<RulesetFragment>| match fragment {
             Some(fragment) => drop(fragments.insert(key, Arc::new(fragment))),
             None => drop(fragments.remove(&key)),
         };
         if !self.has_same_node_rules(next) {
             let is_there = !next.segments.is_empty();
-            put(FragmentKey::Node, is_there.then(|| rules::node(next)));
+            put(RulesetFragmentKey::Node, is_there.then(|| rules::node(next)));
         }
-        for (vni, _, segment) in differences(&self.segments, &next.segments, NetworkSegment::eq) {
-            put(FragmentKey::Network(*vni), segment.map(rules::network));
+        for (vni, _, segment) in
+            differences(&self.segments, &next.segments, DesiredOverlayNetwork::eq)
+        {
+            put(RulesetFragmentKey::Network(*vni), segment.map(rules::network));
         }
         for change in changed {
             let (network, service) = change.key;
-            put(FragmentKey::Service(network, service), change.after.map(|after| after.rules()));
+            put(
+                RulesetFragmentKey::Service(network, service),
+                change.after.map(|after| after.rules()),
+            );
         }
         if self.gone != next.gone {
             // The later list continues the earlier one, without some of its addresses.
             let mut after = next.gone.iter().peekable();
             let dropped = self.gone.iter().filter(|addr| after.next_if_eq(addr).is_none());
-            dropped.for_each(|addr| put(FragmentKey::RemovedTask(*addr), None));
+            dropped.for_each(|addr| put(RulesetFragmentKey::RemovedTask(*addr), None));
             let ipv6 = |addr| next.segments.values().find_map(|it| it.ipv6_of(addr));
             after.for_each(|addr| {
-                put(FragmentKey::RemovedTask(*addr), Some(rules::removed_task(*addr, ipv6(*addr))));
+                put(
+                    RulesetFragmentKey::RemovedTask(*addr),
+                    Some(rules::removed_task(*addr, ipv6(*addr))),
+                );
             });
         }
         policy::update_fragments(&mut fragments, (self, next), changed);
@@ -382,7 +392,7 @@ impl DesiredNetwork {
     }
 }
 
-impl NetworkSegment {
+impl DesiredOverlayNetwork {
     /// Returns the IPv6 address that corresponds to an IPv4 address of the network.
     pub(super) fn ipv6_of(&self, addr: Ipv4Addr) -> Option<Ipv6Addr> {
         self.dual?.ipv6_of(addr)
@@ -425,10 +435,10 @@ fn segment(
     own: &OverlayPeer,
     network: &Network,
     gateway: Ipv4Addr,
-) -> NetworkSegment {
+) -> DesiredOverlayNetwork {
     let is_encrypted = network.is_encrypted();
     let uses_wireguard = is_encrypted || own.nat.is_some();
-    let mut segment = NetworkSegment {
+    let mut segment = DesiredOverlayNetwork {
         network: network.name.clone(),
         vni: network.vni,
         subnet: (network.subnet.base, network.subnet.prefix),

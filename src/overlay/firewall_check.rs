@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::desired::DesiredNetwork;
+use super::desired::DesiredNetworkState;
 use super::nfnetlink::NetfilterSocket;
 use super::plan::vni_of;
 use super::program::run;
@@ -23,12 +23,12 @@ const BRIDGE_CHAIN_PREFIX: &str = "chain filter-forward-in__";
 /// The number of new connections to published ports on this host, counted before and after the firewall rules of other
 /// programs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct ConnectionCounts {
+struct FirewallCounters {
     before_filters: u64,
     after_filters: u64,
 }
 
-impl ConnectionCounts {
+impl FirewallCounters {
     /// Whether new connections arrived since an earlier count, and none of them passed.
     const fn are_dropped_since(self, before: Self) -> bool {
         self.before_filters > before.before_filters && self.after_filters == before.after_filters
@@ -39,9 +39,9 @@ impl ConnectionCounts {
 #[derive(Debug, Default)]
 pub(super) struct FirewallCheck {
     filter: NetfilterSocket,
-    before: ConnectionCounts,
+    before: FirewallCounters,
     /// The counts at the last check.
-    latest: ConnectionCounts,
+    latest: FirewallCounters,
     /// A description of the blocking rules and the remedy; empty if nothing is blocked.
     text: String,
 }
@@ -60,7 +60,7 @@ impl FirewallCheck {
     }
 
     /// Checks again which rules drop connections.
-    pub(super) async fn check(&mut self, env: &Env, desired: &DesiredNetwork) {
+    pub(super) async fn check(&mut self, env: &Env, desired: &DesiredNetworkState) {
         if desired.segments.is_empty() {
             *self = Self::default();
             return;
@@ -88,9 +88,9 @@ impl FirewallCheck {
         self.text = text;
     }
 
-    fn count(&mut self) -> io::Result<ConnectionCounts> {
+    fn count(&mut self) -> io::Result<FirewallCounters> {
         let before_filters = self.filter.counter(TABLE, "led")?;
-        let now = ConnectionCounts {
+        let now = FirewallCounters {
             before_filters,
             after_filters: self.filter.counter(TABLE, "passed")?,
         };
@@ -98,14 +98,14 @@ impl FirewallCheck {
         if now.before_filters < self.before.before_filters
             || now.after_filters < self.before.after_filters
         {
-            self.before = ConnectionCounts::default();
+            self.before = FirewallCounters::default();
         }
         Ok(now)
     }
 }
 
 /// Returns the warning for networks whose client traffic the engine drops, if there are any.
-async fn engine_warning(env: &Env, desired: &DesiredNetwork) -> Option<String> {
+async fn engine_warning(env: &Env, desired: &DesiredNetworkState) -> Option<String> {
     let line: Vec<_> = ["list", "table"].into_iter().chain(ENGINE_TABLE.split(' ')).collect();
     let listed = run(env, "nft", &line, "").await.ok().filter(|listed| listed.success)?;
     let blocked = blocked_networks(&listed.stdout);
@@ -268,7 +268,7 @@ table ip filter {
     #[test]
     fn drops_are_detected_when_connections_arrive_and_none_passes() {
         let count =
-            |before_filters, after_filters| ConnectionCounts { before_filters, after_filters };
+            |before_filters, after_filters| FirewallCounters { before_filters, after_filters };
         assert!(count(3, 1).are_dropped_since(count(2, 1)));
         assert!(!count(3, 2).are_dropped_since(count(2, 1)), "some pass");
         assert!(!count(2, 1).are_dropped_since(count(2, 1)), "nobody came");

@@ -44,14 +44,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::domain::network::DualSubnet;
+use crate::domain::network::DualStackSubnets;
 use crate::domain::network::rule::ProtectedDestinations;
 use crate::domain::network::tunnel::TunnelEndpoint;
 use crate::domain::node::TakenPorts;
 use crate::domain::{AssignmentSet, NodeId, TaskId};
 use crate::env::{Env, Outcome, Scope};
-use conntrack::PendingScan;
-use desired::{DesiredNetwork, LocalNetworkInputs};
+use conntrack::PendingConntrackScan;
+use desired::{DesiredNetworkState, LocalNetworkInputs};
 pub use error::Error;
 use firewall_check::FirewallCheck;
 use netlink::RouteSocket;
@@ -60,11 +60,11 @@ use plan::{KernelState, LinkKind, LinkOp, bridge_name};
 pub use plan::{encryption_overhead, inner_mtu};
 pub use policy::RejectedFlow;
 pub use port_proxy::run as run_port_proxy;
-use port_proxy::{PortProxy, ProxyPorts};
+use port_proxy::{PortProxy, PortProxyListenPorts};
 use published::HostPort;
 pub use published::ReverseProxyPorts;
-use rules::FragmentKey;
-use underlay::Underlay;
+use rules::RulesetFragmentKey;
+use underlay::WireGuardManager;
 pub use underlay::{run as run_tunnel, run_relay};
 use veth::{MacTable, VethPorts};
 
@@ -123,7 +123,7 @@ struct Inner {
     env: Env,
     scope: Scope,
     kernel: RouteSocket,
-    underlay: Underlay,
+    underlay: WireGuardManager,
     port_proxy: PortProxy,
     /// The result of the last apply. The lock ensures that only one apply runs at a time, since two would act on the same
     /// reading of the kernel's state. It is a Tokio mutex because it is held across awaits.
@@ -134,24 +134,24 @@ struct Inner {
     /// The addresses of the host's interfaces, without those of containers' networks.
     outer: Mutex<BTreeSet<IpAddr>>,
     /// The networks whose tasks have IPv6 addresses, too. Never locked for long.
-    nets: Mutex<Vec<DualSubnet>>,
+    nets: Mutex<Vec<DualStackSubnets>>,
     /// The container addresses that the engine reported, for containers whose address this node did not choose.
     mac_table: Mutex<MacTable>,
     /// The endpoint changes for which stale conntrack entries still have to be deleted. The lock is only held briefly.
-    pending_scan: Mutex<PendingScan>,
+    pending_scan: Mutex<PendingConntrackScan>,
 }
 
 /// The network state that was last applied to the kernel, and the data that was read from the host for it.
 #[derive(Debug, Default)]
 struct AppliedState {
-    desired: DesiredNetwork,
+    desired: DesiredNetworkState,
     loaded: LoadedRuleset,
     /// Whether all of `desired` was applied.
     is_fully_applied: bool,
     /// The published ports on which programs of the host listen.
     taken: BTreeSet<HostPort>,
     /// The listening ports of the port proxy for IPv6 clients.
-    proxied: ProxyPorts,
+    proxied: PortProxyListenPorts,
     /// The interfaces of containers at the overlay's bridges.
     veth_ports: VethPorts,
     firewall_check: FirewallCheck,
@@ -163,7 +163,7 @@ struct AppliedState {
 /// When the kernel cannot be reached or its state cannot be read.
 pub async fn start(settings: Settings, env: Env, scope: Scope) -> Result<Handle, Error> {
     let kernel = RouteSocket::open(&scope)?;
-    let underlay = Underlay::open(&settings.run_dir, &env);
+    let underlay = WireGuardManager::open(&settings.run_dir, &env);
     let handle = Handle {
         inner: Arc::new(Inner {
             underlay,
@@ -180,7 +180,7 @@ pub async fn start(settings: Settings, env: Env, scope: Scope) -> Result<Handle,
             pending_scan: Mutex::default(),
         }),
     };
-    handle.observe(&DesiredNetwork::default()).await?;
+    handle.observe(&DesiredNetworkState::default()).await?;
     let maintainer = handle.clone();
     handle
         .inner
@@ -227,7 +227,7 @@ impl Handle {
                 }
             }
             let fragment = rules::anti_spoofing(&state.veth_ports, &next);
-            next.fragments.insert(FragmentKey::VethPorts, Arc::new(fragment));
+            next.fragments.insert(RulesetFragmentKey::VethPorts, Arc::new(fragment));
         }
         let result = self.reconcile(next, depth, &mut state).await;
         let AppliedState { desired, firewall_check, .. } = &mut *state;
@@ -320,8 +320,9 @@ impl Handle {
         let mut state = self.inner.state.lock().await;
         let Inner { port_proxy, env, scope, underlay, .. } = &*self.inner;
         state.proxied = port_proxy.reconcile((env, scope), BTreeSet::new()).await;
-        let removed =
-            self.reconcile(DesiredNetwork::default(), ReconcileDepth::Kernel, &mut state).await;
+        let removed = self
+            .reconcile(DesiredNetworkState::default(), ReconcileDepth::Kernel, &mut state)
+            .await;
         // The files are removed last, because the relay is stopped through a socket among them.
         underlay.remove_files();
         removed.map(|_| ())
@@ -329,7 +330,7 @@ impl Handle {
 
     async fn reconcile(
         &self,
-        next: DesiredNetwork,
+        next: DesiredNetworkState,
         depth: ReconcileDepth,
         state: &mut AppliedState,
     ) -> Result<ApplyReport, Error> {
@@ -351,7 +352,7 @@ impl Handle {
 
     async fn apply_changes(
         &self,
-        next: &DesiredNetwork,
+        next: &DesiredNetworkState,
         depth: ReconcileDepth,
         state: &mut AppliedState,
     ) -> Result<ApplyReport, Error> {
@@ -378,7 +379,7 @@ impl Handle {
 
     async fn load_ruleset(
         &self,
-        next: &DesiredNetwork,
+        next: &DesiredNetworkState,
         depth: ReconcileDepth,
         loaded: &mut LoadedRuleset,
     ) -> Result<bool, Error> {
@@ -394,7 +395,7 @@ impl Handle {
     /// applies the difference.
     async fn reconcile_with_kernel(
         &self,
-        next: &DesiredNetwork,
+        next: &DesiredNetworkState,
         loaded: &mut LoadedRuleset,
         report: &mut ApplyReport,
     ) -> Result<(), Error> {
@@ -443,11 +444,11 @@ impl Handle {
         self.inner.mac_table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn nets(&self) -> MutexGuard<'_, Vec<DualSubnet>> {
+    fn nets(&self) -> MutexGuard<'_, Vec<DualStackSubnets>> {
         self.inner.nets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn pending_scan(&self) -> MutexGuard<'_, PendingScan> {
+    fn pending_scan(&self) -> MutexGuard<'_, PendingConntrackScan> {
         self.inner.pending_scan.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -457,7 +458,7 @@ impl Handle {
         mtus.keys().copied().collect()
     }
 
-    async fn observe(&self, desired: &DesiredNetwork) -> Result<KernelState, Error> {
+    async fn observe(&self, desired: &DesiredNetworkState) -> Result<KernelState, Error> {
         let observed = self.inner.kernel.observe(&plan::sysctl_paths(desired)).await?;
         let mut mtus = self.inner.mtus.lock().unwrap_or_else(PoisonError::into_inner);
         mtus.clone_from(&observed.addresses);
@@ -469,7 +470,7 @@ impl Handle {
 
 /// Returns an error for the first bridge or node address that is missing from the kernel's state. The overlay does not
 /// create these itself.
-fn missing(desired: &DesiredNetwork, observed: &KernelState) -> Option<Error> {
+fn missing(desired: &DesiredNetworkState, observed: &KernelState) -> Option<Error> {
     desired.segments.values().find_map(|segment| {
         let bridge = bridge_name(segment.vni);
         if observed.links.get(&bridge).is_none_or(|link| link.kind != LinkKind::Bridge) {

@@ -45,8 +45,9 @@ pub(super) struct RouteSocket {
 impl RouteSocket {
     /// Opens the connection; a background task of the scope serves it.
     pub(super) fn open(scope: &Scope) -> Result<Self, Error> {
-        let (connection, handle, _) = rtnetlink::new_connection()
-            .map_err(|error| Error::Kernel { act: "open a netlink socket".to_owned(), reason: error.to_string() })?;
+        let (connection, handle, _) = rtnetlink::new_connection().map_err(|error| {
+            Error::Kernel { act: "open a netlink socket".to_owned(), reason: error.to_string() }
+        })?;
         scope.spawn("netlink", connection);
         Ok(Self { handle })
     }

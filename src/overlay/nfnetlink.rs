@@ -6,14 +6,14 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
 
-use crate::domain::network::DualSubnet;
+use crate::domain::network::DualStackSubnets;
 use crate::domain::service::Protocol;
 
 const REQUEST: u16 = 0x1;
 const ACK: u16 = 0x4;
 const DUMP: u16 = 0x300;
 /// The lowest message type of netlink subsystems (`NLMSG_MIN_TYPE`). Lower types are netlink's own control messages.
-const OWN_KINDS: u16 = 0x10;
+const MIN_SUBSYSTEM_MESSAGE_TYPE: u16 = 0x10;
 const ERROR: u16 = 0x2;
 const DONE: u16 = 0x3;
 
@@ -197,7 +197,7 @@ pub(super) fn elements(table: &str, set: &str) -> io::Result<Vec<(Vec<u8>, u64)>
 /// Returns the tracked connections that match a predicate. IPv6 connections are included only if the server is a task in
 /// one of `nets`.
 pub(super) fn flows(
-    nets: &[DualSubnet],
+    nets: &[DualStackSubnets],
     is_wanted: impl Fn(&TrackedFlow) -> bool,
 ) -> io::Result<Vec<TrackedFlow>> {
     let mut flows = Vec::new();
@@ -255,7 +255,9 @@ fn round_trip(
             match u16::from_ne_bytes([header[4], header[5]]) {
                 DONE => return Ok(()),
                 ERROR => return outcome(message),
-                kind if kind >= OWN_KINDS => each(message.get(4..).unwrap_or_default()),
+                kind if kind >= MIN_SUBSYSTEM_MESSAGE_TYPE => {
+                    each(message.get(4..).unwrap_or_default())
+                }
                 _ => {}
             }
             rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
@@ -321,7 +323,7 @@ fn number(bytes: &[u8]) -> Option<u32> {
     bytes.first_chunk::<4>().map(|bytes| u32::from_be_bytes(*bytes))
 }
 
-fn read_flow(message: &[u8], family: u8, nets: &[DualSubnet]) -> Option<TrackedFlow> {
+fn read_flow(message: &[u8], family: u8, nets: &[DualStackSubnets]) -> Option<TrackedFlow> {
     let is_ipv6 = family == IPV6;
     let (original, reply) = (attribute(message, TUPLE_ORIG)?, attribute(message, TUPLE_REPLY)?);
     let addr = |tuple, kind| {

@@ -14,14 +14,15 @@ mod op;
 mod return_path;
 mod wireguard;
 
-use super::desired::{DesiredNetwork, NetworkSegment, ServiceChange, changed};
+use super::desired::{DesiredNetworkState, DesiredOverlayNetwork, ServiceChange, changed};
 pub(super) use crate::domain::network::mac_of;
 use crate::domain::network::tunnel::WireGuardBackend;
 pub(super) use op::{LinkOp, describe};
 pub(super) use return_path::{ReturnRoute, RoutingRule};
 pub use wireguard::encryption_overhead;
 pub(super) use wireguard::{
-    PeerPlan, RelayPlan, TunnelPlan, TunnelRule, WIREGUARD_INTERFACE, inner_port, tunnel,
+    DesiredWireGuardPeer, DesiredWireGuardTunnel, NatRelayConfig, WIREGUARD_INTERFACE,
+    WireGuardRoutingRule, inner_port, tunnel,
 };
 
 /// A hardware address.
@@ -130,7 +131,7 @@ pub(super) struct KernelState {
     /// The default routes in the overlay's routing tables, which send replies back into an overlay network.
     pub(super) return_routes: BTreeSet<ReturnRoute>,
     /// The routing rules for encrypted traffic, and whether each currently routes into the WireGuard tunnel.
-    pub(super) tunnel_rules: BTreeMap<TunnelRule, bool>,
+    pub(super) tunnel_rules: BTreeMap<WireGuardRoutingRule, bool>,
 }
 
 /// The name of the engine's bridge of a network.
@@ -162,14 +163,14 @@ pub(super) fn hex(mac: Mac) -> String {
 }
 
 /// The paths of all sysctls that a plan may set, so that their values can be read first.
-pub(super) fn sysctl_paths(desired: &DesiredNetwork) -> Vec<String> {
+pub(super) fn sysctl_paths(desired: &DesiredNetworkState) -> Vec<String> {
     let bridges = desired.segments.values();
     let bridges = bridges.flat_map(|it| bridge_sysctls(&bridge_name(it.vni), it));
     let minima = NEIGHBOUR_TABLE_MINIMA.iter().map(|(path, _)| (*path).to_owned());
     node_sysctls(desired).chain(bridges).map(|(path, _)| path).chain(minima).collect()
 }
 
-fn node_sysctls(desired: &DesiredNetwork) -> impl Iterator<Item = (String, &'static str)> {
+fn node_sysctls(desired: &DesiredNetworkState) -> impl Iterator<Item = (String, &'static str)> {
     let wanted = !desired.segments.is_empty();
     let is_dual = desired.segments.values().any(|segment| segment.dual.is_some());
     let all = NODE_SYSCTLS.into_iter().filter(move |_| wanted);
@@ -183,7 +184,7 @@ fn node_sysctls(desired: &DesiredNetwork) -> impl Iterator<Item = (String, &'sta
 /// (`route_localnet`).
 fn bridge_sysctls(
     bridge: &str,
-    segment: &NetworkSegment,
+    segment: &DesiredOverlayNetwork,
 ) -> impl Iterator<Item = (String, &'static str)> + use<> {
     let ipv4 = [
         (format!("net/ipv4/conf/{bridge}/proxy_arp_pvlan"), "1"),
@@ -197,9 +198,9 @@ fn bridge_sysctls(
 
 /// Returns the operations that change the kernel's network state to the desired one. The list is empty if the two already
 /// match.
-pub(super) fn plan(desired: &DesiredNetwork, observed: &KernelState) -> Vec<LinkOp> {
+pub(super) fn plan(desired: &DesiredNetworkState, observed: &KernelState) -> Vec<LinkOp> {
     let mut ops = Vec::new();
-    let mut present: BTreeMap<&str, &NetworkSegment> = BTreeMap::new();
+    let mut present: BTreeMap<&str, &DesiredOverlayNetwork> = BTreeMap::new();
     let names: BTreeMap<u32, String> =
         desired.segments.keys().map(|vni| (*vni, bridge_name(*vni))).collect();
     for (vni, name) in &names {
@@ -226,8 +227,8 @@ pub(super) fn plan(desired: &DesiredNetwork, observed: &KernelState) -> Vec<Link
 /// Returns the steps from an already applied state to the next one if only tasks have changed; `None` if the kernel's
 /// state must be read.
 pub(super) fn plan_incremental(
-    before: &DesiredNetwork,
-    next: &DesiredNetwork,
+    before: &DesiredNetworkState,
+    next: &DesiredNetworkState,
 ) -> Option<Vec<LinkOp>> {
     if (&before.segments, &before.tunnel) != (&next.segments, &next.tunnel) {
         return None;
@@ -261,8 +262,8 @@ pub(super) fn plan_incremental(
 }
 
 fn plan_sysctls(
-    desired: &DesiredNetwork,
-    present: &BTreeMap<&str, &NetworkSegment>,
+    desired: &DesiredNetworkState,
+    present: &BTreeMap<&str, &DesiredOverlayNetwork>,
     observed: &KernelState,
     ops: &mut Vec<LinkOp>,
 ) {
@@ -286,7 +287,7 @@ fn plan_sysctls(
 }
 
 /// Whether a VXLAN interface matches a network, apart from properties that can be changed in place.
-fn is_tunnel_of(link: &Link, segment: &NetworkSegment) -> bool {
+fn is_tunnel_of(link: &Link, segment: &DesiredOverlayNetwork) -> bool {
     link.kind
         == LinkKind::Vxlan {
             vni: segment.vni,
@@ -297,7 +298,7 @@ fn is_tunnel_of(link: &Link, segment: &NetworkSegment) -> bool {
 }
 
 fn plan_removed_links(
-    present: &BTreeMap<&str, &NetworkSegment>,
+    present: &BTreeMap<&str, &DesiredOverlayNetwork>,
     observed: &KernelState,
     ops: &mut Vec<LinkOp>,
 ) {
@@ -318,7 +319,7 @@ fn plan_removed_links(
     }
 }
 
-fn plan_links(segment: &NetworkSegment, observed: &KernelState, ops: &mut Vec<LinkOp>) {
+fn plan_links(segment: &DesiredOverlayNetwork, observed: &KernelState, ops: &mut Vec<LinkOp>) {
     let (bridge, name) = (bridge_name(segment.vni), vxlan_name(segment.vni));
     let Some(bridge_link) = observed.links.get(&bridge) else { return };
     let underlay = observed.addresses.get(&segment.outer).copied().unwrap_or(1500);
@@ -363,7 +364,7 @@ fn plan_links(segment: &NetworkSegment, observed: &KernelState, ops: &mut Vec<Li
 }
 
 fn plan_fdb(
-    present: &BTreeMap<&str, &NetworkSegment>,
+    present: &BTreeMap<&str, &DesiredOverlayNetwork>,
     observed: &KernelState,
     ops: &mut Vec<LinkOp>,
 ) {
@@ -405,8 +406,8 @@ fn plan_fdb(
 }
 
 fn plan_neighbours(
-    desired: &DesiredNetwork,
-    present: &BTreeMap<&str, &NetworkSegment>,
+    desired: &DesiredNetworkState,
+    present: &BTreeMap<&str, &DesiredOverlayNetwork>,
     observed: &KernelState,
     ops: &mut Vec<LinkOp>,
 ) {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::desired::ServiceKey;
 use super::listeners::conflicts_with;
-use super::port_proxy::{ProxiedPort, ProxyPorts};
-use super::rules::BalancedService;
-use super::service::LocalService;
+use super::port_proxy::{PortProxyListenPorts, ProxiedPort};
+use super::rules::LoadBalancedService;
+use super::service::OverlayService;
 use crate::domain::AssignmentSet;
 use crate::domain::network::endpoint::EndpointSet;
 use crate::domain::network::rule::{ConnectionPeer, ProtectedDestinations, decide};
@@ -28,7 +28,7 @@ pub(super) struct PublishedPorts {
     /// The ports of the host on which other programs listen.
     pub(super) taken: BTreeSet<HostPort>,
     /// The listening ports of the port proxy for IPv6 clients.
-    pub(super) proxied: ProxyPorts,
+    pub(super) proxied: PortProxyListenPorts,
     /// The ports of the reverse proxy; absent without routes.
     pub(super) reverse_proxy: Option<ReverseProxyPorts>,
 }
@@ -55,15 +55,15 @@ pub(super) enum PortDestination {
 
 impl PublishedPorts {
     /// Creates an empty set for a host whose programs listen on the ports in `taken`.
-    pub(super) fn new(taken: &BTreeSet<HostPort>, proxied: &ProxyPorts) -> Self {
+    pub(super) fn new(taken: &BTreeSet<HostPort>, proxied: &PortProxyListenPorts) -> Self {
         Self { taken: taken.clone(), proxied: proxied.clone(), ..Self::default() }
     }
 
     /// Opens the ports of a service.
-    pub(super) fn add(&mut self, key: ServiceKey, local_service: &LocalService) {
+    pub(super) fn add(&mut self, key: ServiceKey, local_service: &OverlayService) {
         for port in ports(&local_service.source) {
             let target = (port.protocol, port.target_port);
-            let chain = BalancedService::port_chain(local_service.vni, key.1, target);
+            let chain = LoadBalancedService::port_chain(local_service.vni, key.1, target);
             let destination = PortDestination::Service(key, chain);
             self.open(host_port(port), destination, &local_service.source.name);
         }

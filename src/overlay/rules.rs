@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-use balance::BalanceRule;
-pub(super) use balance::{BalancedService, counted, service};
+use balance::LoadBalancingRule;
+pub(super) use balance::{LoadBalancedService, counted, service};
 pub(super) use base::{anti_spoofing, fixed, network, node, removed_task};
 pub(super) use ipv6::IPV6_CLIENT_MARK;
 
@@ -33,7 +33,7 @@ pub(super) const TABLE: &str = "swarm";
 
 /// Identifies a fragment of the nftables ruleset by the object that it describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FragmentKey {
+pub(super) enum RulesetFragmentKey {
     /// The node-wide rules, for the node's peers, tasks and open ports.
     Node,
     /// The rules of the overlay network with this VXLAN identifier.
@@ -53,7 +53,7 @@ pub(super) enum FragmentKey {
 }
 
 /// All fragments of the nftables ruleset, by key.
-pub(super) type RulesetFragments = Table<FragmentKey, RulesetFragment>;
+pub(super) type RulesetFragments = Table<RulesetFragmentKey, RulesetFragment>;
 
 /// A part of the nftables ruleset: set elements, chains and counters that change together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,7 +74,7 @@ enum ChainRules {
     /// Rules as `nft` reads them, one per line.
     Text(String),
     /// Load balancing rules for the tasks of a service, which change most often.
-    Balanced(Vec<BalanceRule>),
+    Balanced(Vec<LoadBalancingRule>),
 }
 
 impl RulesetFragment {
@@ -112,8 +112,11 @@ pub(super) fn transaction(old: &RulesetFragments, new: &RulesetFragments) -> Str
 }
 
 /// Returns the nftables transaction that turns one set of ruleset fragments into another.
-pub(super) fn steps<'a>(old: &'a RulesetFragments, new: &'a RulesetFragments) -> RulesetSteps<'a> {
-    let mut steps = RulesetSteps::default();
+pub(super) fn steps<'a>(
+    old: &'a RulesetFragments,
+    new: &'a RulesetFragments,
+) -> RulesetTransaction<'a> {
+    let mut steps = RulesetTransaction::default();
     for key in new.differences(old) {
         steps.add_difference(old.get(key).map(|it| &**it), new.get(key).map(|it| &**it));
     }
@@ -123,7 +126,7 @@ pub(super) fn steps<'a>(old: &'a RulesetFragments, new: &'a RulesetFragments) ->
 /// The changes of one nftables transaction, in a valid order: references to a chain are added after the chain and removed
 /// before it.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct RulesetSteps<'a> {
+pub(super) struct RulesetTransaction<'a> {
     removed: BTreeMap<&'static str, Vec<&'a str>>,
     written: Vec<(&'a str, &'a ChainRules)>,
     added: BTreeMap<&'static str, Vec<(&'a str, &'a str)>>,
@@ -132,7 +135,7 @@ pub(super) struct RulesetSteps<'a> {
     counters: (Vec<&'a str>, Vec<&'a str>),
 }
 
-impl<'a> RulesetSteps<'a> {
+impl<'a> RulesetTransaction<'a> {
     fn add_difference(
         &mut self,
         before: Option<&'a RulesetFragment>,

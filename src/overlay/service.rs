@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::sync::Arc;
 
-use super::desired::NetworkSegment;
+use super::desired::DesiredOverlayNetwork;
 use super::plan::{Mac, mac_of};
 use super::published::ports;
-use super::rules::{self, BalancedService, RulesetFragment};
+use super::rules::{self, LoadBalancedService, RulesetFragment};
 use crate::domain::TaskId;
-use crate::domain::network::DualSubnet;
+use crate::domain::network::DualStackSubnets;
 use crate::domain::network::endpoint::EndpointSet;
 
 /// A service on one overlay network, with the task addresses and neighbour entries that this node needs for it.
 #[derive(Debug)]
-pub(super) struct LocalService {
+pub(super) struct OverlayService {
     pub(super) source: Arc<EndpointSet>,
     /// The VXLAN identifier of the network.
     pub(super) vni: u32,
     /// Both subnets of the network, if it has IPv6 addresses, too.
-    pub(super) dual: Option<DualSubnet>,
+    pub(super) dual: Option<DualStackSubnets>,
     /// The service's tasks on other nodes, with the hardware addresses of those nodes' gateways.
     pub(super) neighbours: BTreeMap<IpAddr, Mac>,
     /// The IPv6 addresses of the service and its tasks, which need proxy NDP entries.
@@ -30,12 +30,12 @@ pub(super) struct LocalService {
     pub(super) serving: BTreeSet<Ipv4Addr>,
 }
 
-impl LocalService {
+impl OverlayService {
     /// Builds this node's data for a service on one of its networks. The tasks in `locally_unhealthy` receive no new
     /// connections.
     pub(super) fn of(
         source: &Arc<EndpointSet>,
-        segment: &NetworkSegment,
+        segment: &DesiredOverlayNetwork,
         locally_unhealthy: &BTreeSet<TaskId>,
     ) -> Self {
         let mut service = Self {
@@ -77,7 +77,7 @@ impl LocalService {
 
     pub(super) fn rules(&self) -> RulesetFragment {
         let tasks = self.serving.iter().map(|addr| SocketAddrV4::new(*addr, 0));
-        rules::service(&BalancedService {
+        rules::service(&LoadBalancedService {
             vni: self.vni,
             id: self.source.service,
             vip: self.source.vip,

@@ -14,7 +14,7 @@ use rtnetlink::packet_route::link::{
 };
 
 use super::Error;
-use super::desired::DesiredNetwork;
+use super::desired::DesiredNetworkState;
 use super::netlink::{RouteSocket, failed, next};
 use super::plan::{Mac, WIREGUARD_INTERFACE, mac_of, vni_of};
 
@@ -58,7 +58,7 @@ impl RouteSocket {
     pub(super) async fn veth_ports(
         &self,
         known: &VethPorts,
-        (desired, mac_table): (&DesiredNetwork, &MacTable),
+        (desired, mac_table): (&DesiredNetworkState, &MacTable),
     ) -> Result<VethPorts, Error> {
         let mut links = self.handle.link().get().execute();
         let (mut bridges, mut interfaces) = (BTreeMap::new(), Vec::new());
@@ -121,7 +121,7 @@ impl RouteSocket {
     }
 }
 
-impl DesiredNetwork {
+impl DesiredNetworkState {
     /// Returns all addresses of the local task that has the given address.
     pub(super) fn task_at(&self, addr: Ipv4Addr) -> Option<&Vec<(u32, Ipv4Addr)>> {
         self.tasks.iter().find(|task| task.iter().any(|(_, own)| *own == addr))

@@ -18,7 +18,7 @@ use crate::state::View;
 /// Allocates IP addresses during one planning pass, and records the allocated addresses by network.
 #[derive(Debug, Default)]
 pub(super) struct AddressAllocator {
-    networks: BTreeMap<NetworkId, AddressPool>,
+    networks: BTreeMap<NetworkId, NetworkAllocationState>,
     /// Whether another round of allocation and scheduling may place more tasks. This is the case if a task got no address
     /// because the last ones were reserved for gateways that may not be needed, or if a task lost its node because no
     /// gateway address was left there.
@@ -27,7 +27,7 @@ pub(super) struct AddressAllocator {
 
 /// The allocation state of one network during a planning pass.
 #[derive(Debug)]
-struct AddressPool {
+struct NetworkAllocationState {
     network: Arc<Network>,
     /// The network's new cursor, if an address was allocated.
     cursor: Option<u64>,
@@ -88,16 +88,16 @@ pub(super) fn free_count(pass: &mut PlanningPass<'_>, id: NetworkId) -> u64 {
 impl AddressAllocator {
     /// The networks whose address allocation cursor has moved in this planning pass, with the new cursor.
     pub(super) fn moved(&self) -> impl Iterator<Item = Network> + '_ {
-        let moved = |it: &AddressPool| {
+        let moved = |it: &NetworkAllocationState| {
             it.cursor.map(|cursor| Network { cursor, ..Network::clone(&it.network) })
         };
         self.networks.values().filter_map(moved)
     }
 
-    fn pool(&mut self, view: &View, id: NetworkId) -> Option<&mut AddressPool> {
+    fn pool(&mut self, view: &View, id: NetworkId) -> Option<&mut NetworkAllocationState> {
         Some(match self.networks.entry(id) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(entry) => entry.insert(AddressPool {
+            Entry::Vacant(entry) => entry.insert(NetworkAllocationState {
                 network: Arc::clone(view.networks.get(&id)?),
                 cursor: None,
                 allocated: Vec::new(),
@@ -109,7 +109,7 @@ impl AddressAllocator {
     }
 }
 
-impl AddressPool {
+impl NetworkAllocationState {
     fn next(&mut self, view: &View, usage: Option<&ReservedResources>) -> Option<Ipv4Addr> {
         if self.is_full {
             return None;

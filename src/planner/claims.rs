@@ -17,7 +17,7 @@ use crate::domain::volume::data_set::{DataOrigin, DataSet, TaskVolume};
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{ClaimId, Format, Node, NodeId, Task, TaskState, VolumeClaim};
 use crate::state::data::VolumeClaimTable;
-use crate::state::data::copies::CurrentCopy;
+use crate::state::data::copies::CurrentVolumeCopy;
 use crate::state::{Precondition, View};
 
 /// All volume claims, including the changes of the current planning pass.
@@ -224,7 +224,7 @@ fn put_claim(
 
 /// Copies the data set ID, presence and standby copy to a volume claim from the other claims on the same copy of the
 /// volume.
-fn join(claim: &mut VolumeClaim, copy: &CurrentCopy) {
+fn join(claim: &mut VolumeClaim, copy: &CurrentVolumeCopy) {
     claim.data_set = copy.data_set();
     claim.presence = copy.presence();
     claim.standby = copy.standby().cloned();

@@ -14,7 +14,7 @@ use crate::domain::volume::claim::{VolumeClaimRole, VolumePresence};
 use crate::domain::volume::data_set::DataOrigin;
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Format, NodeId, Service, ServiceSpec, Task, TaskState};
-use crate::state::data::copies::VolumeClaimView;
+use crate::state::data::copies::StateWithVolumeClaims;
 
 /// Whether a service has volume claims, or a stored spec version with volumes that bind tasks to nodes.
 pub(super) fn has_volumes(
@@ -124,7 +124,7 @@ pub(super) fn must_leave(pass: &PlanningPass<'_>, plan: &mut ServicePlan, task: 
 
 /// Whether a read-only task uses a copy that is not the current one.
 fn is_outdated_copy(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     task: &Task,
     (node, volume): (NodeId, &NodeBoundVolume),
 ) -> bool {

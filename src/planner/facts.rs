@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::domain::service::VersionNumber;
 use crate::domain::service::versions::TaskSpecDifference;
-use crate::domain::volume::mount::NodeBoundSource;
+use crate::domain::volume::mount::NodeBoundVolumeTemplate;
 use crate::domain::{ServiceSpec, SpecVersion};
 use crate::state::View;
 use crate::state::filter::NodeRequirements;
@@ -18,7 +18,7 @@ pub(super) struct SpecProperties {
     /// The version's placement and resource requirements.
     pub(super) demand: NodeRequirements,
     /// The named volumes that tie a task to a node, and how.
-    pub(super) ties: Vec<NodeBoundSource>,
+    pub(super) ties: Vec<NodeBoundVolumeTemplate>,
 }
 
 impl SpecProperties {

@@ -15,7 +15,7 @@ use crate::domain::{NodeId, Task, TaskId};
 
 /// The at-most-once tasks of a service that may still run on unreachable nodes.
 #[derive(Debug, Default)]
-pub(super) struct Fences {
+pub(super) struct UnfencedTasks {
     tasks: BTreeMap<TaskId, Fence>,
 }
 
@@ -28,7 +28,7 @@ enum Fence {
     Indefinite(NodeId),
 }
 
-impl Fences {
+impl UnfencedTasks {
     pub(super) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
@@ -41,7 +41,7 @@ impl Fences {
 
 /// Finds the at-most-once tasks of a service that may still be running on unreachable nodes.
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
-    plan.fences = Fences::default();
+    plan.fences = UnfencedTasks::default();
     if plan.service.removing || !plan.spec.is_once() {
         return;
     }

@@ -27,7 +27,10 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
                 pass.edit_cluster(|cluster| cluster.format = known);
             }
         }
-        Err(why) => pass.note(ObjectKey::Cluster, format!("the cluster's data format version stays {used}: {why}")),
+        Err(why) => pass.note(
+            ObjectKey::Cluster,
+            format!("the cluster's data format version stays {used}: {why}"),
+        ),
     }
 }
 
@@ -47,7 +50,10 @@ fn supported_by_all(
         let lease = pass.observed.leases.get(&node).filter(|lease| is_lease_valid(pass, lease));
         let lease = lease.ok_or_else(|| format!("manager {node} is not sending heartbeats"))?;
         if lease.format < Format::NEWEST {
-            return Err(format!("the release of manager {node} supports only data format version {}", lease.format));
+            return Err(format!(
+                "the release of manager {node} supports only data format version {}",
+                lease.format
+            ));
         }
         all = (all.0.min(lease.format), all.1.max(lease.since));
     }

@@ -36,10 +36,10 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
 #[cfg(test)]
 mod tests {
     use crate::domain::service::instance::{
-        ExternalInstance, InstanceCheckReport, InstanceHealth, Registration,
+        ExternalInstance, InstanceHealth, InstanceHealthCheckReport, Registration,
     };
     use crate::domain::{Format, Nanos, Service, Timestamp};
-    use crate::planner::{DirtyObjects, ObservedState, plan};
+    use crate::planner::{DirtyObjects, LeaderObservations, plan};
     use crate::state::View;
     use crate::state::fixtures::{commit, create, service_id, small};
 
@@ -63,13 +63,14 @@ mod tests {
             let now = start.after(std::time::Duration::from_secs(seconds));
             let verdict = |outcome: &Result<(), String>| {
                 let verdict =
-                    InstanceCheckReport { check: check.clone(), outcome: outcome.clone() };
+                    InstanceHealthCheckReport { check: check.clone(), outcome: outcome.clone() };
                 ((service_id(2), at), verdict)
             };
             let checks = found.iter().map(verdict).collect();
             // Every pass needs another seed for its ids.
             let seed = [u8::try_from(seconds).unwrap(); 32];
-            let observed = ObservedState { now, checks, seed, ..ObservedState::default() };
+            let observed =
+                LeaderObservations { now, checks, seed, ..LeaderObservations::default() };
             for batch in plan(&View::new(state.clone()), &observed, &DirtyObjects::All).changes {
                 commit(&mut state, batch).0.unwrap();
             }

@@ -1,7 +1,7 @@
 //! The planner, which decides how the replicated state should change. It consists of pure functions that run as the steps
 //! of one planning pass over one snapshot of the cluster state.
 //!
-//! [`plan`] is a function of the replicated state and of the observations that only the leader holds ([`ObservedState`]). It
+//! [`plan`] is a function of the replicated state and of the observations that only the leader holds ([`LeaderObservations`]). It
 //! is defined as a full pass; [`DirtyObjects`] only lets a pass skip objects that cannot need a change. A pass is a fixpoint:
 //! planning again after its changes finds nothing more to do.
 //!
@@ -10,7 +10,7 @@
 //! stops); then addresses and nodes for waiting tasks; then the removal of ended tasks.
 //!
 //! The planner has no side effects: no async, no clock, no randomness. Ids come from
-//! `ObservedState::seed`.
+//! `LeaderObservations::seed`.
 
 mod addresses;
 mod allocate;
@@ -63,13 +63,13 @@ use service_plan::ServicePlan;
 use crate::domain::cluster::timing::Timing;
 use crate::domain::node::usage::Usage;
 use crate::domain::service::autoscale::ServiceUsage;
-use crate::domain::service::instance::InstanceCheckReport;
+use crate::domain::service::instance::InstanceHealthCheckReport;
 use crate::domain::{Format, NodeId, RaftId, Revision, ServiceId, Timestamp};
 use crate::state::{Change, ObjectKey, View};
 
 /// The planner's inputs that are not replicated, such as time, leases and load. Only the leader holds them.
 #[derive(Clone, Debug, Default)]
-pub struct ObservedState {
+pub struct LeaderObservations {
     /// Cluster time.
     pub now: Timestamp,
     /// The seed for the IDs that this planning pass creates. Every planning pass needs a different seed.
@@ -91,7 +91,7 @@ pub struct ObservedState {
     /// The measured resource usage of each node's host, where available.
     pub hosts: BTreeMap<NodeId, Usage>,
     /// The results of health checks on service instances outside of the cluster.
-    pub checks: BTreeMap<(ServiceId, SocketAddrV4), InstanceCheckReport>,
+    pub checks: BTreeMap<(ServiceId, SocketAddrV4), InstanceHealthCheckReport>,
 }
 
 /// The load of all tasks of a service together.
@@ -260,7 +260,7 @@ fn allocate_and_schedule(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan])
 
 /// Decides how the cluster state should change. This is a pure function: equal arguments give equal plans.
 #[must_use]
-pub fn plan(view: &View, observed: &ObservedState, dirty: &DirtyObjects) -> Plan {
+pub fn plan(view: &View, observed: &LeaderObservations, dirty: &DirtyObjects) -> Plan {
     Planner::default().plan(view, observed, dirty)
 }
 
@@ -273,7 +273,12 @@ pub struct Planner {
 
 impl Planner {
     /// Decides how the cluster state should change.
-    pub fn plan(&mut self, view: &View, observed: &ObservedState, dirty: &DirtyObjects) -> Plan {
+    pub fn plan(
+        &mut self,
+        view: &View,
+        observed: &LeaderObservations,
+        dirty: &DirtyObjects,
+    ) -> Plan {
         let facts = (view, observed);
         if let Some(plan) = run(PlanningPass::new(facts, dirty, &mut self.memory), dirty) {
             return plan;

@@ -3,7 +3,7 @@
 
 use super::drain::create_successor;
 use super::pass::PlanningPass;
-use super::service_plan::{PlannedTask, ServicePlan, TaskOrigin};
+use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::update_slots::{is_active, policy};
 use crate::domain::service::slot_command::{SlotCommand, SlotCommandKind};
 use crate::domain::{Task, TaskState};
@@ -52,7 +52,7 @@ pub(super) fn cancel_unschedulable(pass: &mut PlanningPass<'_>, plans: &mut [Ser
     for plan in plans.iter_mut().filter(|it| !it.service.slot_commands.is_empty()) {
         for index in 0..plan.members.len() {
             let PlannedTask { task, origin, .. } = &plan.members[index];
-            let (slot, is_new) = (task.slot, *origin == TaskOrigin::New);
+            let (slot, is_new) = (task.slot, *origin == PlannedTaskOrigin::New);
             let waits = plan.members[index].is_live() && task.node.is_none();
             if !waits || plan.service.moves_to(slot).is_none() {
                 continue;

@@ -16,9 +16,9 @@ use super::claims::PlannedVolumeClaims;
 use super::ids::IdGenerator;
 use super::schedule::ReservedResources;
 use super::service_index::ServiceIndex;
-use super::service_plan::{PlannedTask, ServicePlan, TaskOrigin};
+use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::task_usage::TaskUsageCache;
-use super::{DirtyObjects, ObservedState, Plan, RaftEffect};
+use super::{DirtyObjects, LeaderObservations, Plan, RaftEffect};
 use crate::domain::access::stack_of;
 use crate::domain::node::{Availability, Reachability};
 use crate::domain::task::RestartStreak;
@@ -26,8 +26,8 @@ use crate::domain::{
     Cluster, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId, SpecVersion, Task,
     Timestamp,
 };
-use crate::state::data::copies::VolumeClaimView;
-use crate::state::data::placer::VolumePlacer;
+use crate::state::data::copies::StateWithVolumeClaims;
+use crate::state::data::placer::VolumePlacementResolver;
 use crate::state::{Change, Object, ObjectKey, Precondition, View};
 
 /// The maximum estimated size of a batch. sled stores values of 128 KiB and more out of line
@@ -49,7 +49,7 @@ pub(super) struct PlannerCache {
 #[derive(Debug)]
 pub(super) struct PlanningPass<'a> {
     pub(super) view: &'a View,
-    pub(super) observed: &'a ObservedState,
+    pub(super) observed: &'a LeaderObservations,
     pub(super) cache: &'a mut PlannerCache,
     /// The cluster time, never earlier than the state's clock.
     pub(super) now: Timestamp,
@@ -59,7 +59,7 @@ pub(super) struct PlanningPass<'a> {
     pub(super) nodes: NodeTable<'a>,
     /// All volume claims, including the changes of this planning pass.
     pub(super) claims: PlannedVolumeClaims,
-    pub(super) placer: VolumePlacer,
+    pub(super) placer: VolumePlacementResolver,
     /// Removed networks that no task or service uses any more, with their last revision.
     pub(super) deleted_networks: Vec<(NetworkId, Revision)>,
     /// New gateways of nodes in networks.
@@ -99,7 +99,7 @@ pub(super) struct PlanningPass<'a> {
 
 impl<'a> PlanningPass<'a> {
     pub(super) fn new(
-        (view, observed): (&'a View, &'a ObservedState),
+        (view, observed): (&'a View, &'a LeaderObservations),
         dirty: &DirtyObjects,
         cache: &'a mut PlannerCache,
     ) -> Self {
@@ -112,7 +112,7 @@ impl<'a> PlanningPass<'a> {
             cluster: None,
             nodes: NodeTable::new(view),
             claims: PlannedVolumeClaims::new(view),
-            placer: VolumePlacer::default(),
+            placer: VolumePlacementResolver::default(),
             stacks: OnceCell::new(),
             deleted_networks: Vec::new(),
             new_gateways: BTreeMap::new(),
@@ -181,8 +181,8 @@ impl<'a> PlanningPass<'a> {
     }
 
     /// The cluster state with the volume claims of this planning pass, for queries about volumes and their copies.
-    pub(super) fn data(&self) -> VolumeClaimView<'_> {
-        VolumeClaimView { state: self.view, claims: &self.claims.table }
+    pub(super) fn data(&self) -> StateWithVolumeClaims<'_> {
+        StateWithVolumeClaims { state: self.view, claims: &self.claims.table }
     }
 
     /// When a service of a stack was last created or updated.
@@ -348,8 +348,10 @@ impl ChangeBatches {
     fn tasks(&mut self, plans: Vec<ServicePlan>, view: &View) {
         // A step may undo the change of an earlier step: a task that equals the stored one is no change.
         let is_changed = |member: &PlannedTask| match member.origin {
-            TaskOrigin::New => !member.deleted,
-            TaskOrigin::Stored => member.deleted || view.task(member.task.id) != Some(&member.task),
+            PlannedTaskOrigin::New => !member.deleted,
+            PlannedTaskOrigin::Stored => {
+                member.deleted || view.task(member.task.id) != Some(&member.task)
+            }
         };
         let mut touched = Vec::with_capacity(plans.iter().map(|plan| plan.members.len()).sum());
         let members = plans.into_iter().flat_map(|plan| plan.members);
@@ -365,11 +367,11 @@ impl ChangeBatches {
         let found: Vec<_> = touched.iter().map(read).collect();
         for (member, (bytes, is_joined)) in touched.into_iter().zip(found) {
             let expect = match member.origin {
-                TaskOrigin::New => Precondition::Absent,
-                TaskOrigin::Stored if member.only_desired && !member.deleted => {
+                PlannedTaskOrigin::New => Precondition::Absent,
+                PlannedTaskOrigin::Stored if member.only_desired && !member.deleted => {
                     Precondition::Present
                 }
-                TaskOrigin::Stored => Precondition::At(member.task.meta.revision),
+                PlannedTaskOrigin::Stored => Precondition::At(member.task.meta.revision),
             };
             // A plan may be cut off after any batch, so the stop of a task and its replacement go
             // into the same batch, however full that batch is.

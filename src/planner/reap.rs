@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::pass::PlanningPass;
 use super::restart::ended_at;
 use super::schedule::FAILURES_WINDOW;
-use super::service_plan::{ServicePlan, TaskOrigin, ended_itself};
+use super::service_plan::{PlannedTaskOrigin, ServicePlan, ended_itself};
 use super::update_slots;
 use crate::domain::task::Slot;
 use crate::domain::{Task, TaskState};
@@ -68,7 +68,7 @@ fn drop_removed(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slot: Range
     for index in slot {
         let member = &plan.members[index];
         // A task that was just placed is on an existing node.
-        if member.origin == TaskOrigin::New && member.is_live() && !member.is_unplaced() {
+        if member.origin == PlannedTaskOrigin::New && member.is_live() && !member.is_unplaced() {
             continue;
         }
         let task = &member.task;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::data::{has_volumes, is_exclusive};
 use super::facts::SpecProperties;
-use super::fence::Fences;
+use super::fence::UnfencedTasks;
 use super::pass::PlanningPass;
 use super::vacancies::VacantSlots;
 use crate::domain::service::VersionNumber;
@@ -52,7 +52,7 @@ pub(super) struct ServicePlan {
     /// service is at-most-once.
     pub(super) is_exclusive: bool,
     /// The at-most-once tasks that may still run on unreachable nodes.
-    pub(super) fences: Fences,
+    pub(super) fences: UnfencedTasks,
     /// The run of a job that new tasks belong to; 0 for services without a schedule.
     pub(super) run: u64,
     /// The derived properties of each spec version in use, starting with the current version.
@@ -64,7 +64,7 @@ pub(super) struct ServicePlan {
 pub(super) struct PlannedTask {
     /// The task. Change it only through [`ServicePlan::edit`], which keeps `summary` up to date.
     pub(super) task: Arc<Task>,
-    pub(super) origin: TaskOrigin,
+    pub(super) origin: PlannedTaskOrigin,
     /// The sequence number that determines the order in which the task's change is written, if the task changed.
     pub(super) touched: Option<u32>,
     /// Whether only the desired state changed.
@@ -119,7 +119,7 @@ impl TaskSummary {
 
 /// Whether a planned task is already stored or was created in this planning pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TaskOrigin {
+pub(super) enum PlannedTaskOrigin {
     /// The task is already stored in the cluster state.
     Stored,
     /// The task was created in this planning pass.
@@ -134,7 +134,7 @@ impl PlannedTask {
             task.slot,
             task.run,
             task.meta.created_at,
-            self.origin == TaskOrigin::New,
+            self.origin == PlannedTaskOrigin::New,
             task.is_live(),
             task.id,
         )
@@ -186,7 +186,7 @@ impl ServicePlan {
         let version = pass.view.spec(service.id, service.current)?;
         let stored = |task: &Arc<Task>| PlannedTask {
             task: Arc::clone(task),
-            origin: TaskOrigin::Stored,
+            origin: PlannedTaskOrigin::Stored,
             touched: None,
             only_desired: true,
             deleted: false,
@@ -204,7 +204,7 @@ impl ServicePlan {
             has_started_first: has_started_first(pass, service),
             has_volumes: has_volumes(pass, service, &version.spec),
             is_exclusive: false,
-            fences: Fences::default(),
+            fences: UnfencedTasks::default(),
             run: service.cron_history.runs.last().map_or(0, |run| run.number),
             facts: vec![Rc::new(SpecProperties::new(pass.view, version, &version.spec))],
         };
@@ -394,7 +394,7 @@ impl ServicePlan {
             summary: TaskSummary::of(&task),
             begins_slot: self.members.last().is_none_or(|it| it.slot_key() != (slot, self.run)),
             task: Arc::new(task),
-            origin: TaskOrigin::New,
+            origin: PlannedTaskOrigin::New,
             touched: Some(pass.touch()),
             only_desired: false,
             deleted: false,

@@ -21,7 +21,7 @@ use super::pass::PlanningPass;
 use super::restart::{has_stopping_task, initial_desired_state, next_attempt_time};
 use super::service_plan::{ServicePlan, ended_itself};
 use super::update_slots::{
-    SlotUpdate, classify_slots, has_served_long_enough, is_active, is_starting, policy,
+    SlotUpdateState, classify_slots, has_served_long_enough, is_active, is_starting, policy,
     starts_first,
 };
 use crate::domain::service::policy::{FailureAction, UpdateOrder};
@@ -64,7 +64,7 @@ fn is_settled(pass: &PlanningPass<'_>, plan: &mut ServicePlan) -> bool {
 }
 
 /// Stops old tasks whose successor has served for long enough, and old tasks without a node, which serve no traffic.
-fn retire_replaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdate]) {
+fn retire_replaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdateState]) {
     for slot in slots {
         if slot.is_done {
             retire(pass, plan, &slot.old);
@@ -105,7 +105,7 @@ fn retire_unplaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, old: &[u
 }
 
 /// Begins an update if one is due. Returns whether an update is under way.
-fn begin(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdate]) -> bool {
+fn begin(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdateState]) -> bool {
     if is_active(plan) {
         return true;
     }
@@ -135,7 +135,7 @@ fn begin(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdate]) 
 }
 
 /// The reason to stop the update: the task that failed first, if too many did.
-fn failure(plan: &ServicePlan, slots: &[SlotUpdate]) -> Option<String> {
+fn failure(plan: &ServicePlan, slots: &[SlotUpdateState]) -> Option<String> {
     let policy = policy(plan);
     if policy.action == FailureAction::Continue {
         return None;
@@ -277,7 +277,11 @@ fn set_status(
 }
 
 /// Replaces the tasks of as many slots as the policy allows at a time.
-fn update_next_slots(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdate]) {
+fn update_next_slots(
+    pass: &mut PlanningPass<'_>,
+    plan: &mut ServicePlan,
+    slots: &[SlotUpdateState],
+) {
     let policy = policy(plan);
     let key = plan.key();
     let mut busy = 0;
@@ -296,9 +300,9 @@ fn update_next_slots(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots:
         }
     }
     let free = policy.parallelism.saturating_sub(busy);
-    let mut due: Vec<&SlotUpdate> = slots.iter().filter(|slot| slot.is_due).collect();
+    let mut due: Vec<&SlotUpdateState> = slots.iter().filter(|slot| slot.is_due).collect();
     due.sort_by_key(|slot| precedence(pass, plan, slot));
-    let ready: Vec<&SlotUpdate> =
+    let ready: Vec<&SlotUpdateState> =
         due.into_iter().filter(|slot| may_try_again(pass, plan, slot)).take(free).collect();
     for slot in ready {
         let desired = match policy.order {
@@ -334,7 +338,7 @@ fn longest_serving(plan: &ServicePlan, old: &[usize]) -> Option<usize> {
 fn is_busy_from_earlier_update(
     pass: &PlanningPass<'_>,
     plan: &ServicePlan,
-    slot: &SlotUpdate,
+    slot: &SlotUpdateState,
 ) -> bool {
     let Some(task) = slot.new.map(|index| &plan.members[index].task) else { return false };
     let of_update = task.not_before == Timestamp::default();
@@ -348,7 +352,7 @@ fn is_busy_from_earlier_update(
 /// lost with them. Last come slots whose task finds no node (the next task may find none either,
 /// until other slots free resources) and tasks on nodes that accept no new tasks, as stopping them
 /// frees nothing useful.
-fn precedence(pass: &PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdate) -> u8 {
+fn precedence(pass: &PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdateState) -> u8 {
     let old = || slot.old.iter().map(|it| &*plan.members[*it].task);
     if old().any(|task| task.status.state == TaskState::Running) {
         let is_open = |id| pass.nodes.get(id).is_some_and(|node| node.takes_tasks());
@@ -361,13 +365,13 @@ fn precedence(pass: &PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdate) ->
 
 /// Whether a slot may have another attempt. After a failed attempt beside a running old task
 /// (start-first) the restart policy decides when.
-fn may_try_again(pass: &mut PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdate) -> bool {
+fn may_try_again(pass: &mut PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdateState) -> bool {
     let next = next_attempt_time(plan, slot.members.clone());
     slot.attempt.is_none() || next.is_some_and(|at| pass.elapsed(at, Duration::ZERO, plan.key()))
 }
 
 /// Completes an update when every slot has been updated and the last new tasks have run for the monitor period.
-fn complete(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdate]) {
+fn complete(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdateState]) {
     if slots.iter().any(|slot| slot.is_due || !slot.old.is_empty() && slot.new.is_some()) {
         return;
     }

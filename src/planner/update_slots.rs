@@ -20,7 +20,7 @@ use crate::domain::task::Slot;
 use crate::domain::{Task, TaskState, Timestamp};
 
 /// The policy of an update with Docker's defaults filled in.
-pub(super) struct EffectivePolicy {
+pub(super) struct EffectiveUpdatePolicy {
     pub(super) parallelism: usize,
     pub(super) delay: Duration,
     /// How long a new task is monitored for failures.
@@ -33,7 +33,7 @@ pub(super) struct EffectivePolicy {
 }
 
 /// The state of one slot during an update.
-pub(super) struct SlotUpdate {
+pub(super) struct SlotUpdateState {
     pub(super) slot: Slot,
     pub(super) members: Range<usize>,
     /// Live tasks that are outdated, and surplus ones that are up to date.
@@ -64,7 +64,7 @@ pub(super) fn is_active(plan: &ServicePlan) -> bool {
     })
 }
 
-pub(super) fn policy(plan: &ServicePlan) -> EffectivePolicy {
+pub(super) fn policy(plan: &ServicePlan) -> EffectiveUpdatePolicy {
     let state = plan.service.update.as_ref().map(|it| it.state);
     let rolls_back =
         matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused));
@@ -85,7 +85,7 @@ pub(super) fn policy(plan: &ServicePlan) -> EffectivePolicy {
         0 => usize::MAX,
         some => usize::try_from(some).unwrap_or(usize::MAX),
     };
-    EffectivePolicy {
+    EffectiveUpdatePolicy {
         parallelism,
         delay,
         monitor: if delay >= overlap { delay + Duration::from_secs(1) } else { overlap },
@@ -104,7 +104,10 @@ pub(super) fn starts_first(plan: &ServicePlan) -> bool {
     policy(plan).order == UpdateOrder::StartFirst
 }
 
-pub(super) fn classify_slots(pass: &PlanningPass<'_>, plan: &mut ServicePlan) -> Vec<SlotUpdate> {
+pub(super) fn classify_slots(
+    pass: &PlanningPass<'_>,
+    plan: &mut ServicePlan,
+) -> Vec<SlotUpdateState> {
     let started_at = plan.service.update.as_ref().map(|it| it.started_at);
     let mut slot_updates = Vec::new();
     for range in plan.slots() {
@@ -136,7 +139,7 @@ fn classify_tasks(
     plan: &mut ServicePlan,
     slot: Slot,
     members: Range<usize>,
-) -> SlotUpdate {
+) -> SlotUpdateState {
     let (mut old, mut leaving, mut up_to_date) = (Vec::new(), Vec::new(), Vec::new());
     for index in members.clone() {
         let task = Arc::clone(&plan.members[index].task);
@@ -157,7 +160,16 @@ fn classify_tasks(
     let runs = |at: &&usize| plan.members[**at].task.status.state == TaskState::Running;
     let new = up_to_date.iter().find(runs).or_else(|| up_to_date.first()).copied();
     old.extend(up_to_date.into_iter().filter(|index| Some(*index) != new));
-    SlotUpdate { slot, members, old, leaving, new, attempt: None, is_due: false, is_done: false }
+    SlotUpdateState {
+        slot,
+        members,
+        old,
+        leaving,
+        new,
+        attempt: None,
+        is_due: false,
+        is_done: false,
+    }
 }
 
 /// The first task of a slot, of those created since a time, that is up to date.
@@ -237,8 +249,8 @@ pub(super) fn has_served_long_enough(
     task: &Task,
 ) -> bool {
     let needed = match policy(plan) {
-        EffectivePolicy { order: UpdateOrder::StartFirst, overlap, .. } => overlap,
-        EffectivePolicy { order: UpdateOrder::StopFirst, .. } => Duration::ZERO,
+        EffectiveUpdatePolicy { order: UpdateOrder::StartFirst, overlap, .. } => overlap,
+        EffectiveUpdatePolicy { order: UpdateOrder::StopFirst, .. } => Duration::ZERO,
     };
     task.status.serves() && pass.elapsed(task.meta.updated_at, needed, plan.key())
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::addresses;
 use super::pass::PlanningPass;
 use super::restart::initial_desired_state;
-use super::service_plan::{ADDED, PlannedTask, ServicePlan, TaskOrigin};
+use super::service_plan::{ADDED, PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::update_slots::starts_first;
 use crate::domain::TaskState;
 use crate::domain::task::Slot;
@@ -71,7 +71,7 @@ pub(super) fn create_tasks(
     let filled = std::mem::take(&mut plan.vacancies.filled);
     plan.vacancies = VacantSlots { filled, ..vacancies };
     let waiting = waiting(pass, plan);
-    if !waiting.into_iter().any(|index| plan.members[index].origin == TaskOrigin::Stored) {
+    if !waiting.into_iter().any(|index| plan.members[index].origin == PlannedTaskOrigin::Stored) {
         fill(pass, plan);
     }
 }
@@ -140,7 +140,7 @@ fn discard_unplaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> bool
     let is_ours = |index: &usize| {
         let PlannedTask { task, origin, .. } = &plan.members[*index];
         let filled = &plan.vacancies.filled;
-        *origin == TaskOrigin::New
+        *origin == PlannedTaskOrigin::New
             && matches!(task.slot, Slot::Number(number) if filled.binary_search(&(task.run, number)).is_ok())
     };
     let (mut ours, others): (Vec<usize>, Vec<usize>) = waiting.into_iter().partition(is_ours);

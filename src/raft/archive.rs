@@ -65,7 +65,7 @@ pub struct BackupSummary {
 
 /// An error in writing or reading a backup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ArchiveError {
+pub enum BackupFileError {
     /// The passphrase is too short.
     #[error(
         "the passphrase is too short: it must have at least {MIN_PASSPHRASE_LEN} characters, \
@@ -101,11 +101,11 @@ pub fn write(
     passphrase: &[u8],
     now: Timestamp,
     entropy: &(dyn Entropy + 'static),
-) -> Result<(BackupSummary, Vec<u8>), ArchiveError> {
+) -> Result<(BackupSummary, Vec<u8>), BackupFileError> {
     if passphrase.len() < MIN_PASSPHRASE_LEN {
-        return Err(ArchiveError::PassphraseTooShort);
+        return Err(BackupFileError::PassphraseTooShort);
     }
-    let cluster = state.cluster.as_ref().ok_or(ArchiveError::Empty)?;
+    let cluster = state.cluster.as_ref().ok_or(BackupFileError::Empty)?;
     let salt = entropy.id();
     let summary = BackupSummary {
         format: FORMAT,
@@ -121,7 +121,7 @@ pub fn write(
         rounds: PBKDF2_ROUNDS,
         salt: base64::encode(&salt),
     };
-    let damaged = |error: &dyn std::fmt::Display| ArchiveError::Damaged(error.to_string());
+    let damaged = |error: &dyn std::fmt::Display| BackupFileError::Damaged(error.to_string());
     let header = serde_json::to_vec(&summary).map_err(|error| damaged(&error))?;
     let content = codec::encode_snapshot(&meta(state), state).map_err(|error| damaged(&error))?;
     let key = EncryptionKey::new(&crypto::derive_from_passphrase(passphrase, &salt, PBKDF2_ROUNDS));
@@ -141,11 +141,11 @@ pub fn write(
 /// Reads a whole backup and checks every part.
 ///
 /// # Errors
-/// [`ArchiveError`].
-pub fn read(content: &[u8], passphrase: &[u8]) -> Result<(BackupSummary, State), ArchiveError> {
+/// [`BackupFileError`].
+pub fn read(content: &[u8], passphrase: &[u8]) -> Result<(BackupSummary, State), BackupFileError> {
     let (summary, header, mut rest) = open(content)?;
-    let damaged = |what: &str| ArchiveError::Damaged(what.to_owned());
-    let salt = base64::decode(&summary.salt).map_err(ArchiveError::Damaged)?;
+    let damaged = |what: &str| BackupFileError::Damaged(what.to_owned());
+    let salt = base64::decode(&summary.salt).map_err(BackupFileError::Damaged)?;
     if summary.rounds > MAX_PBKDF2_ROUNDS {
         return Err(damaged("its header specifies too many key derivation rounds"));
     }
@@ -157,14 +157,14 @@ pub fn read(content: &[u8], passphrase: &[u8]) -> Result<(BackupSummary, State),
         let (ciphertext, after) = take(rest).ok_or_else(|| damaged("a chunk is truncated"))?;
         let chunk = key
             .decrypt(&associated_data(header, number, after.len()), ciphertext)
-            .map_err(|_| ArchiveError::WrongPassphrase)?;
+            .map_err(|_| BackupFileError::WrongPassphrase)?;
         plain.extend_from_slice(&chunk);
         number += 1;
         rest = after;
     }
     let (_, state) = codec::decode_snapshot(&plain).map_err(|error| match error {
-        CodecError::Format { found } => ArchiveError::Newer(found.into()),
-        CodecError::Damaged { .. } => ArchiveError::Damaged(error.to_string()),
+        CodecError::Format { found } => BackupFileError::Newer(found.into()),
+        CodecError::Damaged { .. } => BackupFileError::Damaged(error.to_string()),
     })?;
     let cluster = state.cluster.as_ref().map(|cluster| cluster.id);
     if cluster != Some(summary.cluster) || state.position.index != summary.index {
@@ -176,15 +176,15 @@ pub fn read(content: &[u8], passphrase: &[u8]) -> Result<(BackupSummary, State),
 /// Checks the digest of a backup and reads its header.
 ///
 /// # Errors
-/// [`ArchiveError`].
-pub fn summary(content: &[u8]) -> Result<BackupSummary, ArchiveError> {
+/// [`BackupFileError`].
+pub fn summary(content: &[u8]) -> Result<BackupSummary, BackupFileError> {
     open(content).map(|(summary, _, _)| summary)
 }
 
 /// Returns the summary, the raw header and the encrypted chunks of a backup.
-fn open(content: &[u8]) -> Result<(BackupSummary, &[u8], &[u8]), ArchiveError> {
-    let damaged = |what: &str| ArchiveError::Damaged(what.to_owned());
-    let body = content.strip_prefix(MAGIC).ok_or(ArchiveError::NotABackup)?;
+fn open(content: &[u8]) -> Result<(BackupSummary, &[u8], &[u8]), BackupFileError> {
+    let damaged = |what: &str| BackupFileError::Damaged(what.to_owned());
+    let body = content.strip_prefix(MAGIC).ok_or(BackupFileError::NotABackup)?;
     let (header, _) = take(body).ok_or_else(|| damaged("it is truncated"))?;
     // A newer format may end differently, so the format is checked before the digest.
     #[derive(Deserialize)]
@@ -195,7 +195,7 @@ fn open(content: &[u8]) -> Result<(BackupSummary, &[u8], &[u8]), ArchiveError> {
     if let Ok(Format { format }) = serde_json::from_slice(header)
         && format > FORMAT
     {
-        return Err(ArchiveError::Newer(format));
+        return Err(BackupFileError::Newer(format));
     }
     let end = content.len().checked_sub(DIGEST_LEN).ok_or_else(|| damaged("it is truncated"))?;
     let (whole, digest) = content.split_at(end);
@@ -205,7 +205,7 @@ fn open(content: &[u8]) -> Result<(BackupSummary, &[u8], &[u8]), ArchiveError> {
     let body = whole.get(MAGIC.len()..).unwrap_or_default();
     let (header, chunks) = take(body).ok_or_else(|| damaged("it is truncated"))?;
     let summary = serde_json::from_slice(header)
-        .map_err(|error| ArchiveError::Damaged(format!("its header: {error}")))?;
+        .map_err(|error| BackupFileError::Damaged(format!("its header: {error}")))?;
     Ok((summary, header, chunks))
 }
 
@@ -217,9 +217,9 @@ fn meta(state: &State) -> SnapshotMeta {
     SnapshotMeta { last_log_id: Some(id), last_membership: StoredMembership::default() }
 }
 
-fn put(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), ArchiveError> {
+fn put(out: &mut Vec<u8>, bytes: &[u8]) -> Result<(), BackupFileError> {
     let length = u32::try_from(bytes.len())
-        .map_err(|_| ArchiveError::Damaged("a part is too long".to_owned()))?;
+        .map_err(|_| BackupFileError::Damaged("a part is too long".to_owned()))?;
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(bytes);
     Ok(())
@@ -258,9 +258,9 @@ mod tests {
         assert_eq!(read_state.objects().collect::<Vec<_>>(), state.objects().collect::<Vec<_>>());
         assert_eq!(read_state.position, state.position);
         let refused = read(&file, b"incorrect horse battery").map(|_| ());
-        assert_eq!(refused, Err(ArchiveError::WrongPassphrase));
+        assert_eq!(refused, Err(BackupFileError::WrongPassphrase));
         let short = write(&state, b"short", Timestamp(7), &OsEntropy);
-        assert_eq!(short.map(|_| ()), Err(ArchiveError::PassphraseTooShort));
+        assert_eq!(short.map(|_| ()), Err(BackupFileError::PassphraseTooShort));
         let key = state.cluster.as_ref().unwrap().token_key.clone();
         assert!(!file.windows(key.expose().len()).any(|window| window == key.expose()));
     }
@@ -273,7 +273,7 @@ mod tests {
         let format = crate::domain::Format(200);
         state.cluster = Some(std::sync::Arc::new(Cluster { format, ..cluster }));
         let (_, file) = write(&state, SECRET, Timestamp(7), &OsEntropy).unwrap();
-        assert_eq!(read(&file, SECRET).map(|_| ()), Err(ArchiveError::Newer(200)));
+        assert_eq!(read(&file, SECRET).map(|_| ()), Err(BackupFileError::Newer(200)));
     }
 
     #[test]
@@ -288,6 +288,6 @@ mod tests {
         for length in (0..file.len()).step_by(41) {
             assert!(super::summary(&file[..length]).is_err(), "{length} bytes");
         }
-        assert_eq!(super::summary(b"tar").unwrap_err(), ArchiveError::NotABackup);
+        assert_eq!(super::summary(b"tar").unwrap_err(), BackupFileError::NotABackup);
     }
 }

@@ -70,7 +70,7 @@ pub(super) enum RaftRole {
 
 /// A sample of this Raft member's health indicators, which decide whether it may be the leader.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct HealthSample {
+pub(super) struct MemberHealthSample {
     pub(super) now: Instant,
     /// The role of this member.
     pub(super) role: RaftRole,
@@ -87,7 +87,7 @@ pub(super) struct HealthSample {
 
 /// The decision on whether this Raft member may run for election, and whether it should resign as leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FitnessDecision {
+pub(super) struct LeaderEligibilityDecision {
     /// Whether this member may campaign for leadership.
     pub(super) may_campaign: bool,
     /// Whether this member should transfer leadership now, because it is an unhealthy leader and another member can take
@@ -98,7 +98,7 @@ pub(super) struct FitnessDecision {
 
 /// Tracks, across health samples, whether this Raft member is healthy enough to be the leader.
 #[derive(Debug, Default)]
-pub(super) struct FitnessTracker {
+pub(super) struct LeaderEligibilityTracker {
     faults: Faults,
     /// The time at which each reason was last observed.
     seen: BTreeMap<UnfitReason, Instant>,
@@ -110,13 +110,13 @@ pub(super) struct FitnessTracker {
     resigned_at: Option<Instant>,
 }
 
-impl FitnessTracker {
+impl LeaderEligibilityTracker {
     pub(super) fn new(faults: Faults) -> Self {
         Self { faults, ..Self::default() }
     }
 
     /// Evaluates a health sample. Samples must be passed in chronological order.
-    pub(super) fn evaluate(&mut self, sample: &HealthSample) -> FitnessDecision {
+    pub(super) fn evaluate(&mut self, sample: &MemberHealthSample) -> LeaderEligibilityDecision {
         let now = sample.now;
         self.record_reasons(sample);
         let unfit_reasons: BTreeSet<UnfitReason> = self.seen.keys().copied().collect();
@@ -145,14 +145,14 @@ impl FitnessTracker {
         if resigns {
             self.resigned_at = Some(now);
         }
-        FitnessDecision {
+        LeaderEligibilityDecision {
             may_campaign: !is_unfit || is_needed || is_check_disabled,
             resigns,
             unfit_reasons,
         }
     }
 
-    fn record_reasons(&mut self, sample: &HealthSample) {
+    fn record_reasons(&mut self, sample: &MemberHealthSample) {
         let now = sample.now;
         if !sample.is_disk_full {
             self.lacking_since = None;
@@ -183,34 +183,34 @@ mod tests {
         Instant(Duration::from_secs(seconds))
     }
 
-    fn leading(now: u64) -> HealthSample {
-        HealthSample {
+    fn leading(now: u64) -> MemberHealthSample {
+        MemberHealthSample {
             now: at(now),
             role: RaftRole::Leader,
             has_successor: true,
-            ..HealthSample::default()
+            ..MemberHealthSample::default()
         }
     }
 
-    fn following(now: u64) -> HealthSample {
-        HealthSample { role: RaftRole::Follower, ..leading(now) }
+    fn following(now: u64) -> MemberHealthSample {
+        MemberHealthSample { role: RaftRole::Follower, ..leading(now) }
     }
 
     const STALL: Duration = Duration::from_secs(6);
 
     #[test]
     fn leader_with_stalled_disk_resigns_and_waits_until_recovered() {
-        let mut fitness = FitnessTracker::default();
+        let mut fitness = LeaderEligibilityTracker::default();
         assert!(!fitness.evaluate(&leading(1)).resigns);
-        let ill = fitness.evaluate(&HealthSample { writing: STALL, ..leading(7) });
+        let ill = fitness.evaluate(&MemberHealthSample { writing: STALL, ..leading(7) });
         assert!(ill.resigns && !ill.may_campaign);
         assert_eq!(ill.unfit_reasons, BTreeSet::from([UnfitReason::Disk]));
         assert!(
-            !fitness.evaluate(&HealthSample { writing: STALL, ..leading(8) }).resigns,
+            !fitness.evaluate(&MemberHealthSample { writing: STALL, ..leading(8) }).resigns,
             "asked just now"
         );
         assert!(
-            fitness.evaluate(&HealthSample { writing: STALL, ..leading(12) }).resigns,
+            fitness.evaluate(&MemberHealthSample { writing: STALL, ..leading(12) }).resigns,
             "nobody came"
         );
         assert!(!fitness.evaluate(&following(20)).may_campaign, "it was not well a moment ago");
@@ -219,32 +219,35 @@ mod tests {
 
     #[test]
     fn each_unfit_reason_has_its_own_timeout() {
-        let ill = |sample: &dyn Fn(u64) -> HealthSample, last| {
-            let mut fitness = FitnessTracker::default();
+        let ill = |sample: &dyn Fn(u64) -> MemberHealthSample, last| {
+            let mut fitness = LeaderEligibilityTracker::default();
             (0..=last).map(|now| fitness.evaluate(&sample(now))).any(|judged| judged.resigns)
         };
-        let behind = |now| HealthSample { behind: Duration::from_secs(now), ..leading(now) };
+        let behind = |now| MemberHealthSample { behind: Duration::from_secs(now), ..leading(now) };
         assert!(!ill(&behind, 30) && ill(&behind, 31));
-        let planning = |now| HealthSample { planning: Duration::from_secs(now), ..leading(now) };
+        let planning =
+            |now| MemberHealthSample { planning: Duration::from_secs(now), ..leading(now) };
         assert!(!ill(&planning, 30) && ill(&planning, 31));
-        let full = |now| HealthSample { is_disk_full: true, ..leading(now) };
+        let full = |now| MemberHealthSample { is_disk_full: true, ..leading(now) };
         assert!(!ill(&full, 5) && ill(&full, 6));
-        let room_comes_and_goes = |now| HealthSample { is_disk_full: now % 3 != 0, ..leading(now) };
+        let room_comes_and_goes =
+            |now| MemberHealthSample { is_disk_full: now % 3 != 0, ..leading(now) };
         assert!(!ill(&room_comes_and_goes, 60));
     }
 
     #[test]
     fn leader_without_successor_does_not_resign() {
-        let mut fitness = FitnessTracker::default();
-        let alone = HealthSample { writing: STALL, has_successor: false, ..leading(7) };
+        let mut fitness = LeaderEligibilityTracker::default();
+        let alone = MemberHealthSample { writing: STALL, has_successor: false, ..leading(7) };
         assert!(!fitness.evaluate(&alone).resigns);
     }
 
     #[test]
     fn unfit_member_leads_as_last_resort_and_gets_a_grace_period() {
-        let mut fitness = FitnessTracker::default();
-        let ill = |sample: HealthSample| HealthSample { writing: STALL, ..sample };
-        let leaderless = |now| ill(HealthSample { role: RaftRole::Leaderless, ..leading(now) });
+        let mut fitness = LeaderEligibilityTracker::default();
+        let ill = |sample: MemberHealthSample| MemberHealthSample { writing: STALL, ..sample };
+        let leaderless =
+            |now| ill(MemberHealthSample { role: RaftRole::Leaderless, ..leading(now) });
         assert!(!fitness.evaluate(&leaderless(10)).may_campaign);
         assert!(!fitness.evaluate(&leaderless(24)).may_campaign);
         assert!(fitness.evaluate(&leaderless(25)).may_campaign, "nobody else came");

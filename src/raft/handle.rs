@@ -88,7 +88,7 @@ pub struct ReplicationProgress {
 
 /// The status of a Raft member, for health reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MemberHealth {
+pub struct RaftMemberHealth {
     /// The member's current term and Raft log indexes.
     pub progress: ReplicationProgress,
     /// The bytes of entries in the member's log.
@@ -194,10 +194,10 @@ impl Handle {
 
     /// The status of this member, for health reports.
     #[must_use]
-    pub fn health(&self) -> MemberHealth {
+    pub fn health(&self) -> RaftMemberHealth {
         let LocalMember { inbound, stalls, log, .. } = &*self.member;
         let log = log.lock().unwrap_or_else(PoisonError::into_inner);
-        MemberHealth {
+        RaftMemberHealth {
             progress: self.progress(),
             log_bytes: log.as_ref().map_or(0, |(log, _)| log.bytes()),
             free: inbound.space.free(),
@@ -263,7 +263,9 @@ impl Handle {
         let elected = leadership.wait_for(|now| now.is_self);
         let elected = env.clock.timeout(Duration::from_secs(10), elected).await;
         if !elected.is_ok_and(|elected| elected.is_ok()) {
-            return Err(Error::Stopped("the first manager could not elect itself as the leader".to_owned()));
+            return Err(Error::Stopped(
+                "the first manager could not elect itself as the leader".to_owned(),
+            ));
         }
         store.propose(None, first, Duration::from_secs(10)).await?;
         Ok(())

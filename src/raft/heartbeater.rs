@@ -14,14 +14,14 @@ use crate::env::Env;
 
 /// The async task that sends Raft heartbeats while this member is the leader of a group with other members. It also
 /// enables openraft's election timers while this member is not the leader.
-pub(super) struct Heartbeater {
+pub(super) struct LeaderHeartbeatTask {
     pub(super) me: RaftId,
     pub(super) raft: Raft,
     pub(super) env: Env,
     pub(super) interval: Duration,
 }
 
-impl Heartbeater {
+impl LeaderHeartbeatTask {
     /// Runs until openraft has stopped.
     pub(super) async fn run(self) {
         let mut group = self.raft.server_metrics();

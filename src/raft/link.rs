@@ -12,8 +12,8 @@ use tonic::{Code, Response, Status, Streaming};
 use super::peer::{HeartbeatSender, PeerError, PeerTransport, RaftPeer};
 use crate::env::Env;
 use crate::transport::{
-    Channels, ConnectionState, MAX_MESSAGE, RequestQueue, RequestStream, StreamOrUnaryCalls,
-    TrafficClass,
+    Channels, ConnectionState, MAX_GRPC_MESSAGE_BYTES, RequestQueue, RequestStream,
+    StreamOrUnaryCalls, TrafficClass,
 };
 use crate::wire::manager::proposals_client::ProposalsClient;
 use crate::wire::manager::raft_client::RaftClient;
@@ -49,8 +49,8 @@ impl fmt::Debug for GrpcTransport {
 macro_rules! raft_client {
     ($self:ident, $to:expr, $lane:expr) => {
         RaftClient::new($self.channels.channel_for($to.addr, $lane))
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE)
+            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES)
     };
 }
 
@@ -145,8 +145,8 @@ impl PeerTransport for GrpcTransport {
     ) -> Result<ProposeReply, PeerError> {
         let mut client =
             ProposalsClient::new(self.channels.channel_for(to.addr, TrafficClass::Control))
-                .max_decoding_message_size(MAX_MESSAGE)
-                .max_encoding_message_size(MAX_MESSAGE);
+                .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+                .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         self.request(to.addr, limit, client.propose(request)).await
     }
 

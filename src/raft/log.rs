@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::Error;
 use super::codec::{self, EntryId};
-use super::log_writer::{self, LogWriter, WriteJob};
+use super::log_writer::{self, LogWriteJob, LogWriter};
 use super::record::{self, EntryCipher};
 use super::stall_monitor::StallMonitor;
 use super::types::{Entry, LogId, TypeConfig, Vote};
@@ -36,7 +36,7 @@ const QUEUE_CAPACITY: usize = 1_024;
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     shared: Arc<SharedLog>,
-    writer: WriterThread<WriteJob>,
+    writer: WriterThread<LogWriteJob>,
 }
 
 /// The directory, the encryption key and the owner of a Raft log.
@@ -102,7 +102,7 @@ impl Log {
         });
         let mut writer = LogWriter::new(opened, Arc::clone(&shared), env);
         let stalls = Arc::clone(&shared.stalls);
-        let work = move |group: Vec<WriteJob>| {
+        let work = move |group: Vec<LogWriteJob>| {
             let jobs = group.len();
             writer.work(group);
             stalls.written(jobs);
@@ -148,13 +148,13 @@ impl Log {
         }))
     }
 
-    async fn wait(&self, job: impl FnOnce(oneshot::Sender<()>) -> WriteJob) -> io::Result<()> {
+    async fn wait(&self, job: impl FnOnce(oneshot::Sender<()>) -> LogWriteJob) -> io::Result<()> {
         let (done, response) = oneshot::channel();
         self.send(job(done)).await?;
         response.await.map_err(|_| io::Error::other(WriterClosed))
     }
 
-    async fn send(&self, job: WriteJob) -> io::Result<()> {
+    async fn send(&self, job: LogWriteJob) -> io::Result<()> {
         self.shared.stalls.queued();
         self.writer.send(job).await.map_err(io::Error::other)
     }
@@ -293,12 +293,12 @@ impl RaftLogStorage<TypeConfig> for Log {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let vote = *vote;
         self.shared.memory().vote = Some(vote);
-        self.wait(|done| WriteJob::Vote { vote, done }).await
+        self.wait(|done| LogWriteJob::Vote { vote, done }).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.shared.memory().committed = committed;
-        self.send(WriteJob::Committed(committed)).await
+        self.send(LogWriteJob::Committed(committed)).await
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
@@ -324,7 +324,7 @@ impl RaftLogStorage<TypeConfig> for Log {
                 encoded.push((stamp, bytes));
             }
         }
-        self.send(WriteJob::Append { entries: encoded, done: callback }).await
+        self.send(LogWriteJob::Append { entries: encoded, done: callback }).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
@@ -336,7 +336,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             memory.remove(last.map_or(0, |last| last.index + 1)..);
             memory.last = last;
         }
-        self.wait(|done| WriteJob::Truncate { last, done }).await
+        self.wait(|done| LogWriteJob::Truncate { last, done }).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
@@ -346,7 +346,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             memory.purged = memory.purged.max(Some(log_id));
             memory.last = memory.last.max(Some(log_id));
         }
-        self.wait(|upto| WriteJob::Purge { upto: log_id, done: upto }).await
+        self.wait(|upto| LogWriteJob::Purge { upto: log_id, done: upto }).await
     }
 }
 

@@ -25,7 +25,7 @@ use crate::env::disk::LogDisk;
 use crate::env::{Env, Failpoint, InjectedBug};
 
 /// A job for the log's writer thread.
-pub(super) enum WriteJob {
+pub(super) enum LogWriteJob {
     /// Adds encoded entries.
     Append { entries: Vec<(EntryId, Vec<u8>)>, done: IOFlushed<TypeConfig> },
     /// Writes a vote.
@@ -74,7 +74,7 @@ pub(super) struct LogWriter {
     env: Env,
 }
 
-impl fmt::Debug for WriteJob {
+impl fmt::Debug for LogWriteJob {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Append { entries, .. } => write!(f, "Append({} entries)", entries.len()),
@@ -99,7 +99,7 @@ impl LogWriter {
     }
 
     /// Writes a group of jobs and syncs them to disk once. A disk error ends the process.
-    pub(super) fn work(&mut self, group: Vec<WriteJob>) {
+    pub(super) fn work(&mut self, group: Vec<LogWriteJob>) {
         let mut responses = Vec::with_capacity(group.len());
         for job in group {
             match self.write(job) {
@@ -140,15 +140,17 @@ impl LogWriter {
         Ok(())
     }
 
-    fn write(&mut self, job: WriteJob) -> io::Result<Option<WriteReply>> {
+    fn write(&mut self, job: LogWriteJob) -> io::Result<Option<WriteReply>> {
         match job {
-            WriteJob::Vote { done, .. } if self.env.faults.has(InjectedBug::VoteNotWritten) => {
+            LogWriteJob::Vote { done, .. } if self.env.faults.has(InjectedBug::VoteNotWritten) => {
                 Ok(Some(WriteReply::Done(done)))
             }
-            WriteJob::Truncate { done, .. } if self.env.faults.has(InjectedBug::TruncateLost) => {
+            LogWriteJob::Truncate { done, .. }
+                if self.env.faults.has(InjectedBug::TruncateLost) =>
+            {
                 Ok(Some(WriteReply::Done(done)))
             }
-            WriteJob::Append { entries, done } => {
+            LogWriteJob::Append { entries, done } => {
                 self.env.faults.hit(Failpoint::RaftBeforeAppend);
                 let mut records = Vec::new();
                 for (stamp, encoded) in entries {
@@ -164,13 +166,13 @@ impl LogWriter {
                 self.env.metrics.raft_append.observe(self.env.clock.instant().since(began));
                 Ok(Some(WriteReply::Appended(done)))
             }
-            WriteJob::Vote { vote, done } => {
+            LogWriteJob::Vote { vote, done } => {
                 self.disk.put_meta(VOTE, encode(&vote)?)?;
                 self.env.faults.hit(Failpoint::RaftVote);
                 self.floor.vote = Some(parts(&vote));
                 Ok(Some(WriteReply::Done(done)))
             }
-            WriteJob::Truncate { last, done } => {
+            LogWriteJob::Truncate { last, done } => {
                 self.chain = self.chain_at(last)?;
                 self.floor.last = last.map(EntryId::from);
                 self.floor.chain = self.chain;
@@ -179,11 +181,11 @@ impl LogWriter {
                 self.disk.truncate_after(last.map(|id| id.index))?;
                 Ok(Some(WriteReply::Done(done)))
             }
-            WriteJob::Purge { upto, done } => {
+            LogWriteJob::Purge { upto, done } => {
                 self.purge(upto)?;
                 Ok(Some(WriteReply::Done(done)))
             }
-            WriteJob::Committed(committed) => {
+            LogWriteJob::Committed(committed) => {
                 self.disk.put_meta(COMMITTED, encode(&committed)?)?;
                 Ok(None)
             }
@@ -260,16 +262,25 @@ pub(super) fn open(
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
             return Err(newer(dir, format!("its durability watermark file (`floor`): {error}")));
         }
-        Err(error) => return Err(Error::io("the durability watermark file (`floor`) of the raft log", error)),
+        Err(error) => {
+            return Err(Error::io(
+                "the durability watermark file (`floor`) of the raft log",
+                error,
+            ));
+        }
     };
     let Some((file, mut floor)) = floor else {
         let found = read(&*disk, dir)?;
         if found.last.is_some() || found.vote.is_some() {
-            return Err(corrupt(dir, "its durability watermark file (`floor`) is missing".to_owned()));
+            return Err(corrupt(
+                dir,
+                "its durability watermark file (`floor`) is missing".to_owned(),
+            ));
         }
         let floor = DurabilityWatermark { raft_id, key_check, ..DurabilityWatermark::default() };
-        let file = WatermarkFile::create(device, &floor_path, &floor)
-            .map_err(|error| Error::io("the durability watermark file (`floor`) of the raft log", error))?;
+        let file = WatermarkFile::create(device, &floor_path, &floor).map_err(|error| {
+            Error::io("the durability watermark file (`floor`) of the raft log", error)
+        })?;
         return Ok(OpenedLog { disk, cipher, found, floor, file });
     };
     if floor.key_check != key_check {

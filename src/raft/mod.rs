@@ -47,7 +47,7 @@ mod tests;
 pub use error::Error;
 pub use fitness::UnfitReason;
 pub use floor::owner;
-pub use handle::{CompactionPolicy, Handle, MemberHealth, ReplicationProgress, Settings};
+pub use handle::{CompactionPolicy, Handle, RaftMemberHealth, ReplicationProgress, Settings};
 pub use inbound::InboundRpcHandler;
 pub use leading::while_leading;
 pub use link::grpc_transport;

@@ -216,7 +216,12 @@ impl PartialEntry {
         let cut_off = || UnreadableEntry::damaged(index, "is truncated");
         match *self.raw.first().ok_or_else(cut_off)? {
             FORMAT => {}
-            0 => return Err(UnreadableEntry::damaged(index, "has format version 0, which is invalid")),
+            0 => {
+                return Err(UnreadableEntry::damaged(
+                    index,
+                    "has format version 0, which is invalid",
+                ));
+            }
             newer => return Err(UnreadableEntry { index, flaw: UnreadableReason::Newer(newer) }),
         }
         let (head, ciphertext) = self.raw.split_at_checked(RAW_HEADER_LEN).ok_or_else(cut_off)?;

@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::inbound::InboundRpcHandler;
 use super::peer::PeerError;
 use crate::domain::RaftId;
-use crate::transport::{MAX_MESSAGE, ResponseStream, serve_requests};
+use crate::transport::{MAX_GRPC_MESSAGE_BYTES, ResponseStream, serve_requests};
 use crate::wire::manager::proposals_server::{Proposals, ProposalsServer};
 use crate::wire::manager::raft_server::{Raft, RaftServer};
 use crate::wire::manager::{
@@ -31,11 +31,11 @@ impl RaftRpc {
     ) -> (RaftServer<Self>, ProposalsServer<Self>) {
         let rpc = Self { inbound };
         let raft = RaftServer::new(rpc.clone())
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
+            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         let proposals = ProposalsServer::new(rpc)
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
+            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         (raft, proposals)
     }
 

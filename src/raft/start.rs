@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Error;
 use super::handle::{Handle, Settings};
-use super::heartbeater::Heartbeater;
+use super::heartbeater::LeaderHeartbeatTask;
 use super::inbound::{InboundRpcHandler, LeaderContact};
 use super::log::{Log, LogLocation};
 use super::log_writer;
@@ -22,7 +22,7 @@ use super::space::DiskSpaceMonitor;
 use super::stall_monitor::StallMonitor;
 use super::store::{Leadership, Store};
 use super::types::{Executor, Raft};
-use super::watchdog::Watchdog;
+use super::watchdog::LeaderHealthWatchdog;
 use super::watcher::{FastFailover, RaftGroup, RaftMetricsWatcher};
 use crate::domain::RaftId;
 use crate::env::disk::{LogDisk, OpenError};
@@ -128,9 +128,10 @@ fn spawn(inbound: &InboundRpcHandler, queues: MemberChannels, settings: &Setting
     let interval = settings.timing.raft_heartbeat;
     scope.spawn(
         "heartbeater",
-        Heartbeater { me, raft: raft.clone(), env: env.clone(), interval }.run(),
+        LeaderHeartbeatTask { me, raft: raft.clone(), env: env.clone(), interval }.run(),
     );
-    let watchdog = Watchdog::new(raft.clone(), env.clone(), queues.stalls, Arc::clone(&space));
+    let watchdog =
+        LeaderHealthWatchdog::new(raft.clone(), env.clone(), queues.stalls, Arc::clone(&space));
     let successor = FastFailover {
         me,
         raft: raft.clone(),

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use openraft::RaftMetrics;
 
-use super::fitness::{FitnessDecision, FitnessTracker, HealthSample, RaftRole};
+use super::fitness::{
+    LeaderEligibilityDecision, LeaderEligibilityTracker, MemberHealthSample, RaftRole,
+};
 use super::space::DiskSpaceMonitor;
 use super::stall_monitor::StallMonitor;
 use super::store::Leadership;
@@ -21,26 +23,26 @@ use crate::env::{Env, Instant, LeadershipChange};
 const TRANSFER_START_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Monitors whether this Raft member is healthy enough to be the leader, and transfers leadership if it is not.
-pub(super) struct Watchdog {
+pub(super) struct LeaderHealthWatchdog {
     raft: Raft,
     env: Env,
     stalls: Arc<StallMonitor>,
     space: Arc<DiskSpaceMonitor>,
-    fitness: FitnessTracker,
+    fitness: LeaderEligibilityTracker,
     /// The last applied entry, and since when committed entries after it have waited.
     behind: Option<(u64, Instant)>,
     /// Whether this member may campaign for leadership; `FastFailover` reads this flag.
     may_campaign: Arc<AtomicBool>,
 }
 
-impl Watchdog {
+impl LeaderHealthWatchdog {
     pub(super) fn new(
         raft: Raft,
         env: Env,
         stalls: Arc<StallMonitor>,
         space: Arc<DiskSpaceMonitor>,
     ) -> Self {
-        let fitness = FitnessTracker::new(env.faults);
+        let fitness = LeaderEligibilityTracker::new(env.faults);
         let may_campaign = Arc::new(AtomicBool::new(true));
         Self { raft, env, stalls, space, fitness, behind: None, may_campaign }
     }
@@ -58,7 +60,7 @@ impl Watchdog {
         members: &RaftGroup,
     ) {
         let successor = successor(metrics, members);
-        let sample = HealthSample {
+        let sample = MemberHealthSample {
             now: self.env.clock.instant(),
             role: match leadership.leader {
                 _ if metrics.current_leader == Some(metrics.id) => RaftRole::Leader,
@@ -71,7 +73,7 @@ impl Watchdog {
             planning: self.stalls.planning(),
             is_disk_full: self.space.space_error().is_some(),
         };
-        let FitnessDecision { may_campaign, resigns, unfit_reasons } =
+        let LeaderEligibilityDecision { may_campaign, resigns, unfit_reasons } =
             self.fitness.evaluate(&sample);
         if unfit_reasons != self.stalls.unfit_reasons() {
             let reasons: Vec<&str> =

@@ -25,7 +25,7 @@ use super::machine::StateMachine;
 use super::peer::{PeerTransport, RaftPeer};
 use super::store::Leadership;
 use super::types::{Raft, TypeConfig};
-use super::watchdog::Watchdog;
+use super::watchdog::LeaderHealthWatchdog;
 use crate::domain::cluster::timing::Timing;
 use crate::domain::{NodeId, RaftId};
 use crate::env::{Env, InjectedBug, Instant, LeadershipChange};
@@ -78,7 +78,7 @@ pub(super) struct RaftMetricsWatcher {
     pub(super) leader_contact: Arc<LeaderContact>,
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) members: watch::Sender<RaftGroup>,
-    pub(super) watchdog: Watchdog,
+    pub(super) watchdog: LeaderHealthWatchdog,
 }
 
 impl RaftMetricsWatcher {

@@ -19,14 +19,14 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
 use super::config::ProxyConfig;
-use super::protocol::{ProxyCommand, ProxyReport, RouteUsage};
+use super::protocol::{ProxyCommand, ProxyReport, RouteMetricsReport};
 use super::{Settings, Sources};
 use crate::domain::Position;
 use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
 use crate::env::{Env, ExponentialBackoff};
 
 /// The backoff between restarts of a failing proxy process.
-const BACK_OFF: ExponentialBackoff =
+const RESTART_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(30));
 /// The user ID and group ID of `nobody`, as which the proxy process runs if the daemon is root.
 const NOBODY: u32 = 65_534;
@@ -62,7 +62,7 @@ struct ProxyProcess {
 impl ProxySupervisor {
     /// Keeps the proxy in sync with the assignments until the agent stops.
     pub(super) async fn run(mut self) {
-        let mut back_off = BACK_OFF;
+        let mut back_off = RESTART_BACKOFF;
         let mut config = ProxyConfig::default();
         let mut before = previous_proxy_pid(&self.settings.run_dir);
         loop {
@@ -194,10 +194,10 @@ impl ProxySupervisor {
 }
 
 /// Adds a metrics report from the proxy to the totals.
-fn add_usage(all: &mut ProxyTraffic, usage: &[RouteUsage]) {
+fn add_usage(all: &mut ProxyTraffic, usage: &[RouteMetricsReport]) {
     for it in usage {
         let (received, sent) = it.bytes;
-        let RouteUsage { statuses, times, total_us, .. } = *it;
+        let RouteMetricsReport { statuses, times, total_us, .. } = *it;
         let more = RouteTraffic { statuses, times, total_us, received, sent };
         if !it.route.is_empty() {
             all.routes.entry((it.route.clone(), it.service.clone())).or_default().add(&more);

@@ -81,7 +81,7 @@ pub(super) enum ProxyReport {
     /// [`Self::Busy`] report that those commands caused was sent before this one.
     Reached(u64),
     /// The request metrics since the last report. Sent once per second while there is traffic.
-    Usage(Vec<RouteUsage>),
+    Usage(Vec<RouteMetricsReport>),
     /// The tasks that receive no new requests but still have requests in flight. Sent on every change, so that no task is
     /// stopped in the middle of a request. WebSockets and server-sent event streams do not count.
     Busy(Vec<String>),
@@ -93,7 +93,7 @@ pub(super) enum ProxyReport {
 
 /// The request metrics of one route and service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct RouteUsage {
+pub(super) struct RouteMetricsReport {
     /// The route's name; empty for requests that match no route.
     pub route: String,
     /// The service whose tasks responded; empty if the proxy itself responded.

@@ -50,7 +50,7 @@ use tokio_util::sync::CancellationToken;
 use self::agent::AgentConnection;
 use self::certificates::CertificateResolver;
 use self::connection_balancer::ConnectionBalancer;
-use self::fairness::CoreFairness;
+use self::fairness::CpuYieldTracker;
 use self::listen::Acceptor;
 use self::state::{ConfigSnapshot, ProxyState};
 use self::worker::{SharedState, Worker};
@@ -208,7 +208,7 @@ async fn run_workers(
     scope.spawn("checks", health_checks::run_health_checks(worker(threads)));
     let (ended, mut ends) = mpsc::channel::<()>(1);
     let (balancer, handoff_receiver) = ConnectionBalancer::new(threads);
-    let (balancer, fairness) = (Arc::new(balancer), Arc::new(CoreFairness::new(threads)));
+    let (balancer, fairness) = (Arc::new(balancer), Arc::new(CpuYieldTracker::new(threads)));
     for (thread, handoff_receiver) in handoff_receiver.into_iter().enumerate() {
         let (worker, ended, fairness) = (worker(thread), ended.clone(), Arc::clone(&fairness));
         let listeners = [http.try_clone()?, https.try_clone()?];
@@ -237,7 +237,7 @@ async fn run_workers(
 fn run_worker(
     worker: &Arc<Worker>,
     acceptor: Acceptor,
-    fairness: Arc<CoreFairness>,
+    fairness: Arc<CpuYieldTracker>,
 ) -> anyhow::Result<()> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let (clock, thread, parked) = (Arc::clone(&worker.clock), worker.thread, Arc::clone(&fairness));

@@ -34,9 +34,9 @@ use crate::domain::{NodeId, TaskId};
 use crate::env::{Env, Scope};
 
 /// Timeout for requests that the engine serves from memory.
-const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
+const FAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for requests that use disks, cgroups and namespaces, on a busy machine.
-const LONG_TIMEOUT: Duration = Duration::from_secs(90);
+const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout for starting a container. It is long because the engine mounts the volumes at that point, perhaps from
 /// unresponsive hosts, and only the engine's own error says why a mount failed. Newer engines cancel the start when the
 /// request is cancelled.
@@ -113,11 +113,16 @@ impl DockerRuntime {
             |reason: String| Error::Unreachable(format!("no container engine at {path}: {reason}"));
         let docker = Docker::connect_with_unix(&path, BOLLARD_TIMEOUT_SECS, API_DEFAULT_VERSION)
             .map_err(|error| unreachable(cause(&error)))?;
-        let docker = match self.env.clock.timeout(SHORT_TIMEOUT, docker.negotiate_version()).await {
-            Ok(Ok(docker)) => docker,
-            Ok(Err(error)) => return Err(unreachable(cause(&error))),
-            Err(_) => return Err(unreachable(format!("no response within {SHORT_TIMEOUT:?}"))),
-        };
+        let docker =
+            match self.env.clock.timeout(FAST_REQUEST_TIMEOUT, docker.negotiate_version()).await {
+                Ok(Ok(docker)) => docker,
+                Ok(Err(error)) => return Err(unreachable(cause(&error))),
+                Err(_) => {
+                    return Err(unreachable(format!(
+                        "no response within {FAST_REQUEST_TIMEOUT:?}"
+                    )));
+                }
+            };
         let docker = versioned(docker);
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(docker.clone());
         Ok(docker)
@@ -227,7 +232,7 @@ impl DockerRuntime {
         let filters = filters.into_iter().collect();
         let options =
             query::ListContainersOptionsBuilder::default().all(true).filters(&filters).build();
-        self.call(Act::Query, SHORT_TIMEOUT, |docker| async move {
+        self.call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
             docker.list_containers(Some(options)).await
         })
         .await
@@ -235,7 +240,7 @@ impl DockerRuntime {
 
     async fn inspect_by_id(&self, id: String) -> Result<Option<Container>, Error> {
         let found = self
-            .call(Act::Query, SHORT_TIMEOUT, |docker| async move {
+            .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
                 docker.inspect_container(&id, None).await
             })
             .await?;

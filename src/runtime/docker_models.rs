@@ -28,7 +28,7 @@ const GATEWAY_MODE: &str = "com.docker.network.bridge.gateway_mode_ipv4";
 const GATEWAY_MODE6: &str = "com.docker.network.bridge.gateway_mode_ipv6";
 /// The API version of Docker Engine 28, the first that supports the bridge gateway mode `nat-unprotected`, which does not
 /// block packets to unpublished ports.
-const UNPROTECTED_SINCE: (usize, usize) = (1, 48);
+const NAT_UNPROTECTED_MIN_API_VERSION: (usize, usize) = (1, 48);
 /// Docker's default number of consecutive failed health checks that make a container unhealthy.
 const DEFAULT_HEALTH_RETRIES: i64 = 3;
 
@@ -112,7 +112,8 @@ pub(super) fn network_body(
     plan: &NetworkPlan,
     version: ClientVersion,
 ) -> NetworkCreateRequest {
-    let is_known = (version.major_version, version.minor_version) >= UNPROTECTED_SINCE;
+    let is_known =
+        (version.major_version, version.minor_version) >= NAT_UNPROTECTED_MIN_API_VERSION;
     let open = (is_known && !plan.is_internal).then(|| "nat-unprotected".to_owned());
     let options = [
         (BRIDGE_NAME, Some(plan.bridge.clone())),
@@ -150,7 +151,7 @@ fn range((subnet, gateway): (String, String)) -> IpamConfig {
 
 /// Whether an existing network of the engine is kept or recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NetworkAction {
+pub(super) enum ExistingNetworkAction {
     /// The network can be used.
     Keep,
     /// The network belongs to the cluster, is unused and differs from the plan, so it is created
@@ -167,7 +168,7 @@ pub(super) fn check_network(
     found: &NetworkInspect,
     network: &Network,
     (plan, wanted): (&NetworkPlan, &NetworkCreateRequest),
-) -> Result<NetworkAction, Error> {
+) -> Result<ExistingNetworkAction, Error> {
     let option = |key| found.options.as_ref().and_then(|options| options.get(key));
     let there = found.ipam.as_ref().and_then(|ipam| ipam.config.as_deref()).unwrap_or_default();
     let addressed = ranges(plan).all(|(subnet, gateway)| {
@@ -187,7 +188,7 @@ pub(super) fn check_network(
     // network is unused.
     let as_made = |key| option(key) == wanted.options.as_ref().and_then(|all| all.get(key));
     if same && (used > 0 || (as_made(MTU) && as_made(GATEWAY_MODE))) {
-        return Ok(NetworkAction::Keep);
+        return Ok(ExistingNetworkAction::Keep);
     }
     if mine.is_none() {
         return Err(Error::Permanent(format!(
@@ -203,7 +204,7 @@ pub(super) fn check_network(
             plan.name
         )));
     }
-    Ok(NetworkAction::Replace)
+    Ok(ExistingNetworkAction::Replace)
 }
 
 /// The IP addresses of a network's running containers, by MAC address.
@@ -293,7 +294,7 @@ mod tests {
 
     use super::*;
     use crate::domain::NetworkId;
-    use crate::domain::network::{DualSubnet, Subnet};
+    use crate::domain::network::{DualStackSubnets, Subnet};
 
     #[expect(clippy::needless_pass_by_value, reason = "states are literals")]
     fn phase(state: Value) -> ContainerPhase {
@@ -360,10 +361,10 @@ mod tests {
         let judged = |containers| {
             check_network(&found(containers), &network, (&plan(false), &body(48, false)))
         };
-        assert_eq!(judged(json!({})), Ok(NetworkAction::Replace));
+        assert_eq!(judged(json!({})), Ok(ExistingNetworkAction::Replace));
         let container = json!({"MacAddress": "fa:4f:2d:47:d3:06", "IPv4Address": "10.1.0.7/24"});
         let used = json!({"c": container, "d": {"MacAddress": "", "IPv4Address": ""}});
-        assert_eq!(judged(used.clone()), Ok(NetworkAction::Keep));
+        assert_eq!(judged(used.clone()), Ok(ExistingNetworkAction::Keep));
         let mac = [0xfa, 0x4f, 0x2d, 0x47, 0xd3, 0x06];
         assert_eq!(addresses_by_mac(found(used)), [(mac, [10, 1, 0, 7].into())].into());
     }
@@ -377,7 +378,7 @@ mod tests {
             bridge: "ov4097".to_owned(),
             subnet,
             gateway: [10, 1, 0, 2].into(),
-            dual: ipv6.map(|text| DualSubnet { ipv4: subnet, ipv6: text.parse().unwrap() }),
+            dual: ipv6.map(|text| DualStackSubnets { ipv4: subnet, ipv6: text.parse().unwrap() }),
             mtu: 1450,
             is_internal: false,
         };
@@ -395,8 +396,8 @@ mod tests {
             let found = serde_json::from_value(serde_json::to_value(body(made)).unwrap()).unwrap();
             check_network(&found, &network, (wanted, &body(wanted)))
         };
-        assert_eq!(judged(&dual, &dual), Ok(NetworkAction::Keep));
-        assert_eq!(judged(&plain, &dual), Ok(NetworkAction::Replace));
+        assert_eq!(judged(&dual, &dual), Ok(ExistingNetworkAction::Keep));
+        assert_eq!(judged(&plain, &dual), Ok(ExistingNetworkAction::Replace));
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub use self::error::Error;
 pub use self::volume::EngineVolume;
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::hook::HookCommand;
-use crate::domain::network::{DualSubnet, Subnet};
+use crate::domain::network::{DualStackSubnets, Subnet};
 use crate::domain::node::Description;
 use crate::domain::service::PortConfig;
 use crate::domain::service::instance::CheckResult;
@@ -92,7 +92,7 @@ pub struct NetworkPlan {
     /// The address of this node's gateway.
     pub gateway: Ipv4Addr,
     /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
-    pub dual: Option<DualSubnet>,
+    pub dual: Option<DualStackSubnets>,
     /// The MTU of the containers' interfaces.
     pub mtu: u32,
     /// Whether the network has no route to the outside.
@@ -256,7 +256,9 @@ pub trait Runtime: Send + Sync + Debug {
 
     /// Opens a raw connection to the engine's API.
     fn connect(&self) -> BoxFuture<'_, Result<UnixStream, Error>> {
-        Box::pin(async move { Err(Error::Unreachable("this runtime has no container engine to connect to".to_owned())) })
+        Box::pin(async move {
+            Err(Error::Unreachable("this runtime has no container engine to connect to".to_owned()))
+        })
     }
 
     /// Whether the engine is in swarm mode itself: two orchestrators would conflict over its networks.

@@ -39,14 +39,14 @@ const CODE: (u16, &[u8]) = (
 const CODE: (u16, &[u8]) = (0, &[]);
 
 /// Where the kernel loads the program.
-const BASE: u64 = 0x40_0000;
+const ELF_LOAD_ADDRESS: u64 = 0x40_0000;
 /// The sizes in bytes of the ELF file header and of the program header of the file's only loadable segment.
-const HEADERS: (u16, u16) = (64, 56);
+const ELF_HEADER_SIZES: (u16, u16) = (64, 56);
 
 /// The program as an ELF file.
 fn program() -> Vec<u8> {
     let (machine, code) = CODE;
-    let (file, segment) = HEADERS;
+    let (file, segment) = ELF_HEADER_SIZES;
     let start = u64::from(file) + u64::from(segment);
     let length = start + code.len() as u64;
     let mut elf = vec![0x7f, b'E', b'L', b'F', 2, 1, 1];
@@ -58,13 +58,13 @@ fn program() -> Vec<u8> {
         |elf: &mut Vec<u8>, all: &[u64]| elf.extend(all.iter().flat_map(|it| it.to_le_bytes()));
     short(&mut elf, &[2, machine]);
     word(&mut elf, 1);
-    long(&mut elf, &[BASE + start, u64::from(file), 0]);
+    long(&mut elf, &[ELF_LOAD_ADDRESS + start, u64::from(file), 0]);
     word(&mut elf, 0);
     short(&mut elf, &[file, segment, 1, 0, 0, 0]);
     // One segment that can be read and executed: the whole file.
     word(&mut elf, 1);
     word(&mut elf, 5);
-    long(&mut elf, &[0, BASE, BASE, length, length, 0x1_0000]);
+    long(&mut elf, &[0, ELF_LOAD_ADDRESS, ELF_LOAD_ADDRESS, length, length, 0x1_0000]);
     elf.extend(code);
     elf
 }

@@ -14,7 +14,7 @@ use crate::domain::container::FileTarget;
 use crate::domain::secret::PayloadSpec;
 use crate::domain::task::Slot;
 use crate::domain::{Config, Secret};
-use crate::template::{ELSE, MissingField, Template, TemplateError};
+use crate::template::{ELSE, MissingFieldBehavior, Template, TemplateError};
 
 /// A template that cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,7 +45,9 @@ pub fn expand(text: &str, plan: &ContainerPlan) -> Result<String, InvalidTemplat
     }
     let wrong = |TemplateError(reason)| InvalidTemplate { text: text.to_owned(), reason };
     let template = Template::parse(text).map_err(wrong)?;
-    template.render_with(&template_context(plan), MissingField::Refused, &function).map_err(wrong)
+    template
+        .render_with(&template_context(plan), MissingFieldBehavior::Refused, &function)
+        .map_err(wrong)
 }
 
 /// The content of a task's secret or config file: the data, expanded if the data is a template.
@@ -70,7 +72,7 @@ pub fn content<'d>(
     };
     let template = text(data).and_then(|text| Template::parse(&text)).map_err(wrong)?;
     let filled = template
-        .render_with(&template_context(plan), MissingField::Refused, &functions)
+        .render_with(&template_context(plan), MissingFieldBehavior::Refused, &functions)
         .map_err(wrong)?;
     Ok(filled.into_bytes().into())
 }

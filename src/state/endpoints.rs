@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use self::reachability::{EndpointRole, EndpointRoles};
+use self::reachability::{EndpointRole, EndpointRoleResolver};
 use super::{Table, View};
 use crate::domain::certificate;
 use crate::domain::cluster::DATA_PATH_PORT;
@@ -267,7 +267,7 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
     for network in &joined {
         endpoints.entry(*network).or_default();
     }
-    let roles = EndpointRoles::of(view, service, spec);
+    let roles = EndpointRoleResolver::of(view, service, spec);
     for task in view.tasks_of(service.id).filter(|task| !task.status.state.is_terminal()) {
         let role = roles.role(task);
         let Some(node) = task.node.filter(|_| role != EndpointRole::Removed) else { continue };

@@ -39,7 +39,7 @@ pub use apply::apply;
 pub use change::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection,
 };
-pub use network_policy::PolicyCheck;
+pub use network_policy::NetworkPolicyCheckResult;
 pub use payload_users::SecretOrConfigUser;
 pub use view::View;
 

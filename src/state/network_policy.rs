@@ -13,7 +13,7 @@ use crate::domain::{Service, ServiceSpec, route};
 
 /// The result of checking a connection against the network policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PolicyCheck {
+pub struct NetworkPolicyCheckResult {
     /// Whether the connection is allowed.
     pub is_permitted: bool,
     /// The rule that decides, or another reason.
@@ -62,7 +62,7 @@ impl State {
         (from, to): (&RulePeer, &RulePeer),
         port: Option<RulePort>,
         guarded: &ProtectedDestinations,
-    ) -> Result<PolicyCheck, String> {
+    ) -> Result<NetworkPolicyCheckResult, String> {
         let nothing = ProtectedDestinations::default();
         let guarded = if self.guards_hosts() { guarded } else { &nothing };
         let (caller, called) = (self.connection_peer(from)?, self.connection_peer(to)?);
@@ -77,7 +77,7 @@ impl State {
             }
             (ConnectionPeer::Service(_), ConnectionPeer::Host(_)) => {
                 let reason = "hosts can always reach tasks".to_owned();
-                return Ok(PolicyCheck { is_permitted: true, reason });
+                return Ok(NetworkPolicyCheckResult { is_permitted: true, reason });
             }
             (_, ConnectionPeer::Service(from)) => (self.rule_service(from)?, None),
             _ => return Err("the source or the destination must be a service".to_owned()),
@@ -99,8 +99,8 @@ impl State {
             }
         };
         Ok(match network.filter(|_| is_permitted) {
-            Some(reason) => PolicyCheck { is_permitted: false, reason },
-            None => PolicyCheck { is_permitted, reason: text },
+            Some(reason) => NetworkPolicyCheckResult { is_permitted: false, reason },
+            None => NetworkPolicyCheckResult { is_permitted, reason: text },
         })
     }
 

@@ -6,8 +6,10 @@
 use std::fmt;
 
 use super::State;
-use crate::domain::certificate::{ACME_SERVER, AcmeSecretKind, AcmeStateKind, SiteCertificate};
-use crate::domain::secret::reference::PayloadReference;
+use crate::domain::certificate::{
+    ACME_SERVER, AcmeSecretKind, AcmeStateKind, ProxyCertificateInfo,
+};
+use crate::domain::secret::reference::SecretOrConfigReference;
 use crate::domain::{Config, Secret, Timestamp};
 
 /// A consumer of a secret or config, such as a service's containers or backups, which would stop working if it were
@@ -82,12 +84,14 @@ impl State {
     pub fn users_of_secret(&self, secret: &Secret, now: Timestamp) -> Vec<SecretOrConfigUser> {
         let is_named = |name: &str| self.secrets_named(name).is_some_and(|it| it.id == secret.id);
         let mut users = self.service_users(|service, reference| match reference {
-            PayloadReference::ContainerSecret(id) => {
+            SecretOrConfigReference::ContainerSecret(id) => {
                 (id == secret.id).then(|| SecretOrConfigUser::Containers(service.to_owned()))
             }
-            PayloadReference::BackupCredentials { volume, secret } => is_named(&secret)
+            SecretOrConfigReference::BackupCredentials { volume, secret } => is_named(&secret)
                 .then(|| SecretOrConfigUser::Backups { service: service.to_owned(), volume }),
-            PayloadReference::ContainerConfig(_) | PayloadReference::ErrorPage(_) => None,
+            SecretOrConfigReference::ContainerConfig(_) | SecretOrConfigReference::ErrorPage(_) => {
+                None
+            }
         });
         let acme = self.cluster.as_ref().and_then(|it| it.spec.acme.clone()).unwrap_or_default();
         users.extend(acme.secrets().filter(|(name, _)| is_named(name)).map(
@@ -117,15 +121,14 @@ impl State {
             first.is_some_and(|it| it.id == config.id)
         };
         let mut users = self.service_users(|service, reference| match reference {
-            PayloadReference::ContainerConfig(id) => {
+            SecretOrConfigReference::ContainerConfig(id) => {
                 (id == config.id).then(|| SecretOrConfigUser::Containers(service.to_owned()))
             }
-            PayloadReference::ErrorPage(names) => {
+            SecretOrConfigReference::ErrorPage(names) => {
                 is_first_of(&names).then(|| SecretOrConfigUser::ErrorPage(service.to_owned()))
             }
-            PayloadReference::ContainerSecret(_) | PayloadReference::BackupCredentials { .. } => {
-                None
-            }
+            SecretOrConfigReference::ContainerSecret(_)
+            | SecretOrConfigReference::BackupCredentials { .. } => None,
         });
         let front = self.cluster.as_ref().and_then(|it| it.spec.front.as_ref());
         let is_default = front.is_some_and(|it| is_first_of(std::slice::from_ref(&it.page)));
@@ -139,7 +142,7 @@ impl State {
     /// so that a stack can be removed in one step.
     fn service_users(
         &self,
-        user: impl Fn(&str, PayloadReference) -> Option<SecretOrConfigUser>,
+        user: impl Fn(&str, SecretOrConfigReference) -> Option<SecretOrConfigUser>,
     ) -> Vec<SecretOrConfigUser> {
         let mut users = Vec::new();
         for service in self.services.values().filter(|service| !service.removing) {
@@ -151,7 +154,8 @@ impl State {
 
     /// The hosts of routes for which a secret holds the only valid certificate.
     fn hosts_depending_on(&self, secret: &Secret, now: Timestamp) -> Vec<String> {
-        let valid = |secret: &Secret| SiteCertificate::of(secret).filter(|it| it.is_valid(now));
+        let valid =
+            |secret: &Secret| ProxyCertificateInfo::of(secret).filter(|it| it.is_valid(now));
         let Some(own) = valid(secret) else { return Vec::new() };
         let others = self.secrets.values().filter(|it| it.id != secret.id);
         let others: Vec<_> = others.filter_map(|it| valid(it)).collect();
@@ -178,7 +182,7 @@ mod tests {
             secret.data = Sensitive::new(include_bytes!("../domain/certificate/shop.pem"));
             secret
         };
-        let site = SiteCertificate::of(&certificate(1)).unwrap();
+        let site = ProxyCertificateInfo::of(&certificate(1)).unwrap();
         let host = site.names[0].clone();
         let mut state = small();
         commit(&mut state, vec![create(certificate(1))]).0.unwrap();

@@ -111,7 +111,10 @@ fn roots(new: &Cluster, old: &Cluster) -> Result<(), Rejection> {
     let awaited = old.trust.rotation.as_ref().map(|rotation| &rotation.next);
     let switched = new.authority != old.authority;
     let expected = awaited == Some(&new.authority) && new.trust.rotation.is_none();
-    ensure!(!switched || expected, "the root certificate may only change to the new root of the current rotation");
+    ensure!(
+        !switched || expected,
+        "the root certificate may only change to the new root of the current rotation"
+    );
     let changed = switched || new.trust.rotation != old.trust.rotation;
     let counted = new.trust.generation == old.trust.generation + u64::from(changed);
     ensure!(counted, "the root certificate was changed at the same moment: try again");
@@ -137,8 +140,14 @@ fn claim(state: &State, new: &VolumeClaim, old: Option<&Object>) -> Result<(), R
     };
     match old {
         Some(Object::Claim(old)) => {
-            ensure!(is_same(old), "the service, slot and volume source of a volume claim must not change");
-            ensure!(new.generation >= old.generation, "the generation of a volume claim must not decrease");
+            ensure!(
+                is_same(old),
+                "the service, slot and volume source of a volume claim must not change"
+            );
+            ensure!(
+                new.generation >= old.generation,
+                "the generation of a volume claim must not decrease"
+            );
             Ok(())
         }
         _ if state.claim_table.of_slot(&new.service, new.slot).any(|it| is_same(it)) => {
@@ -155,7 +164,10 @@ fn check_spec_immutable(
     old: &SpecVersion,
 ) -> Result<(), Rejection> {
     // Releases with an older data format version allow no change at all, and all managers must decide alike.
-    ensure!(state.format().has(Format::CREDENTIALS), "a stored version of a service spec must not change");
+    ensure!(
+        state.format().has(Format::CREDENTIALS),
+        "a stored version of a service spec must not change"
+    );
     let mut like = ServiceSpec::clone(&new.spec);
     let known = &old.spec.task_template.container_spec.pull_options;
     like.task_template.container_spec.pull_options.clone_from(known);
@@ -427,17 +439,29 @@ fn check_task_monotonic(new: &Task, old: &Task) -> Result<(), Rejection> {
     let origin = |it: &Task| (it.service, it.spec, it.slot, it.run);
     let origin = origin(new) == origin(old);
     ensure!(origin, "the service, spec version and slot of a task must not change");
-    ensure!(old.node.is_none() || new.node == old.node, "the node of a task must not change once it is assigned");
+    ensure!(
+        old.node.is_none() || new.node == old.node,
+        "the node of a task must not change once it is assigned"
+    );
     let addressed = old.addresses.is_empty() || new.addresses == old.addresses;
     ensure!(addressed, "the addresses of a task must not change once they are set");
-    ensure!(new.desired >= old.desired, "the desired state of a task must not go back to an earlier state");
-    ensure!(new.status.state >= old.status.state, "the state of a task must not go back to an earlier state");
+    ensure!(
+        new.desired >= old.desired,
+        "the desired state of a task must not go back to an earlier state"
+    );
+    ensure!(
+        new.status.state >= old.status.state,
+        "the state of a task must not go back to an earlier state"
+    );
     Ok(())
 }
 
 fn task(new: &Task) -> Result<(), Rejection> {
     let state = new.status.state;
-    ensure!(state != TaskState::Remove, "remove may only be the desired state of a task, not its observed state");
+    ensure!(
+        state != TaskState::Remove,
+        "remove may only be the desired state of a task, not its observed state"
+    );
     let placed = state < TaskState::Assigned || state.is_terminal() || new.node.is_some();
     ensure!(placed, "an assigned task must have a node");
     Ok(())

@@ -19,7 +19,7 @@ pub(crate) const ELSE: &str = "$else";
 
 /// How a template treats a field that does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MissingField {
+pub(crate) enum MissingFieldBehavior {
     /// An absent field prints `<no value>`.
     Shown,
     /// An absent field is an error that names the known fields.
@@ -36,7 +36,7 @@ impl Template {
     ///
     /// # Errors
     /// Fails on an unknown function, an invalid argument, or a missing field in a strict template.
-    pub(crate) fn render(&self, data: &Value, absent: MissingField) -> EvalResult<String> {
+    pub(crate) fn render(&self, data: &Value, absent: MissingFieldBehavior) -> EvalResult<String> {
         self.render_with(data, absent, &|_, _| None)
     }
 
@@ -47,7 +47,7 @@ impl Template {
     pub(crate) fn render_with(
         &self,
         data: &Value,
-        absent: MissingField,
+        absent: MissingFieldBehavior,
         functions: Functions<'_>,
     ) -> EvalResult<String> {
         let mut scope =
@@ -60,7 +60,7 @@ impl Template {
 
 struct VariableScope<'a> {
     variables: Vec<(String, Value)>,
-    absent: MissingField,
+    absent: MissingFieldBehavior,
     functions: Functions<'a>,
 }
 
@@ -197,7 +197,7 @@ impl VariableScope<'_> {
         let mut value = value;
         for name in chain {
             let next = value.as_ref().and_then(|value| member(value, name));
-            if next.is_none() && self.absent == MissingField::Refused {
+            if next.is_none() && self.absent == MissingFieldBehavior::Refused {
                 return Err(TemplateError(unknown_field(name, value.as_ref())));
             }
             value = next;
@@ -387,7 +387,7 @@ mod tests {
             "Spec": {"TaskTemplate": {"ContainerSpec": {"Image": "nginx"}}},
         });
         let rendered =
-            Template::parse(template).and_then(|it| it.render(&data, MissingField::Shown));
+            Template::parse(template).and_then(|it| it.render(&data, MissingFieldBehavior::Shown));
         rendered.unwrap_or_else(|error| error.to_string())
     }
 
@@ -440,7 +440,7 @@ mod tests {
             assert!(render(template).contains(part), "{template}: {}", render(template));
         }
         let strict = Template::parse("{{.Nmae}}").unwrap();
-        let error = strict.render(&json!({"Name": 1}), MissingField::Refused).unwrap_err();
+        let error = strict.render(&json!({"Name": 1}), MissingFieldBehavior::Refused).unwrap_err();
         assert!(error.to_string().contains("known fields: .Name"), "{error}");
     }
 }

@@ -10,7 +10,7 @@ mod functions;
 
 #[cfg(feature = "daemon")]
 pub(crate) use eval::ELSE;
-pub(crate) use eval::{MissingField, OMITTED};
+pub(crate) use eval::{MissingFieldBehavior, OMITTED};
 pub(crate) use functions::capital;
 
 /// A parsed template.

@@ -25,7 +25,7 @@ use tonic::service::Routes;
 use tonic::transport::server::Connected;
 
 use super::authorization::{
-    AuthorizationLayer, CertifiedPeer, ClusterDirectory, MembershipStatus, PeerIdentity,
+    AuthenticatedPeer, AuthorizationLayer, ClusterDirectory, MembershipStatus, PeerIdentity,
 };
 use super::session_executor::SessionExecutor;
 use super::slots::{ConnectionSlot, ConnectionSlots};
@@ -308,7 +308,7 @@ impl ConnectionLimiter {
                 let clock = &self.server_config.env.clock;
                 let left = certificate.not_after.since(clock.now());
                 let expires = clock.instant().after(left);
-                let peer = CertifiedPeer { identity: certificate.identity, expires };
+                let peer = AuthenticatedPeer { identity: certificate.identity, expires };
                 let slot = self.members.enter(peer.identity);
                 let token = slot.token().clone();
                 self.close_when_untrusted(&tls, token.clone());

@@ -23,12 +23,12 @@ pub struct PeerIdentity {
     /// The peer's network address.
     pub addr: SocketAddr,
     /// The node that the peer's certificate names; `None` without a certificate.
-    pub peer: Option<CertifiedPeer>,
+    pub peer: Option<AuthenticatedPeer>,
 }
 
 /// A peer with a certificate that the cluster's root has signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CertifiedPeer {
+pub struct AuthenticatedPeer {
     /// The identity in the certificate.
     pub identity: NodeIdentity,
     /// The end of the certificate's validity on the monotonic clock. The wall clock counts only at
@@ -118,7 +118,7 @@ impl AuthorizationLayer {
         }
     }
 
-    fn check_certificate(&self, peer: CertifiedPeer) -> Result<(), Status> {
+    fn check_certificate(&self, peer: AuthenticatedPeer) -> Result<(), Status> {
         if peer.identity.cluster != self.identity.current().certificate.identity.cluster {
             return Err(Status::permission_denied("the certificate belongs to another swarm"));
         }

@@ -129,7 +129,7 @@ impl Channels {
     }
 
     /// The channel for ordinary calls to a manager. Call this for each request, so that the channel
-    /// belongs to the current identity; set [`super::MAX_MESSAGE`] on the client, and a deadline on
+    /// belongs to the current identity; set [`super::MAX_GRPC_MESSAGE_BYTES`] on the client, and a deadline on
     /// every call.
     #[must_use]
     pub fn channel(&self, addr: SocketAddr) -> Channel {

@@ -33,7 +33,7 @@ const KEEP_ALIVE_SECONDS: u32 = 1;
 /// How many times a manager's port is probed after its connection closed, to find out whether it now refuses connections.
 /// Several probes are needed because a dying process may close its connections before its port. The delay between probes
 /// doubles each time.
-const PROBES: u32 = 5;
+const MAX_REFUSAL_PROBES: u32 = 5;
 const PROBE_INITIAL_DELAY: Duration = Duration::from_millis(10);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The maximum TCP segment size between nodes. With its headers, a segment fits into the 1,280 bytes that every IPv6 path
@@ -124,7 +124,7 @@ impl Dialer {
         let dialer = Arc::clone(self);
         self.scope.spawn("probe", async move {
             let mut pause = PROBE_INITIAL_DELAY;
-            for _ in 0..PROBES {
+            for _ in 0..MAX_REFUSAL_PROBES {
                 let clock = &dialer.env.clock;
                 match clock
                     .timeout(PROBE_TIMEOUT, TcpStream::connect(dialer.target_address()))

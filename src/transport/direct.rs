@@ -25,7 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::dial::connect_tcp;
-use super::{DEFAULT_PORT, MAX_MESSAGE, TUNNEL_QUEUE_CAPACITY, Tunnel};
+use super::{DEFAULT_PORT, MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, Tunnel};
 use crate::domain::NodeId;
 use crate::env::{BufferPool, Env, Scope};
 use crate::identity::{Certificate, SharedIdentity, explain_handshake_error};
@@ -50,7 +50,7 @@ const DATA_FIELD_NUMBER: u32 = 2;
 
 /// Opens and accepts direct tunnels to other nodes with this node's identity.
 #[derive(Clone, Debug)]
-pub struct DirectConnector {
+pub struct DirectTunnelConnector {
     identity: SharedIdentity,
     env: Env,
     scope: Scope,
@@ -59,11 +59,11 @@ pub struct DirectConnector {
 /// A temporary listener that accepts a direct tunnel from one specific node.
 #[derive(Debug)]
 pub struct TunnelListener {
-    connector: DirectConnector,
+    connector: DirectTunnelConnector,
     listener: TcpListener,
 }
 
-impl DirectConnector {
+impl DirectTunnelConnector {
     /// Creates a connector for the node with this identity; `scope` owns the tunnels' async tasks.
     #[must_use]
     pub const fn new(identity: SharedIdentity, env: Env, scope: Scope) -> Self {
@@ -222,7 +222,7 @@ where
     S: AsyncRead + AsyncWrite + Send,
 {
     let length = usize::try_from(from.read_u32().await?).map_err(io::Error::other)?;
-    if length > MAX_MESSAGE {
+    if length > MAX_GRPC_MESSAGE_BYTES {
         return Err(io::Error::other("a tunnel frame exceeds the maximum message size"));
     }
     let frame = if length < POOLED_FRAME_MIN_BYTES {

@@ -31,7 +31,7 @@ const ROOT_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for issuing a certificate, which takes a Raft commit.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How many times all addresses are tried while managers respond that they are busy.
-const ROUNDS: u32 = 3;
+const MAX_ENROLL_ROUNDS: u32 = 3;
 
 /// The parameters with which a node joins a cluster.
 #[derive(Clone, Debug)]
@@ -158,7 +158,7 @@ pub async fn enroll(
     }
     let key = NodeKey::generate()?;
     let attempt = EnrollAttempt { env, enrollment, token, key };
-    let mut rounds = ROUNDS;
+    let mut rounds = MAX_ENROLL_ROUNDS;
     loop {
         rounds -= 1;
         let (mut failed, mut clocks) = (Vec::new(), None);

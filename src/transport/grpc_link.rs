@@ -10,7 +10,7 @@ use tonic::Streaming;
 
 use super::channels::{Channels, ConnectionState, TrafficClass};
 use super::{
-    AgentSessionStreams, DirectConnector, LinkError, MAX_MESSAGE, ManagerLink,
+    AgentSessionStreams, DirectTunnelConnector, LinkError, MAX_GRPC_MESSAGE_BYTES, ManagerLink,
     TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelFrames,
 };
 use crate::env::{Env, Scope};
@@ -27,13 +27,13 @@ const QUEUE_CAPACITY: usize = 64;
 /// An agent's gRPC connection to the managers. It runs sessions as calls of `Dispatcher.Session`, and sends task logs as
 /// calls of `Logs.Publish`.
 #[derive(Clone, Debug)]
-pub struct GrpcLink {
+pub struct GrpcManagerLink {
     channels: Channels,
     env: Env,
     scope: Scope,
 }
 
-impl GrpcLink {
+impl GrpcManagerLink {
     /// A link that uses a channel pool; `scope` owns the async tasks of its sessions.
     #[must_use]
     pub const fn new(channels: Channels, env: Env, scope: Scope) -> Self {
@@ -49,8 +49,8 @@ impl GrpcLink {
     ) {
         let mut client =
             DispatcherClient::new(self.channels.channel_for(addr, TrafficClass::Control))
-                .max_decoding_message_size(MAX_MESSAGE)
-                .max_encoding_message_size(MAX_MESSAGE);
+                .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+                .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         let mut stream = match client.session(ReceiverStream::new(requests)).await {
             Ok(response) => response.into_inner(),
             Err(status) => {
@@ -94,7 +94,7 @@ async fn forward(
     }
 }
 
-impl GrpcLink {
+impl GrpcManagerLink {
     /// Returns the frames of a tunnel. They are read to the end even after the receiver is dropped: abandoning a stream
     /// resets it, which loses the data that was last sent in the other direction.
     fn read_to_end(&self, mut frames: Streaming<LineFrame>) -> TunnelFrames {
@@ -114,7 +114,7 @@ impl GrpcLink {
 }
 
 #[async_trait]
-impl ManagerLink for GrpcLink {
+impl ManagerLink for GrpcManagerLink {
     async fn open(&self, addr: SocketAddr) -> Result<AgentSessionStreams, LinkError> {
         let (outgoing, requests) = mpsc::channel(QUEUE_CAPACITY);
         let (replies, incoming) = mpsc::channel(QUEUE_CAPACITY);
@@ -145,8 +145,8 @@ impl ManagerLink for GrpcLink {
     async fn publish_logs(&self, addr: SocketAddr) -> Result<mpsc::Sender<LogMessage>, LinkError> {
         let (sender, messages) = mpsc::channel(QUEUE_CAPACITY);
         let mut client = LogsClient::new(self.channels.channel_for(addr, TrafficClass::Bulk))
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
+            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         self.channels.ensure_connected(addr, TrafficClass::Bulk).await?;
         self.scope.spawn("log output", async move {
             if let Err(status) = client.publish(ReceiverStream::new(messages)).await {
@@ -161,8 +161,8 @@ impl ManagerLink for GrpcLink {
         // The queue is empty, so the first frame has room.
         drop(outgoing.try_send(first));
         let mut client = LinesClient::new(self.channels.channel_for(addr, TrafficClass::Bulk))
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE);
+            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         let call = client.answer(ReceiverStream::new(frames));
         match self.env.clock.timeout(OPEN_TIMEOUT, call).await {
             Ok(Ok(response)) => Ok(Tunnel::new(outgoing, self.read_to_end(response.into_inner()))),
@@ -171,7 +171,11 @@ impl ManagerLink for GrpcLink {
         }
     }
 
-    fn direct(&self) -> Option<DirectConnector> {
-        Some(DirectConnector::new(self.channels.identity(), self.env.clone(), self.scope.clone()))
+    fn direct(&self) -> Option<DirectTunnelConnector> {
+        Some(DirectTunnelConnector::new(
+            self.channels.identity(),
+            self.env.clone(),
+            self.scope.clone(),
+        ))
     }
 }

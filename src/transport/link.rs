@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use async_trait::async_trait;
 use tokio::sync::mpsc;
 
-use super::{DirectConnector, Tunnel};
+use super::{DirectTunnelConnector, Tunnel};
 use crate::wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
 
 /// The agent's end of a session. The session ends when `outgoing` is dropped, when `incoming` ends,
@@ -45,7 +45,7 @@ pub trait ManagerLink: Send + Sync + Debug {
     async fn accept_tunnel(&self, addr: SocketAddr, first: LineFrame) -> Result<Tunnel, LinkError>;
 
     /// Returns the connector for direct tunnels to other nodes, if this node has its credentials.
-    fn direct(&self) -> Option<DirectConnector> {
+    fn direct(&self) -> Option<DirectTunnelConnector> {
         None
     }
 }

@@ -32,15 +32,17 @@ mod tests;
 
 pub use accept::{ConnectionLimits, ServerConfig, serve};
 pub use acme::{acme_account, acme_identifier, acme_open_order};
-pub use authorization::{CertifiedPeer, ClusterDirectory, MembershipStatus, PeerIdentity, peer};
+pub use authorization::{
+    AuthenticatedPeer, ClusterDirectory, MembershipStatus, PeerIdentity, peer,
+};
 pub use channels::{AddressOverride, Channels, ConnectionState, TrafficClass};
-pub use direct::{DirectConnector, TunnelListener};
+pub use direct::{DirectTunnelConnector, TunnelListener};
 pub use enroll::{EnrollError, EnrollRequest, EnrollmentResult, enroll, resolve};
-pub use grpc_link::GrpcLink;
+pub use grpc_link::GrpcManagerLink;
 pub use http_client::{HttpResponse, fetch_from_identity_provider, send_request};
 pub use link::{AgentSessionStreams, LinkError, ManagerLink};
-pub use remote_api::{ClientStream, serve_clients};
-pub use renew::{CertificateRenewal, RenewError, RenewalRequest, renew_once};
+pub use remote_api::{RemoteApiConnection, serve_clients};
+pub use renew::{CertificateRenewal, CertificateRenewalError, RenewalRequest, renew_once};
 use repoll_executor::RepollExecutor;
 pub use request_stream::{
     RequestQueue, RequestStream, ResponseStream, StreamOrUnaryCalls, serve_requests,
@@ -57,7 +59,7 @@ pub use webhook::post_json;
 pub const DEFAULT_PORT: u16 = 2377;
 
 /// The maximum size of a gRPC message in either direction, in bytes. It must be set on every generated client and server.
-pub const MAX_MESSAGE: usize = 16 * 1024 * 1024;
+pub const MAX_GRPC_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
 
 /// The innermost cause of an error: the system's or the peer's message, without the layers around
 /// it.

@@ -29,7 +29,7 @@ const MAX_PENDING_HANDSHAKES: (usize, usize) = (256, 64);
 const MAX_OPEN_CONNECTIONS: (usize, usize) = (512, 256);
 
 /// A remote API client's connection after its handshake. Reads and writes fail once it is closed.
-pub struct ClientStream {
+pub struct RemoteApiConnection {
     tls: TlsStream<TcpStream>,
     /// The client's address.
     pub addr: SocketAddr,
@@ -39,13 +39,13 @@ pub struct ClientStream {
     lost: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
-impl std::fmt::Debug for ClientStream {
+impl std::fmt::Debug for RemoteApiConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "ClientStream({})", self.addr)
     }
 }
 
-impl ClientStream {
+impl RemoteApiConnection {
     /// Returns a token that closes the connection when it is cancelled, and that is cancelled when the connection ends.
     #[must_use]
     pub fn token(&self) -> CancellationToken {
@@ -64,7 +64,7 @@ pub async fn serve_clients(
     tls: watch::Receiver<ServerTls>,
     env: Env,
     scope: Scope,
-    serve: impl Fn(ClientStream) + Clone + Send + Sync + 'static,
+    serve: impl Fn(RemoteApiConnection) + Clone + Send + Sync + 'static,
 ) {
     let all = CancellationToken::new();
     let _closes_all = all.clone().drop_guard();
@@ -108,15 +108,15 @@ fn admitted(
     tls: TlsStream<TcpStream>,
     addr: SocketAddr,
     open: &ConnectionSlots<IpAddr>,
-) -> ClientStream {
+) -> RemoteApiConnection {
     let presented = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let certificate = presented.map(|der| der.to_vec());
     let slot = open.enter(addr.ip());
     let lost = Box::pin(slot.token().clone().cancelled_owned());
-    ClientStream { tls, addr, certificate, slot, lost }
+    RemoteApiConnection { tls, addr, certificate, slot, lost }
 }
 
-impl AsyncRead for ClientStream {
+impl AsyncRead for RemoteApiConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -127,7 +127,7 @@ impl AsyncRead for ClientStream {
     }
 }
 
-impl AsyncWrite for ClientStream {
+impl AsyncWrite for RemoteApiConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

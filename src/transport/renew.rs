@@ -21,7 +21,7 @@ use crate::wire::node::certificate_authority_client::CertificateAuthorityClient;
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest sleep before the system clock is read again, since it may be adjusted.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(600);
-const BACK_OFF: ExponentialBackoff =
+const RENEWAL_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(200), Duration::from_secs(60));
 
 /// A request for an early renewal, because the node's role or the trusted roots have changed.
@@ -30,7 +30,7 @@ pub struct RenewalRequest;
 
 /// The reason why the renewal of this node's certificate failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RenewError {
+pub enum CertificateRenewalError {
     /// No manager issued a certificate.
     #[error(transparent)]
     Link(#[from] LinkError),
@@ -93,7 +93,7 @@ impl CertificateRenewal {
     /// Retries the certificate renewal until it succeeds. The managers decide which role the new certificate has; if the
     /// role changes meanwhile, another renewal request follows.
     async fn renew_with_retries(&self, scope: &Scope) {
-        let (mut back_off, mut failures) = (BACK_OFF, LogThrottle::default());
+        let (mut back_off, mut failures) = (RENEWAL_BACKOFF, LogThrottle::default());
         loop {
             let expiry_error = self.expiry_error();
             match self.attempt(scope).await {
@@ -128,7 +128,7 @@ impl CertificateRenewal {
     }
 
     /// Loads the key and the certificate from the disk.
-    async fn stored(&self, scope: &Scope) -> Result<Credentials, RenewError> {
+    async fn stored(&self, scope: &Scope) -> Result<Credentials, CertificateRenewalError> {
         let dir = self.dir.clone();
         let gone = || IdentityError::Key("it no longer exists".to_owned());
         let stored = scope.blocking(move || dir.load()).await.ok_or_else(gone)??;
@@ -136,12 +136,12 @@ impl CertificateRenewal {
     }
 
     /// Asks the managers in turn, starting with a random one, and stores the first new certificate.
-    async fn attempt(&self, scope: &Scope) -> Result<(), RenewError> {
+    async fn attempt(&self, scope: &Scope) -> Result<(), CertificateRenewalError> {
         let mut managers = self.managers.borrow().clone();
         let count = u64::try_from(managers.len()).unwrap_or_default().max(1);
         let first = usize::try_from(self.env.entropy.number() % count).unwrap_or_default();
         managers.rotate_left(first);
-        let mut failure = RenewError::NoManager;
+        let mut failure = CertificateRenewalError::NoManager;
         let old = match self.expiry_error() {
             Some(_) => Some(self.stored(scope).await?),
             None => None,
@@ -169,12 +169,15 @@ impl CertificateRenewal {
         scope: &Scope,
         credentials: Credentials,
         identity: Identity,
-    ) -> Result<(), RenewError> {
+    ) -> Result<(), CertificateRenewalError> {
         let dir = self.dir.clone();
         match scope.blocking(move || dir.save(&credentials)).await {
             Some(outcome) => outcome?,
             None => {
-                return Err(IdentityError::Key("the background task that saves the new certificate failed".to_owned()).into());
+                return Err(IdentityError::Key(
+                    "the background task that saves the new certificate failed".to_owned(),
+                )
+                .into());
             }
         }
         self.identity.replace(identity);
@@ -186,13 +189,13 @@ impl CertificateRenewal {
 /// the node's identity.
 ///
 /// # Errors
-/// [`RenewError`].
+/// [`CertificateRenewalError`].
 pub async fn renew_once(
     identity: &SharedIdentity,
     channels: &Channels,
     addr: SocketAddr,
     env: &Env,
-) -> Result<(Credentials, Identity), RenewError> {
+) -> Result<(Credentials, Identity), CertificateRenewalError> {
     let current = identity.current();
     if let Err(expired @ IdentityError::Expired { .. }) =
         current.certificate.check_validity(env.clock.now())

@@ -8,7 +8,7 @@ use tonic::Code;
 
 use super::dial::connect;
 use super::enroll::single_use_channel;
-use super::{LinkError, RenewError};
+use super::{CertificateRenewalError, LinkError};
 use crate::env::Env;
 use crate::identity::{Credentials, Identity, NodeKey, pinned};
 use crate::wire::node::IssueRequest;
@@ -22,7 +22,7 @@ pub(super) async fn renew_expired_certificate(
     old: &Credentials,
     addr: SocketAddr,
     env: &Env,
-) -> Result<(Credentials, Identity), RenewError> {
+) -> Result<(Credentials, Identity), CertificateRenewalError> {
     let unreachable = |reason: String| LinkError::Unreachable { addr, reason };
     let request = IssueRequest {
         csr_pem: NodeKey::from_pem(&old.key_pem)?.request()?,

@@ -276,8 +276,8 @@ impl Harness {
         Channels::new(identity.clone(), self.env.clone(), self.scope.clone())
     }
 
-    fn link(&self, identity: &SharedIdentity) -> GrpcLink {
-        GrpcLink::new(self.channels(identity), self.env.clone(), self.scope.clone())
+    fn link(&self, identity: &SharedIdentity) -> GrpcManagerLink {
+        GrpcManagerLink::new(self.channels(identity), self.env.clone(), self.scope.clone())
     }
 
     fn token(&self, role: Role) -> String {

@@ -114,7 +114,9 @@ impl TunnelReceiver {
             Some(Ok(frame)) if frame.end => Ok(None),
             Some(Ok(frame)) => Ok(Some(frame.data)),
             Some(Err(status)) => Err(TunnelError::Broken(status.message().to_owned())),
-            None => Err(TunnelError::Broken("the other side closed the tunnel unexpectedly".to_owned())),
+            None => {
+                Err(TunnelError::Broken("the other side closed the tunnel unexpectedly".to_owned()))
+            }
         }
     }
 }

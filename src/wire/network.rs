@@ -32,7 +32,10 @@ fn ipv6_opt(field: &'static str, bytes: &[u8]) -> Result<Option<Ipv6Addr>, Decod
 fn prefix6(field: &'static str, number: u32) -> Result<u8, DecodeError> {
     match narrow(field, number)? {
         prefix @ 0..=128 => Ok(prefix),
-        _ => Err(invalid_field(field, format!("an IPv6 prefix length must be at most 128, not {number}"))),
+        _ => Err(invalid_field(
+            field,
+            format!("an IPv6 prefix length must be at most 128, not {number}"),
+        )),
     }
 }
 

@@ -25,8 +25,9 @@ pub(crate) fn id<T>(
     bytes: &[u8],
     from: fn(&[u8]) -> Option<T>,
 ) -> Result<T, DecodeError> {
-    from(bytes)
-        .ok_or_else(|| invalid_field(field, format!("an ID must have 16 bytes, not {}", bytes.len())))
+    from(bytes).ok_or_else(|| {
+        invalid_field(field, format!("an ID must have 16 bytes, not {}", bytes.len()))
+    })
 }
 
 /// Decodes an id that may be absent (empty).
@@ -119,7 +120,10 @@ pub(crate) fn narrow<T: TryFrom<u32>>(field: &'static str, number: u32) -> Resul
 pub(crate) fn prefix(field: &'static str, number: u32) -> Result<u8, DecodeError> {
     match narrow(field, number)? {
         prefix @ 0..=32 => Ok(prefix),
-        _ => Err(invalid_field(field, format!("an IPv4 prefix length must be at most 32, not {number}"))),
+        _ => Err(invalid_field(
+            field,
+            format!("an IPv4 prefix length must be at most 32, not {number}"),
+        )),
     }
 }
 

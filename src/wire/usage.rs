@@ -5,11 +5,11 @@ use std::time::Duration;
 use super::parts::{WireEnum, encode_id, id, numbered, time_opt};
 use super::{DecodeError, types};
 use crate::domain::node::usage::{
-    Disk, NodeUsage, RouteTraffic, Usage, UsageKind, UsageQuery, UsageTotals,
+    Disk, NodeUsage, RouteTraffic, Usage, UsageQuery, UsageReportKind, UsageTotals,
 };
 use crate::domain::{NodeId, ServiceId, TaskId, Timestamp};
 
-numbered!(UsageKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5 });
+numbered!(UsageReportKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5 });
 
 impl From<&Usage> for types::Usage {
     fn from(it: &Usage) -> Self {
@@ -145,7 +145,7 @@ impl TryFrom<types::UsageQuery> for UsageQuery {
             tasks: it.tasks.iter().map(task).collect::<Result<_, _>>()?,
             since: time_opt(it.since),
             step: Duration::from_secs(it.step),
-            about: UsageKind::numbered("about", it.about)?,
+            about: UsageReportKind::numbered("about", it.about)?,
         })
     }
 }

@@ -31,7 +31,7 @@ use swarm::domain::{
     Cluster, ClusterId, Format, Meta, Network, NetworkId, Node, NodeId, Position, Service,
     ServiceId, ServiceSpec, Task, TaskState, TaskStatus, Timestamp,
 };
-use swarm::planner::{DirtyObjects, Lease, ObservedState, Plan, Planner};
+use swarm::planner::{DirtyObjects, LeaderObservations, Lease, Plan, Planner};
 use swarm::state::assignment::{Assignments, SharedAssignmentDiff, SharedAssignments, for_node};
 use swarm::state::endpoints::{self, EndpointIndex};
 use swarm::state::{Change, Command, Event, Object, ObjectKey, Precondition, State, View, apply};
@@ -212,17 +212,17 @@ fn reserve(template: &mut TaskTemplate, nano_cpus: i64) {
         Some(ResourceRequirements { reservations, ..ResourceRequirements::default() });
 }
 
-fn observed(state: &State, seed: u8) -> ObservedState {
+fn observed(state: &State, seed: u8) -> LeaderObservations {
     let now = state.clock.after(Duration::from_millis(1));
     let lease = Lease { renewed_at: now, format: Format::NEWEST, ..Lease::default() };
     let usage = Usage { nano_cpus: 1_000_000_000, ..Usage::default() };
-    ObservedState {
+    LeaderObservations {
         now,
         seed: [seed; 32],
         leader_since: START,
         leases: state.nodes.values().map(|node| (node.id, lease)).collect(),
         hosts: state.nodes.values().map(|node| (node.id, usage)).collect(),
-        ..ObservedState::default()
+        ..LeaderObservations::default()
     }
 }
 
@@ -230,7 +230,7 @@ fn observed(state: &State, seed: u8) -> ObservedState {
 fn timed(
     planner: &mut Planner,
     state: &State,
-    observed: &ObservedState,
+    observed: &LeaderObservations,
     dirty: &DirtyObjects,
 ) -> (Plan, Duration) {
     let view = View::new(state.clone());

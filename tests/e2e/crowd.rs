@@ -17,7 +17,8 @@ use swarm::domain::{Format, TaskId, TaskState, TaskStatus};
 use swarm::env::{Env, Scope};
 use swarm::identity::SharedIdentity;
 use swarm::transport::{
-    AgentSessionStreams, Channels, EnrollRequest, EnrollmentResult, GrpcLink, ManagerLink, enroll,
+    AgentSessionStreams, Channels, EnrollRequest, EnrollmentResult, GrpcManagerLink, ManagerLink,
+    enroll,
 };
 use swarm::wire::node::agent_message::Kind as ToManager;
 use swarm::wire::node::manager_message::Kind as FromManager;
@@ -119,7 +120,7 @@ impl SimulatedNode {
         let identity = enrolled.credentials.identity(&self.env.clock).unwrap();
         let channels =
             Channels::new(SharedIdentity::new(identity), self.env.clone(), scope.clone());
-        let link = GrpcLink::new(channels, self.env.clone(), scope);
+        let link = GrpcManagerLink::new(channels, self.env.clone(), scope);
         for manager in managers.iter().cycle() {
             if self.crowd.over.load(Ordering::Relaxed) {
                 return;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::json;
-use swarm::agent::{self, Handle, LeaveKind, OverlayDriver};
+use swarm::agent::{self, ClusterLeaveMode, Handle, OverlayDriver};
 use swarm::domain::admission::MountScope;
 use swarm::domain::cluster::timing::Timing;
 use swarm::domain::network::Subnet;
@@ -293,5 +293,5 @@ async fn agent_on_a_real_engine() {
     life.send(ToAgent::Assignments((&set.diff(&next)).into())).await;
     let status = life.until(task.id, TaskState::Shutdown).await;
     assert_eq!(status.container.unwrap().exit_code, Some(0), "it was asked before it was killed");
-    assert_eq!(life.agent.clone().leave(LeaveKind::Graceful).await, Vec::<String>::new());
+    assert_eq!(life.agent.clone().leave(ClusterLeaveMode::Graceful).await, Vec::<String>::new());
 }

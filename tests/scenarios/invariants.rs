@@ -8,7 +8,7 @@ use swarm::domain::service::Protocol;
 use swarm::domain::task::Slot;
 use swarm::domain::volume::mount::VolumeAffinity;
 use swarm::domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState};
-use swarm::planner::{DirtyObjects, ObservedState, Plan, plan};
+use swarm::planner::{DirtyObjects, LeaderObservations, Plan, plan};
 use swarm::state::{Change, State, View};
 
 use super::world::commit;
@@ -17,7 +17,7 @@ use super::world::commit;
 /// not even for a plan that considers all objects.
 pub(crate) fn plan_holds(
     view: &View,
-    observed: &ObservedState,
+    observed: &LeaderObservations,
     dirty: &DirtyObjects,
     given: &Plan,
 ) {

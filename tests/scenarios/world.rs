@@ -18,7 +18,7 @@ use swarm::domain::{
     ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
 use swarm::planner::{
-    DirtyObjects, Lease, ObservedState, Plan, Planner, RaftEffect, RaftMembers, ServiceLoad,
+    DirtyObjects, LeaderObservations, Lease, Plan, Planner, RaftEffect, RaftMembers, ServiceLoad,
 };
 use swarm::state::{
     Change, Command, Event, Object, ObjectKey, Precondition, Rejection, State, View, apply,
@@ -385,7 +385,7 @@ impl World {
             .unwrap();
     }
 
-    pub(crate) fn observed(&self) -> ObservedState {
+    pub(crate) fn observed(&self) -> LeaderObservations {
         let mut seed = [0; 32];
         seed[..8].copy_from_slice(&self.passes.to_le_bytes());
         let lease = |node: &Arc<Node>| {
@@ -396,7 +396,7 @@ impl World {
             let heard = Lease { renewed_at, left, format, since, ..Lease::default() };
             (node.id, self.silent.get(&node.id).copied().unwrap_or(heard))
         };
-        ObservedState {
+        LeaderObservations {
             now: self.now,
             seed,
             leader_since: self.leader_since,
@@ -409,7 +409,7 @@ impl World {
                 .iter()
                 .map(|(service, (_, measured))| (*service, *measured))
                 .collect(),
-            ..ObservedState::default()
+            ..LeaderObservations::default()
         }
     }
 

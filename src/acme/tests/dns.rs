@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use super::*;
-use crate::dns::{RecordChange, TxtRecord, ZoneClient};
+use crate::dns::{PublicZoneClient, RecordChange, TxtRecord};
 use crate::domain::certificate::TsigKey;
 
 /// The wildcard and the domain itself, which have the same record.
@@ -65,8 +65,8 @@ impl Knot {
         knot
     }
 
-    fn zone_client(&self) -> ZoneClient {
-        ZoneClient::new(&Env::system(), Some(vec![self.at]))
+    fn zone_client(&self) -> PublicZoneClient {
+        PublicZoneClient::new(&Env::system(), Some(vec![self.at]))
     }
 
     /// The number of challenge records that the CA would find.

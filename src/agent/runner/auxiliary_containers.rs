@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Runner, RunnerControl};
+use super::{Runner, RunnerLoopControl};
 use crate::agent::auxiliary::{self, AuxiliaryAction};
 use crate::agent::step::ObservedContainer;
 use crate::agent::worker::TaskAssignment;
@@ -59,7 +59,7 @@ impl Runner {
         &mut self,
         index: usize,
         wanted: &TaskAssignment,
-    ) -> RunnerControl {
+    ) -> RunnerLoopControl {
         let clock = Arc::clone(&self.context.env.clock);
         let now = clock.instant();
         let SidecarRestart { back_off, due, last } = &mut self.sidecar_restart;
@@ -68,7 +68,7 @@ impl Runner {
             Some(_) => {
                 (*due, *last) = (None, now);
                 self.start(wanted, Some(index)).await;
-                return RunnerControl::Continue;
+                return RunnerLoopControl::Continue;
             }
             None => {
                 if now.since(*last) >= BACKOFF_RESET_AFTER {
@@ -82,7 +82,7 @@ impl Runner {
                 rest
             }
         };
-        clock.timeout(rest, self.wait_for_event()).await.unwrap_or(RunnerControl::Continue)
+        clock.timeout(rest, self.wait_for_event()).await.unwrap_or(RunnerLoopControl::Continue)
     }
 
     fn failure_reason(&self, index: usize, wanted: &TaskAssignment) -> String {

@@ -29,7 +29,7 @@ const SIGKILLED: i64 = 137;
 
 /// The attempts to pull a task's image.
 #[derive(Debug, Default)]
-pub(super) struct PullAttempts {
+pub(super) struct ImagePullAttempts {
     count: u32,
     /// The error of the last attempt, which is more informative than "no such image".
     last_error: Option<String>,
@@ -162,7 +162,10 @@ impl Runner {
                 let text = format!("cannot write the files of the task below {dir}: {error}");
                 self.handle_error(Error::Transient(text)).await;
             }
-            None => self.handle_error(Error::Transient("cannot write the files of the task".to_owned())).await,
+            None => {
+                self.handle_error(Error::Transient("cannot write the files of the task".to_owned()))
+                    .await
+            }
         }
     }
 

@@ -16,6 +16,10 @@ pub(super) async fn check_node_policy(
     let kept = host_path_volumes(&*context.runtime, plan).await?;
     let (node_policy, plan) = (context.node_policy.clone(), plan.clone());
     let checked = context.scope.blocking(move || node_policy.check(&plan, &kept, leads)).await;
-    let stopped = || Error::Transient("the check of the task's mounts against the node's policy was interrupted".to_owned());
+    let stopped = || {
+        Error::Transient(
+            "the check of the task's mounts against the node's policy was interrupted".to_owned(),
+        )
+    };
     checked.ok_or_else(stopped)?.map_err(Error::Permanent)
 }

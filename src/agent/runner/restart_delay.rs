@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Runner;
-use crate::agent::step::{StartGate, TaskGoal};
+use crate::agent::step::{TaskGoal, TaskStartCondition};
 use crate::agent::worker::TaskAssignment;
 use crate::domain::{ServiceSpec, TaskState};
 
@@ -21,16 +21,16 @@ pub(super) fn missing_device(spec: &ServiceSpec) -> Option<&str> {
 
 impl Runner {
     /// Whether the task must wait before it starts.
-    pub(super) fn start_gate(&mut self, wanted: &TaskAssignment) -> StartGate {
-        let Some(inputs) = &wanted.inputs else { return StartGate::Open };
+    pub(super) fn start_gate(&mut self, wanted: &TaskAssignment) -> TaskStartCondition {
+        let Some(inputs) = &wanted.inputs else { return TaskStartCondition::Open };
         if wanted.is_once() && !wanted.contact.is_connected {
-            return StartGate::AwaitingManager;
+            return TaskStartCondition::AwaitingManager;
         }
         let clock = &self.context.env.clock;
         let task = &inputs.task;
         // The node can wait for a restart delay itself; only the managers can tell when the replaced task has stopped.
         if wanted.goal == TaskGoal::Prepare && task.not_before <= task.meta.created_at {
-            return StartGate::AwaitingManager;
+            return TaskStartCondition::AwaitingManager;
         }
         // The clocks of the cluster and this node may differ: the delay counts from the task's
         // arrival at most.
@@ -38,7 +38,11 @@ impl Runner {
             let delay = task.not_before.since(task.meta.created_at);
             clock.instant().after(delay.min(task.not_before.since(clock.now())))
         });
-        if clock.instant() < due_at { StartGate::RestartDelay } else { StartGate::Open }
+        if clock.instant() < due_at {
+            TaskStartCondition::RestartDelay
+        } else {
+            TaskStartCondition::Open
+        }
     }
 
     /// Waits until the task may start.

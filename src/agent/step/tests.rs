@@ -12,7 +12,7 @@ const EXITED: ObservedContainer = ObservedContainer::Present(ContainerPhase::Exi
 });
 
 fn facts(goal: TaskGoal, state: TaskState, seen: ObservedContainer) -> TaskSnapshot {
-    let (start_gate, traffic) = (StartGate::Open, TaskTraffic::None);
+    let (start_gate, traffic) = (TaskStartCondition::Open, TaskTrafficState::None);
     let (auxiliary, has_running_auxiliary) = (AuxiliaryAction::Nothing, false);
     let (probe_stage, has_probe_update) = (ProbeStage::Started, false);
     TaskSnapshot {
@@ -127,20 +127,25 @@ fn missing_prerequisites_block_the_task() {
     );
     assert_eq!(blocked(MissingPrerequisite::Image, CREATED, TaskState::Starting), Operation::Start);
     let early = TaskSnapshot {
-        start_gate: StartGate::RestartDelay,
+        start_gate: TaskStartCondition::RestartDelay,
         ..facts(TaskGoal::Run, TaskState::Ready, CREATED)
     };
     assert_eq!(step(&early), Operation::AwaitRestartDelay);
-    let early =
-        TaskSnapshot { start_gate: StartGate::AwaitingManager, goal: TaskGoal::Prepare, ..early };
+    let early = TaskSnapshot {
+        start_gate: TaskStartCondition::AwaitingManager,
+        goal: TaskGoal::Prepare,
+        ..early
+    };
     assert_eq!(step(&early), Operation::AwaitEvent, "its predecessor still runs");
 }
 
 #[test]
 fn shutdown_drains_stops_reports_and_removes() {
     use TaskState as S;
-    let served =
-        TaskSnapshot { traffic: TaskTraffic::Possible, ..facts(TaskGoal::Stop, S::Running, UP) };
+    let served = TaskSnapshot {
+        traffic: TaskTrafficState::Possible,
+        ..facts(TaskGoal::Stop, S::Running, UP)
+    };
     assert_eq!(step(&served), Operation::Drain);
     check(TaskGoal::Stop, S::Running, UP, Operation::Stop);
     check(TaskGoal::Stop, S::Running, EXITED, Operation::Report(S::Shutdown));

@@ -7,7 +7,7 @@ async fn leaving_removes_everything() {
     let world = TestNode::new();
     let (life, mut manager, _) = running(&world).await;
     world.engine.set_stops(EngineAvailability::Down);
-    let (left, ()) = tokio::join!(life.agent.clone().leave(LeaveKind::Graceful), async {
+    let (left, ()) = tokio::join!(life.agent.clone().leave(ClusterLeaveMode::Graceful), async {
         assert!(!manager.until_leaving(&world.env).await, "said while containers end");
         assert!(matches!(world.engine.containers()[0].phase, ContainerPhase::Running(_)));
         world.engine.set_stops(EngineAvailability::Available);
@@ -26,7 +26,7 @@ async fn an_engine_that_hangs_does_not_keep_a_node_in_the_cluster() {
     let world = TestNode::new();
     let (life, mut manager, _) = running(&world).await;
     world.engine.set_stops(EngineAvailability::Down);
-    let (left, ()) = tokio::join!(life.agent.clone().leave(LeaveKind::Graceful), async {
+    let (left, ()) = tokio::join!(life.agent.clone().leave(ClusterLeaveMode::Graceful), async {
         assert!(!manager.until_leaving(&world.env).await);
         assert!(manager.until_leaving(&world.env).await, "its tasks are replaced");
         drop(manager);
@@ -59,7 +59,7 @@ async fn dependencies_stop_last() {
         manager.until(&world.env, web, TaskState::Running).await;
         if leaves {
             drop(manager);
-            life.agent.clone().leave(LeaveKind::Graceful).await;
+            life.agent.clone().leave(ClusterLeaveMode::Graceful).await;
         } else {
             manager.assign(both(2, TaskState::Shutdown)).await;
             manager.until(&world.env, db, TaskState::Shutdown).await;

@@ -17,15 +17,15 @@ use bytes::Bytes;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-use super::content::{BackupContent, CurrentVolume, verify};
+use super::content::{BackupContent, VolumeDirectoryIdentity, verify};
 use super::inventory::disk_usage;
-use super::pack::EncodedBackup;
-use super::scratch::ScratchPurpose;
-use super::shell::{CommandTarget, shell_arguments, timeout_or};
+use super::pack::BackupDigestAndSize;
+use super::scratch::ScratchDirectoryPurpose;
+use super::shell::{BackupCommandContainer, shell_arguments, timeout_or};
 use super::storage::{BackupStorage, blocking, failed_at};
 use super::tree::{VolumeError, VolumeTree};
 use super::{VolumeManager, encoded};
-use crate::domain::backup::container::ServiceSelector;
+use crate::domain::backup::container::BackupServiceSelector;
 use crate::domain::backup::name::{BackupKind, BackupName};
 use crate::domain::backup::retention::RetentionPolicy;
 use crate::runtime::command::CommandTimeout;
@@ -44,9 +44,9 @@ const NAME_RESOLUTION: Duration = Duration::from_secs(1);
 struct BackupJob<'a> {
     wanted: &'a VolumeBackup,
     tree: VolumeTree,
-    current: CurrentVolume,
+    current: VolumeDirectoryIdentity,
     /// The container in which the dump or the hooks run; `None` if the backup has neither.
-    commands: Option<CommandTarget>,
+    commands: Option<BackupCommandContainer>,
 }
 
 impl VolumeManager {
@@ -57,7 +57,7 @@ impl VolumeManager {
         tunnel: Tunnel,
     ) -> Result<(), TunnelError> {
         tunnel.to.send(Bytes::new()).await?;
-        let archive = self.backup(&wanted, ServiceSelector::Writer).await;
+        let archive = self.backup(&wanted, BackupServiceSelector::Writer).await;
         let archive = archive.map_err(TunnelError::Refused)?;
         tunnel.to.send(encoded(Frame::Archive(archive))).await?;
         tunnel.to.end().await
@@ -68,20 +68,20 @@ impl VolumeManager {
     pub(super) async fn backup(
         &self,
         wanted: &VolumeBackup,
-        choice: ServiceSelector<'_>,
+        choice: BackupServiceSelector<'_>,
     ) -> Result<VolumeArchive, VolumeError> {
         let volume = &wanted.volume;
-        let _lock = self.lock_scratch(volume, ScratchPurpose::Backup).await?;
+        let _lock = self.lock_scratch(volume, ScratchDirectoryPurpose::Backup).await?;
         let tree = self.tree_of(volume).await?;
-        let current = CurrentVolume::new(volume, &tree.root)?;
+        let current = VolumeDirectoryIdentity::new(volume, &tree.root)?;
         let mut commands = None;
         if [&wanted.dump, &wanted.before, &wanted.after].iter().any(|it| !it.is_empty()) {
             let container =
                 self.command_container(volume, choice.or_named(&wanted.service)).await?;
             let timeout = timeout_or(wanted.timeout_seconds, DEFAULT_TIMEOUT);
-            commands = Some(CommandTarget { container, timeout });
+            commands = Some(BackupCommandContainer { container, timeout });
         }
-        let scratch = ScratchPurpose::Backup.directory(&tree.root);
+        let scratch = ScratchDirectoryPurpose::Backup.directory(&tree.root);
         let job = BackupJob { wanted, tree, current, commands };
         let stored = match wanted.command.is_empty() {
             true => self.store(&job).await,
@@ -154,7 +154,7 @@ impl VolumeManager {
         &self,
         job: &BackupJob<'_>,
     ) -> Result<
-        impl FnOnce(&mut dyn Write) -> Result<EncodedBackup, VolumeError> + Send + use<>,
+        impl FnOnce(&mut dyn Write) -> Result<BackupDigestAndSize, VolumeError> + Send + use<>,
         VolumeError,
     > {
         let dump = &job.wanted.dump;
@@ -175,7 +175,7 @@ impl VolumeManager {
             return Ok(tree.clone());
         }
         self.run_hook(commands.as_ref(), &wanted.before).await?;
-        let scratch = ScratchPurpose::Backup.directory(&tree.root);
+        let scratch = ScratchDirectoryPurpose::Backup.directory(&tree.root);
         let copied = self.copy_to_scratch(&wanted.volume, tree.clone(), &scratch).await;
         let after = self.run_hook(commands.as_ref(), &wanted.after).await;
         copied.and_then(|copy| after.map(|()| copy))
@@ -185,9 +185,10 @@ impl VolumeManager {
 /// Writes a backup to the standard input of a command, whose exit status 0 means that it has stored everything.
 fn pipe_into(
     command: &str,
-    pack: impl FnOnce(&mut dyn Write) -> Result<EncodedBackup, VolumeError>,
-) -> Result<EncodedBackup, VolumeError> {
-    let failed = |error: std::io::Error| format!("cannot run the backup command `{command}`: {error}");
+    pack: impl FnOnce(&mut dyn Write) -> Result<BackupDigestAndSize, VolumeError>,
+) -> Result<BackupDigestAndSize, VolumeError> {
+    let failed =
+        |error: std::io::Error| format!("cannot run the backup command `{command}`: {error}");
     let mut child = Command::new("sh");
     child.args(shell_arguments(command)).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut child = child.process_group(0).spawn().map_err(failed)?;
@@ -221,7 +222,7 @@ mod tests {
         };
         assert_eq!(pipe_into(&command, half).unwrap_err(), "the dump failed");
         assert!(!dir.path().join("stored").exists());
-        let whole = |_: &mut dyn Write| Ok(EncodedBackup { digest: [0; 32], bytes: 0 });
+        let whole = |_: &mut dyn Write| Ok(BackupDigestAndSize { digest: [0; 32], bytes: 0 });
         assert!(pipe_into(&command, whole).is_ok() && dir.path().join("stored").exists());
         assert!(pipe_into("false | cat", whole).unwrap_err().contains("exit status: 1"));
     }

@@ -17,8 +17,8 @@ use crate::wire::node::VolumeFile;
 /// Size in bytes of a block, the unit in which the files of a volume are compared and sent to another node.
 pub(super) const BLOCK_SIZE: usize = 1 << 20;
 /// Maximum number of reader threads, and the number of blocks that each may read ahead.
-const MAX_THREADS: usize = 8;
-const READ_AHEAD: usize = 4;
+const MAX_READER_THREADS: usize = 8;
+const READ_AHEAD_BLOCKS: usize = 4;
 /// Number of buffers that are kept for reuse, including those in transit to the other node.
 const POOLED_BUFFERS: usize = 48;
 
@@ -73,14 +73,14 @@ pub(super) const fn block_count(size: u64) -> u64 {
 
 /// Blocks of a file that are to be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct BlockSelection {
+pub(super) struct FileBlockSelection {
     pub(super) path: Bytes,
     /// The expected size of the file in bytes. If the file is shorter, the missing part is read as zeros.
     pub(super) size: u64,
     pub(super) numbers: Vec<u64>,
 }
 
-impl BlockSelection {
+impl FileBlockSelection {
     pub(super) fn all_of(file: &VolumeFile) -> Self {
         let numbers = (0..block_count(file.size)).collect();
         Self { path: file.path.clone(), size: file.size, numbers }
@@ -100,7 +100,7 @@ impl fmt::Debug for HashedBlock {
 }
 
 /// A reader thread's result for its next block: `None` if the file no longer exists.
-type BlockResult = Result<Option<HashedBlock>, VolumeError>;
+type BlockReadResult = Result<Option<HashedBlock>, VolumeError>;
 
 /// Reads and hashes the blocks of a volume's files.
 #[derive(Debug)]
@@ -113,7 +113,7 @@ pub(super) struct BlockReader {
 /// An ordered stream of the file blocks that the reader threads produce. Dropping the stream stops the threads.
 #[derive(Debug)]
 pub(super) struct BlockStream {
-    threads: Vec<Receiver<BlockResult>>,
+    threads: Vec<Receiver<BlockReadResult>>,
     next: usize,
 }
 
@@ -126,14 +126,14 @@ impl BlockReader {
     pub(super) fn begin<'scope>(
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
-        wanted: &'scope [BlockSelection],
+        wanted: &'scope [FileBlockSelection],
     ) -> Result<BlockStream, VolumeError> {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         let blocks = wanted.iter().map(|it| it.numbers.len()).fold(0, usize::saturating_add);
-        let count = cores.clamp(2, MAX_THREADS).min(blocks);
+        let count = cores.clamp(2, MAX_READER_THREADS).min(blocks);
         let mut threads = Vec::with_capacity(count);
         for turn in 0..count {
-            let (to, read) = sync_channel(READ_AHEAD);
+            let (to, read) = sync_channel(READ_AHEAD_BLOCKS);
             let work = move || self.read_turns((turn, count), wanted, &to);
             let started = Builder::new().name("volume".to_owned()).spawn_scoped(scope, work);
             started.map_err(|error| error.to_string())?;
@@ -146,8 +146,8 @@ impl BlockReader {
     fn read_turns(
         &self,
         (turn, count): (usize, usize),
-        wanted: &[BlockSelection],
-        to: &SyncSender<BlockResult>,
+        wanted: &[FileBlockSelection],
+        to: &SyncSender<BlockReadResult>,
     ) {
         let (mut before, mut scratch) = (0, Vec::new());
         for file in wanted {
@@ -182,11 +182,11 @@ impl BlockReader {
     /// The digests of the selected blocks, by file; `None` for files that no longer exist.
     pub(super) fn digests(
         &self,
-        wanted: &[BlockSelection],
+        wanted: &[FileBlockSelection],
     ) -> Result<Vec<Option<BlockDigests>>, VolumeError> {
         std::thread::scope(|scope| {
             let mut blocks = self.begin(scope, wanted)?;
-            let of_file = |file: &BlockSelection| -> Result<Option<BlockDigests>, VolumeError> {
+            let of_file = |file: &FileBlockSelection| -> Result<Option<BlockDigests>, VolumeError> {
                 let digest = |read: Option<HashedBlock>| read.map(|it| it.digest);
                 let read = file.numbers.iter().map(|_| blocks.next().map(digest));
                 // All of them are read, even if the first has vanished.
@@ -200,8 +200,9 @@ impl BlockReader {
 
 impl BlockStream {
     /// The next block; `None` if its file no longer exists.
-    pub(super) fn next(&mut self) -> BlockResult {
-        let stopped = || "a thread that reads the volume's files has stopped unexpectedly".to_owned();
+    pub(super) fn next(&mut self) -> BlockReadResult {
+        let stopped =
+            || "a thread that reads the volume's files has stopped unexpectedly".to_owned();
         let thread = self.threads.get(self.next).ok_or_else(stopped)?;
         self.next = (self.next + 1) % self.threads.len();
         thread.recv().unwrap_or_else(|_| Err(stopped()))
@@ -255,9 +256,9 @@ mod tests {
             let data: Vec<u8> = (0..length).map(byte).collect();
             std::fs::write(dir.path().join(number.to_string()), data).unwrap();
             let file = VolumeFile { path, size: length as u64, ..VolumeFile::default() };
-            wanted.push(BlockSelection::all_of(&file));
+            wanted.push(FileBlockSelection::all_of(&file));
         }
-        let gone = BlockSelection { path: Bytes::from("gone"), size: 9, numbers: vec![0] };
+        let gone = FileBlockSelection { path: Bytes::from("gone"), size: 9, numbers: vec![0] };
         wanted.insert(2, gone);
         let tree = VolumeTree { root: dir.path().to_owned(), owner: RootUserMapping::default() };
         for hasher in [BlockHasher::Sha256, BlockHasher::Keyed(DigestKey::new(&[1; 32]).into())] {

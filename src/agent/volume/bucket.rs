@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use self::request::{
     IDLE_TIMEOUT, MAX_ATTEMPTS, RequestContent, element_texts, elements, error_message,
 };
-use super::pack::EncodedBackup;
+use super::pack::BackupDigestAndSize;
 use super::storage::{BackupReader, StoredFile, blocking};
 use super::tree::VolumeError;
 use crate::domain::backup::name::UNVERIFIED;
@@ -156,10 +156,10 @@ impl ObjectStore {
         (name, size): (&str, u64),
         pack: P,
         compare: C,
-    ) -> Result<EncodedBackup, VolumeError>
+    ) -> Result<BackupDigestAndSize, VolumeError>
     where
-        P: FnOnce(&mut dyn Write) -> Result<EncodedBackup, VolumeError> + Send + 'static,
-        C: FnOnce(BackupReader, EncodedBackup) -> Result<(), VolumeError> + Send + 'static,
+        P: FnOnce(&mut dyn Write) -> Result<BackupDigestAndSize, VolumeError> + Send + 'static,
+        C: FnOnce(BackupReader, BackupDigestAndSize) -> Result<(), VolumeError> + Send + 'static,
     {
         let mark = format!("{name}{UNVERIFIED}");
         self.send(Method::Put, &mark, &[], RequestContent::new(Bytes::new())).await?;
@@ -182,9 +182,9 @@ impl ObjectStore {
         scope: &Scope,
         (name, size): (&str, u64),
         pack: P,
-    ) -> Result<EncodedBackup, VolumeError>
+    ) -> Result<BackupDigestAndSize, VolumeError>
     where
-        P: FnOnce(&mut dyn Write) -> Result<EncodedBackup, VolumeError> + Send + 'static,
+        P: FnOnce(&mut dyn Write) -> Result<BackupDigestAndSize, VolumeError> + Send + 'static,
     {
         let begun = self.send(Method::Post, name, &[("uploads", "")], RequestContent::None).await?;
         let begun = self.text(begun).await?;
@@ -240,8 +240,10 @@ impl ObjectStore {
             // What is left after the end is smaller than a part.
             is_open |= !part.is_empty();
             let number = u16::try_from(tags.len() + 1).ok().filter(|it| *it <= MAX_PARTS);
-            let number = number.ok_or("the backup is too large for the object store: it exceeds the maximum number of \
-                 parts of a multipart upload")?;
+            let number = number.ok_or(
+                "the backup is too large for the object store: it exceeds the maximum number of \
+                 parts of a multipart upload",
+            )?;
             let query = [("partNumber", &*number.to_string()), ("uploadId", id)];
             let body = blocking(scope, move || Ok(RequestContent::new(body))).await?;
             let response = self.send(Method::Put, name, &query, body).await?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::archive::{unreadable, verify_archive};
-use super::pack::{BackupDecoder, BackupEncoder, EncodedBackup};
+use super::pack::{BackupDecoder, BackupDigestAndSize, BackupEncoder};
 use super::shell::RunningCommand;
 use super::storage::{BackupReader, failed_at};
 use super::tree::{MARKER_FILE, VolumeError, VolumeTree};
@@ -16,13 +16,13 @@ use crate::env::crypto::Hasher;
 use crate::runtime::command::CommandEvent;
 
 /// Maximum number of bytes that a compression program produces for an empty input.
-const EMPTY_STREAM_MAX: usize = 64;
+const MAX_EMPTY_COMPRESSED_BYTES: usize = 64;
 
 /// The content of a backup: files or a dump.
 #[derive(Debug)]
 pub(super) enum BackupContent {
     /// The files of a volume, or those of a scratch copy of it.
-    Files(VolumeTree, CurrentVolume),
+    Files(VolumeTree, VolumeDirectoryIdentity),
     /// The output of a command.
     Dump(RunningCommand),
 }
@@ -30,13 +30,13 @@ pub(super) enum BackupContent {
 /// Identifies a volume's data directory at the start of a backup, to detect whether a restore or a copy replaces the data
 /// during the backup.
 #[derive(Clone, Debug)]
-pub(super) struct CurrentVolume {
+pub(super) struct VolumeDirectoryIdentity {
     volume: String,
     root: PathBuf,
     inode: u64,
 }
 
-impl CurrentVolume {
+impl VolumeDirectoryIdentity {
     /// Records the identity of the volume's directory. Fails for a standby, incomplete or outdated copy of the volume,
     /// because a backup of it would be mistaken for the newest data.
     pub(super) fn new(volume: &str, root: &Path) -> Result<Self, VolumeError> {
@@ -66,7 +66,7 @@ impl BackupContent {
         out: &mut dyn Write,
         passphrase: &[u8],
         entropy: Arc<dyn Entropy>,
-    ) -> Result<EncodedBackup, VolumeError> {
+    ) -> Result<BackupDigestAndSize, VolumeError> {
         let mut packer =
             BackupEncoder::new(out, passphrase, entropy).map_err(|it| unwritable(&it))?;
         match self {
@@ -88,10 +88,10 @@ fn copy_dump(mut command: RunningCommand, out: &mut impl Write) -> Result<(), Vo
     let mut head = Vec::new();
     while let Some(event) = command.blocking_next()? {
         let CommandEvent::Stdout(bytes) = event else { continue };
-        head.extend(bytes.iter().take(EMPTY_STREAM_MAX + 1 - head.len()));
+        head.extend(bytes.iter().take(MAX_EMPTY_COMPRESSED_BYTES + 1 - head.len()));
         out.write_all(&bytes).map_err(|it| unwritable(&it))?;
     }
-    match head.len() <= EMPTY_STREAM_MAX && is_empty_stream(&head) {
+    match head.len() <= MAX_EMPTY_COMPRESSED_BYTES && is_empty_stream(&head) {
         true => Err(command.failure("the dump is empty")),
         false => Ok(()),
     }
@@ -121,7 +121,7 @@ pub(super) fn verify(
     stored: BackupReader,
     kind: BackupKind,
     passphrase: &[u8],
-    packed: EncodedBackup,
+    packed: BackupDigestAndSize,
 ) -> Result<(), VolumeError> {
     let source = BackupDecoder::new(stored, passphrase).map_err(|it| unreadable(&it))?;
     let mut content = HashingReader { source, hasher: Hasher::new() };
@@ -158,7 +158,7 @@ mod tests {
     use crate::env::OsEntropy;
     use crate::runtime::RootUserMapping;
 
-    fn pack(content: BackupContent) -> Result<(BackupReader, EncodedBackup), VolumeError> {
+    fn pack(content: BackupContent) -> Result<(BackupReader, BackupDigestAndSize), VolumeError> {
         let mut file = Vec::new();
         let packed = content.pack(&mut file, b"", Arc::new(OsEntropy))?;
         Ok((Box::new(io::Cursor::new(file)), packed))
@@ -202,11 +202,13 @@ mod tests {
     #[test]
     fn a_volume_that_is_or_becomes_a_copy_is_not_backed_up() {
         let dir = tempfile::tempdir().unwrap();
-        let current = CurrentVolume::new("db", dir.path()).unwrap();
+        let current = VolumeDirectoryIdentity::new("db", dir.path()).unwrap();
         let tree = VolumeTree { root: dir.path().to_owned(), owner: RootUserMapping::default() };
         assert!(pack(BackupContent::Files(tree.clone(), current.clone())).is_ok());
         std::fs::write(dir.path().join(MARKER_FILE), "").unwrap();
-        assert!(CurrentVolume::new("db", dir.path()).unwrap_err().contains("superseded copy"));
+        assert!(
+            VolumeDirectoryIdentity::new("db", dir.path()).unwrap_err().contains("superseded copy")
+        );
         assert!(pack(BackupContent::Files(tree, current)).is_err());
     }
 }

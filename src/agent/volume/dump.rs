@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 use super::archive::unreadable;
 use super::lookup::StoredBackup;
 use super::pack::BackupDecoder;
-use super::shell::{CommandTarget, timeout_or};
+use super::shell::{BackupCommandContainer, timeout_or};
 use super::tree::VolumeError;
 use super::{QUEUE_CAPACITY, VolumeManager};
 use crate::domain::admission::MountAccess;
-use crate::domain::backup::container::ServiceSelector;
+use crate::domain::backup::container::BackupServiceSelector;
 use crate::domain::backup::name::BackupKind;
 use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout};
 use crate::transport::{Tunnel, TunnelError, TunnelSender};
@@ -56,12 +56,12 @@ impl VolumeManager {
         to: &TunnelSender,
     ) -> Result<(), VolumeError> {
         found.check_kind(BackupKind::Dump)?;
-        let choice = ServiceSelector::Writer.or_named(&wanted.service);
+        let choice = BackupServiceSelector::Writer.or_named(&wanted.service);
         let container = self.command_container(volume, choice).await?;
         let timeout = timeout_or(wanted.timeout_seconds, DEFAULT_TIMEOUT);
         let size = found.read(content_size).await?;
         let (input, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        let target = CommandTarget { container, timeout };
+        let target = BackupCommandContainer { container, timeout };
         let mut command =
             self.start_command(&target, &wanted.command, Some((receiver, size))).await?;
         let forward = async {

@@ -12,7 +12,9 @@ use bytes::Bytes;
 use super::tree::{MARKER_FILE, VolumeError};
 use super::{VolumeManager, refused};
 use crate::domain::Timestamp;
-use crate::domain::volume::copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
+use crate::domain::volume::copy::{
+    CopyKind, CopyMarker, ExistingVolumeCopy, ExistingVolumeCopyAction,
+};
 use crate::domain::volume::data_set::DataSet;
 use crate::env::files;
 use crate::runtime::{ContainerPlan, Error, Runtime, spec};
@@ -64,12 +66,12 @@ pub(super) fn remove(root: &Path) -> Result<(), VolumeError> {
 pub(super) fn action(
     root: &Path,
     incoming: Option<DataSet>,
-    unmarked: ExistingCopy,
-) -> Result<ExistingCopyAction, VolumeError> {
+    unmarked: ExistingVolumeCopy,
+) -> Result<ExistingVolumeCopyAction, VolumeError> {
     let existing = match read(root) {
-        Some(marker) => ExistingCopy::Marked(marker),
+        Some(marker) => ExistingVolumeCopy::Marked(marker),
         None if std::fs::read_dir(root).map_err(failed(root))?.next().is_none() => {
-            ExistingCopy::Nothing
+            ExistingVolumeCopy::Nothing
         }
         None => unmarked,
     };
@@ -131,7 +133,10 @@ impl VolumeManager {
             let data_set = wanted.data_set.parse().ok();
             write(&root, CopyMarker { kind: CopyKind::Superseded, as_of, data_set })
                 .map_err(TunnelError::Refused)?;
-            tracing::info!(volume = wanted.volume, "marked this node's copy of a volume as outdated (superseded)");
+            tracing::info!(
+                volume = wanted.volume,
+                "marked this node's copy of a volume as outdated (superseded)"
+            );
         }
         self.shared.volume_changes.send_modify(|count| *count += 1);
         tunnel.to.send(Bytes::new()).await?;

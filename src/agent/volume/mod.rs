@@ -45,8 +45,8 @@ use tokio::sync::{Mutex, mpsc};
 
 use self::blocks::BlockHasher;
 use self::route::TransferRoute;
-use self::source::CopySource;
-use self::target::CopyTarget;
+use self::source::VolumeCopySource;
+use self::target::VolumeCopyTarget;
 use self::tree::{VolumeError, VolumeTree};
 use super::images::PULL_IDLE_TIMEOUT;
 use super::node_policy::NodePolicy;
@@ -54,7 +54,9 @@ use super::shared_state::SharedState;
 use crate::domain::admission::MountAccess;
 use crate::domain::backup::plan::is_bucket;
 use crate::domain::container::RegistryAuth;
-use crate::domain::volume::copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
+use crate::domain::volume::copy::{
+    CopyKind, CopyMarker, ExistingVolumeCopy, ExistingVolumeCopyAction,
+};
 use crate::env::{BufferPool, Env, Scope, files};
 use crate::runtime::{Error, PauseAction, Runtime};
 use crate::transport::{ManagerLink, Tunnel, TunnelError, TunnelReceiver, TunnelSender};
@@ -153,7 +155,8 @@ impl VolumeManager {
         }
         tunnel.to.send(Bytes::new()).await?;
         let clock = Arc::clone(&self.env.clock);
-        let work = |hasher, frames, out: &_| CopySource::new(tree, hasher, clock).run(frames, out);
+        let work =
+            |hasher, frames, out: &_| VolumeCopySource::new(tree, hasher, clock).run(frames, out);
         let route = self.route_to_target(tunnel, &wanted.peer).await?;
         self.serve(&wanted.volume, route, work).await
     }
@@ -178,15 +181,16 @@ impl VolumeManager {
             None => self.runtime.create_volume(&volume, &labels).await.map_err(refused)?,
         };
         let tree = self.tree(root).await?;
-        let unmarked = if superseded { ExistingCopy::Superseded } else { ExistingCopy::Unknown };
+        let unmarked =
+            if superseded { ExistingVolumeCopy::Superseded } else { ExistingVolumeCopy::Unknown };
         let kept = match marker::action(&tree.root, data_set, unmarked)
             .map_err(TunnelError::Refused)?
         {
-            ExistingCopyAction::Update => None,
-            ExistingCopyAction::KeepAside => {
+            ExistingVolumeCopyAction::Update => None,
+            ExistingVolumeCopyAction::KeepAside => {
                 self.move_to_new_volume(&volume, &tree.root).await.map_err(TunnelError::Refused)?
             }
-            ExistingCopyAction::Refuse => {
+            ExistingVolumeCopyAction::Refuse => {
                 return Err(TunnelError::Refused(format!(
                     "it has a volume {volume} with data of its own: remove that first, or choose another node"
                 )));
@@ -215,7 +219,7 @@ impl VolumeManager {
             pulled.map_err(refused)?;
         }
         let work = move |hasher, frames, out: &_| {
-            CopyTarget::new(tree, hasher).with_data_set(data_set).run(frames, out)
+            VolumeCopyTarget::new(tree, hasher).with_data_set(data_set).run(frames, out)
         };
         let ended =
             async { self.serve(&volume, self.route_from_source(tunnel, &peer).await?, work).await };
@@ -268,7 +272,7 @@ impl VolumeManager {
         let (direct, heard) = direct.map(|Tunnel { to, from }| (to, from)).unzip();
         let (frames, inbox) = mpsc::channel(QUEUE_CAPACITY);
         let (outbox, outgoing) = mpsc::channel(QUEUE_CAPACITY);
-        let traffic = FrameRelay {
+        let traffic = TransferFrameRelay {
             volume_manager: self,
             volume,
             rate: AtomicU64::new(0),
@@ -403,7 +407,7 @@ impl VolumeManager {
 /// Relays the frames (protocol messages) of one side of a volume transfer, and limits their rate. It also pauses the
 /// volume's containers during the copy passes that require it.
 #[derive(Debug)]
-struct FrameRelay<'a> {
+struct TransferFrameRelay<'a> {
     volume_manager: &'a VolumeManager,
     volume: &'a str,
     /// Maximum bytes per second; 0 means no limit.
@@ -411,7 +415,7 @@ struct FrameRelay<'a> {
     paused: Mutex<Option<PausedContainers>>,
 }
 
-impl FrameRelay<'_> {
+impl TransferFrameRelay<'_> {
     /// Sends the frames that the transfer's blocking worker thread produces. When this function returns, that thread no
     /// longer blocks on its queue.
     async fn write(

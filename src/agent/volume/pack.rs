@@ -58,7 +58,7 @@ impl<W: Write> fmt::Debug for BackupEncoder<W> {
 
 /// The digest and the size of an encoded backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct EncodedBackup {
+pub(super) struct BackupDigestAndSize {
     /// The digest of the content before compression.
     pub(super) digest: [u8; 32],
     /// The size of the file in bytes.
@@ -100,10 +100,10 @@ impl<W: Write> BackupEncoder<W> {
     }
 
     /// Writes the last chunk and flushes the output.
-    pub(super) fn finish(mut self) -> io::Result<(W, EncodedBackup)> {
+    pub(super) fn finish(mut self) -> io::Result<(W, BackupDigestAndSize)> {
         self.write_chunk(ChunkPosition::Last)?;
         self.out.flush()?;
-        Ok((self.out, EncodedBackup { digest: self.plain.finish(), bytes: self.bytes }))
+        Ok((self.out, BackupDigestAndSize { digest: self.plain.finish(), bytes: self.bytes }))
     }
 }
 
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
     use crate::env::OsEntropy;
 
-    fn packed(data: &[u8], passphrase: &[u8]) -> (Vec<u8>, EncodedBackup) {
+    fn packed(data: &[u8], passphrase: &[u8]) -> (Vec<u8>, BackupDigestAndSize) {
         let mut packer = BackupEncoder::new(Vec::new(), passphrase, Arc::new(OsEntropy)).unwrap();
         packer.write_all(data).unwrap();
         packer.finish().unwrap()

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::disk_space::check_free_space;
 use super::inventory::disk_usage;
 use super::lookup::StoredBackup;
-use super::scratch::{ScratchPurpose, remove_all};
+use super::scratch::{ScratchDirectoryPurpose, remove_all};
 use super::storage::{blocking, failed_at};
 use super::tree::{VolumeError, VolumeTree};
 use super::{VolumeManager, encoded, marker, refused};
@@ -42,7 +42,7 @@ impl VolumeManager {
         to.send(Bytes::new()).await?;
         let source = self.restore_source(&wanted).await.map_err(TunnelError::Refused)?;
         let VolumeRestore { volume, file: display_path, .. } = wanted;
-        let lock = self.lock_scratch(&volume, ScratchPurpose::Restore).await;
+        let lock = self.lock_scratch(&volume, ScratchDirectoryPurpose::Restore).await;
         let _lock = lock.map_err(TunnelError::Refused)?;
         let (root, bytes) = self.unpack_next_to_volume(&volume, source).await?;
         let restored = root.with_file_name(RESTORED_DIR);
@@ -100,7 +100,7 @@ impl VolumeManager {
             // An earlier restore was interrupted after its exchange: only former data has a marker there.
             self.move_to_new_volume(volume, &former).await.map_err(TunnelError::Refused)?;
         }
-        let scratch = ScratchPurpose::Restore.directory(&root);
+        let scratch = ScratchDirectoryPurpose::Restore.directory(&root);
         let unpacked = self.unpack(VolumeTree { root: scratch.clone(), owner }, source).await;
         if unpacked.is_err() {
             self.remove_scratch(scratch).await;

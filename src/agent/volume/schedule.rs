@@ -11,7 +11,7 @@ use futures::stream::FuturesUnordered;
 use super::VolumeManager;
 use super::tree::VolumeError;
 use crate::domain::admission::MountAccess;
-use crate::domain::backup::container::ServiceSelector;
+use crate::domain::backup::container::BackupServiceSelector;
 use crate::domain::backup::plan::{BackupPlan, is_bucket};
 use crate::domain::node::assignment::AssignmentItem;
 use crate::domain::volume::data_set::DataSet;
@@ -32,7 +32,7 @@ const LAST_BACKUP_FILE_PREFIX: &str = "backed-up-";
 
 /// A volume with the backup schedule from its labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct ScheduledVolume {
+struct VolumeWithBackupSchedule {
     volume: String,
     data_set: Option<DataSet>,
     plan: BackupPlan,
@@ -40,7 +40,7 @@ struct ScheduledVolume {
 
 /// The last successful backup of a volume on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct LastBackup {
+struct LastSuccessfulBackup {
     began: Timestamp,
     data_set: Option<DataSet>,
 }
@@ -48,8 +48,8 @@ struct LastBackup {
 /// Decides which backup starts next.
 #[derive(Debug, Default)]
 struct BackupQueue {
-    last: BTreeMap<String, LastBackup>,
-    failed: BTreeMap<String, (ScheduledVolume, Instant)>,
+    last: BTreeMap<String, LastSuccessfulBackup>,
+    failed: BTreeMap<String, (VolumeWithBackupSchedule, Instant)>,
     running: BTreeMap<String, Instant>,
     /// The volumes, ordered by when their last backup started. The order keeps a slow backup that is always due from
     /// starving the others.
@@ -61,10 +61,10 @@ impl BackupQueue {
     /// less than `QUEUE_TIMEOUT` ago.
     fn start_next(
         &mut self,
-        scheduled: Vec<ScheduledVolume>,
+        scheduled: Vec<VolumeWithBackupSchedule>,
         now: Timestamp,
         instant: Instant,
-    ) -> Option<ScheduledVolume> {
+    ) -> Option<VolumeWithBackupSchedule> {
         if self.running.values().any(|began| instant.since(*began) < QUEUE_TIMEOUT) {
             return None;
         }
@@ -79,7 +79,7 @@ impl BackupQueue {
     /// Whether a volume's backup is due: its last backup is older than the latest scheduled time. The first backup of a
     /// data set is due at once. A failed backup is retried after `RETRY_DELAY`, or without that delay if the backup
     /// labels have changed.
-    fn is_due(&self, it: &ScheduledVolume, now: Timestamp, instant: Instant) -> bool {
+    fn is_due(&self, it: &VolumeWithBackupSchedule, now: Timestamp, instant: Instant) -> bool {
         let failure = self.failed.get(&it.volume).filter(|(failed, _)| failed == it);
         if self.running.contains_key(&it.volume)
             || failure.is_some_and(|(_, at)| instant.since(*at) < RETRY_DELAY)
@@ -90,7 +90,7 @@ impl BackupQueue {
         times.last(now) > Some(last)
     }
 
-    fn last_of(&self, it: &ScheduledVolume) -> Option<Timestamp> {
+    fn last_of(&self, it: &VolumeWithBackupSchedule) -> Option<Timestamp> {
         let last = self.last.get(&it.volume).filter(|last| last.data_set == it.data_set);
         last.map(|last| last.began)
     }
@@ -98,8 +98,8 @@ impl BackupQueue {
     /// Records the outcome of a backup. Returns the state that the node reports.
     fn finish(
         &mut self,
-        it: &ScheduledVolume,
-        outcome: Result<LastBackup, VolumeError>,
+        it: &VolumeWithBackupSchedule,
+        outcome: Result<LastSuccessfulBackup, VolumeError>,
         instant: Instant,
     ) -> BackupState {
         self.running.remove(&it.volume);
@@ -118,7 +118,7 @@ impl BackupQueue {
     }
 }
 
-impl LastBackup {
+impl LastSuccessfulBackup {
     /// Parses a state file: the time in nanoseconds, then the data set if there is one.
     fn parse(note: &str) -> Option<Self> {
         let mut words = note.split_whitespace();
@@ -170,7 +170,7 @@ impl VolumeManager {
 
     /// Returns the volumes of running tasks that have a backup schedule. If several tasks use a volume, the labels of the
     /// newest task apply.
-    fn scheduled(&self) -> Vec<ScheduledVolume> {
+    fn scheduled(&self) -> Vec<VolumeWithBackupSchedule> {
         let set = self.shared.assignments.borrow().clone();
         let runs = |id| self.shared.status(id).is_some_and(|it| it.state == TaskState::Running);
         let mut tasks: Vec<_> =
@@ -187,28 +187,35 @@ impl VolumeManager {
             for (source, plan) in BackupPlan::all(&version.spec) {
                 let volume = volume_name(source, &version.spec.name, task.slot);
                 let Some(volume) = volume.filter(|it| seen.insert(it.clone())) else { continue };
-                scheduled.push(ScheduledVolume { data_set: data_set(&volume), volume, plan });
+                scheduled.push(VolumeWithBackupSchedule {
+                    data_set: data_set(&volume),
+                    volume,
+                    plan,
+                });
             }
         }
         scheduled
     }
 
     /// Reads the last backup of each volume from the state files in the data directory.
-    fn load_last_backups(&self) -> BTreeMap<String, LastBackup> {
+    fn load_last_backups(&self) -> BTreeMap<String, LastSuccessfulBackup> {
         let notes =
             files::list(&self.state_dir, LAST_BACKUP_FILE_PREFIX).unwrap_or_default().into_iter();
         let noted = notes.filter_map(|note| {
             let volume =
                 note.file_name()?.to_str()?.strip_prefix(LAST_BACKUP_FILE_PREFIX)?.to_owned();
-            Some((volume, LastBackup::parse(&std::fs::read_to_string(&note).ok()?)?))
+            Some((volume, LastSuccessfulBackup::parse(&std::fs::read_to_string(&note).ok()?)?))
         });
         noted.collect()
     }
 
-    async fn back_up_as_scheduled(&self, it: &ScheduledVolume) -> Result<LastBackup, VolumeError> {
-        let ScheduledVolume { volume, data_set, plan } = it;
+    async fn back_up_as_scheduled(
+        &self,
+        it: &VolumeWithBackupSchedule,
+    ) -> Result<LastSuccessfulBackup, VolumeError> {
+        let VolumeWithBackupSchedule { volume, data_set, plan } = it;
         plan.check()?;
-        let made = LastBackup { began: self.env.clock.now(), data_set: *data_set };
+        let made = LastSuccessfulBackup { began: self.env.clock.now(), data_set: *data_set };
         self.check_location(&plan.to, MountAccess::Write)
             .await
             .map_err(|error| error.to_string())?;
@@ -229,7 +236,7 @@ impl VolumeManager {
             service: plan.service.clone(),
             timeout_seconds: plan.timeout_seconds()?,
         };
-        self.backup(&wanted, ServiceSelector::Scheduled).await?;
+        self.backup(&wanted, BackupServiceSelector::Scheduled).await?;
         let note = self.state_dir.join(format!("{LAST_BACKUP_FILE_PREFIX}{volume}"));
         files::replace(&note, made.serialize().as_bytes()).map_err(|error| error.to_string())?;
         Ok(made)
@@ -260,9 +267,9 @@ mod tests {
     /// Noon; the schedules are due at three in the morning.
     const NOW: Timestamp = Timestamp(1_797_854_400_000_000_000);
 
-    fn volume(name: &str, data_set: &str) -> ScheduledVolume {
+    fn volume(name: &str, data_set: &str) -> VolumeWithBackupSchedule {
         let plan = BackupPlan { schedule: "0 3 * * *".to_owned(), ..BackupPlan::default() };
-        ScheduledVolume { volume: name.to_owned(), data_set: data_set.parse().ok(), plan }
+        VolumeWithBackupSchedule { volume: name.to_owned(), data_set: data_set.parse().ok(), plan }
     }
 
     fn at(seconds: u64) -> Instant {
@@ -280,7 +287,7 @@ mod tests {
     fn a_new_data_set_is_backed_up_at_once_and_a_failure_is_retried_later() {
         let (old, new) = (volume("db", "new-00000001"), volume("db", "restored-00000002"));
         let (mut queue, made) =
-            (BackupQueue::default(), LastBackup { began: NOW, data_set: old.data_set });
+            (BackupQueue::default(), LastSuccessfulBackup { began: NOW, data_set: old.data_set });
         assert_eq!(queue.finish(&old, Ok(made), at(0)).last, NOW);
         assert!(!queue.is_due(&old, NOW, at(1)));
         assert!(queue.is_due(&new, NOW, at(1)));
@@ -291,9 +298,9 @@ mod tests {
 
     #[test]
     fn state_files_are_parsed_with_and_without_a_data_set() {
-        let made = LastBackup { began: NOW, data_set: "new-00000001".parse().ok() };
-        assert_eq!(LastBackup::parse(&made.serialize()), Some(made));
-        let untracked = LastBackup { data_set: None, ..made };
-        assert_eq!(LastBackup::parse(&NOW.0.to_string()), Some(untracked));
+        let made = LastSuccessfulBackup { began: NOW, data_set: "new-00000001".parse().ok() };
+        assert_eq!(LastSuccessfulBackup::parse(&made.serialize()), Some(made));
+        let untracked = LastSuccessfulBackup { data_set: None, ..made };
+        assert_eq!(LastSuccessfulBackup::parse(&NOW.0.to_string()), Some(untracked));
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::blocks::BlockHasher;
-use super::source::CopySource;
+use super::source::VolumeCopySource;
 use super::storage::{blocking, failed_at};
-use super::target::CopyTarget;
+use super::target::VolumeCopyTarget;
 use super::tree::{VolumeError, VolumeTree};
 use super::{QUEUE_CAPACITY, VolumeLock, VolumeManager};
 use crate::env::crypto::DigestKey;
@@ -19,19 +19,19 @@ use crate::wire::node::{VolumeEnd, VolumePass};
 
 /// Maximum number of incremental copy passes of a local volume copy while its containers keep running. After them, or
 /// after a pass shorter than `SHORT_PASS_THRESHOLD`, the containers are paused for the final pass.
-const MAX_LIVE_PASSES: u32 = 5;
+const MAX_LIVE_COPY_PASSES: u32 = 5;
 const SHORT_PASS_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// The purpose of a scratch directory next to a volume's files. Such a directory never holds the only copy of any data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ScratchPurpose {
+pub(super) enum ScratchDirectoryPurpose {
     /// A temporary copy of the volume, from which the backup archive is written.
     Backup,
     /// A backup that is being unpacked, or a snapshot that is being copied.
     Restore,
 }
 
-impl ScratchPurpose {
+impl ScratchDirectoryPurpose {
     const fn name(self) -> &'static str {
         match self {
             Self::Backup => "swarm-copy",
@@ -50,10 +50,10 @@ impl VolumeManager {
     pub(super) async fn lock_scratch(
         &self,
         volume: &str,
-        purpose: ScratchPurpose,
+        purpose: ScratchDirectoryPurpose,
     ) -> Result<VolumeLock, VolumeError> {
         let locked = self.lock_volume(&format!("{volume}/{}", purpose.name())).await;
-        let work = if purpose == ScratchPurpose::Backup { "backup" } else { "restore" };
+        let work = if purpose == ScratchDirectoryPurpose::Backup { "backup" } else { "restore" };
         locked.map_err(|_| {
             format!("another {work} of {volume} is in progress: wait for it to finish")
         })
@@ -73,7 +73,7 @@ impl VolumeManager {
         for volume in
             volumes.iter().filter(|it| it.driver == "local" && it.mountpoint.is_absolute())
         {
-            for purpose in [ScratchPurpose::Backup, ScratchPurpose::Restore] {
+            for purpose in [ScratchDirectoryPurpose::Backup, ScratchDirectoryPurpose::Restore] {
                 let directory = purpose.directory(&volume.mountpoint);
                 if directory.exists()
                     && let Ok(_lock) = self.lock_scratch(&volume.name, purpose).await
@@ -106,8 +106,8 @@ impl VolumeManager {
         let (source_out, from_source) = mpsc::channel(QUEUE_CAPACITY);
         let (target_out, mut answered) = mpsc::channel(QUEUE_CAPACITY);
         let hasher = BlockHasher::Keyed(DigestKey::new(&self.env.entropy.key()).into());
-        let source = CopySource::new(tree, hasher.clone(), Arc::clone(&self.env.clock));
-        let target = CopyTarget::new(copy.clone(), hasher);
+        let source = VolumeCopySource::new(tree, hasher.clone(), Arc::clone(&self.env.clock));
+        let target = VolumeCopyTarget::new(copy.clone(), hasher);
         let giving = self.scope.blocking(move || source.run(source_in, &source_out));
         let taking = self.scope.blocking(move || target.run(target_in, &target_out));
         let commands = to_source.clone();
@@ -162,7 +162,7 @@ impl VolumeManager {
                     return Ok(());
                 }
                 Frame::Passed(_) => {
-                    is_last = passes >= MAX_LIVE_PASSES
+                    is_last = passes >= MAX_LIVE_COPY_PASSES
                         || clock.instant().since(began) < SHORT_PASS_THRESHOLD;
                     if is_last {
                         let frozen = self.pause_containers(volume).await;

@@ -6,7 +6,9 @@ use tokio::sync::mpsc;
 
 use super::VolumeManager;
 use super::tree::VolumeError;
-use crate::domain::backup::container::{ServiceSelector, TaskContainerName, command_containers};
+use crate::domain::backup::container::{
+    BackupServiceSelector, TaskContainerName, command_containers,
+};
 use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
 
 /// Maximum number of bytes of a command's standard error that an error message quotes.
@@ -50,14 +52,14 @@ pub(super) const fn timeout_or(seconds: u64, default: CommandTimeout) -> Command
 
 /// The container in which backup commands run, and their timeout.
 #[derive(Clone, Debug)]
-pub(super) struct CommandTarget {
+pub(super) struct BackupCommandContainer {
     /// The engine's id of the container.
     pub(super) container: String,
     pub(super) timeout: CommandTimeout,
 }
 
 /// The standard input of a command, with its size.
-pub(super) type SizedInput = (mpsc::Receiver<CommandInput>, u64);
+pub(super) type CommandStdinWithSize = (mpsc::Receiver<CommandInput>, u64);
 
 /// A command that runs in a container. Dropping it kills the command.
 #[derive(Debug)]
@@ -113,7 +115,7 @@ impl VolumeManager {
     pub(super) async fn command_container(
         &self,
         volume: &str,
-        choice: ServiceSelector<'_>,
+        choice: BackupServiceSelector<'_>,
     ) -> Result<String, VolumeError> {
         let set = self.shared.assignments.borrow().clone();
         let tasks = set.tasks().filter_map(|task| {
@@ -151,9 +153,9 @@ impl VolumeManager {
     /// Starts a shell command in a container.
     pub(super) async fn start_command(
         &self,
-        target: &CommandTarget,
+        target: &BackupCommandContainer,
         command: &str,
-        input: Option<SizedInput>,
+        input: Option<CommandStdinWithSize>,
     ) -> Result<RunningCommand, VolumeError> {
         let (input, arguments) = match input {
             Some((input, size)) => (Some(input), reader_arguments(command, size)),
@@ -169,7 +171,7 @@ impl VolumeManager {
     /// Runs a hook to completion; does nothing for an empty command.
     pub(super) async fn run_hook(
         &self,
-        target: Option<&CommandTarget>,
+        target: Option<&BackupCommandContainer>,
         command: &str,
     ) -> Result<(), VolumeError> {
         let Some(target) = target.filter(|_| !command.is_empty()) else { return Ok(()) };

@@ -5,7 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::exchange::swap;
-use super::scratch::ScratchPurpose;
+use super::scratch::ScratchDirectoryPurpose;
 use super::tree::{VolumeError, VolumeTree};
 use super::{VolumeManager, encoded, marker, refused};
 use crate::domain::Labels;
@@ -52,9 +52,9 @@ impl VolumeManager {
         root: &Path,
         (original, tree): (&str, VolumeTree),
     ) -> Result<(), VolumeError> {
-        let _lock = self.lock_scratch(name, ScratchPurpose::Restore).await?;
+        let _lock = self.lock_scratch(name, ScratchDirectoryPurpose::Restore).await?;
         marker::write(root, CopyMarker::INCOMPLETE)?;
-        let scratch = ScratchPurpose::Restore.directory(root);
+        let scratch = ScratchDirectoryPurpose::Restore.directory(root);
         let copied = self.copy_to_scratch(original, tree, &scratch).await;
         let filled = copied.and_then(|_| swap(root, &scratch));
         self.remove_scratch(scratch).await;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::blocks::{
-    BlockDigests, BlockHasher, BlockReader, BlockSelection, BlockStream, block_count,
+    BlockDigests, BlockHasher, BlockReader, BlockStream, FileBlockSelection, block_count,
 };
 use super::tree::{ScannedFile, VolumeError, VolumeTree};
 use crate::env::Clock;
@@ -24,13 +24,13 @@ use crate::wire::node::{
 /// Tolerance for file timestamps that lag behind the clock, in nanoseconds.
 const TIMESTAMP_TOLERANCE_NANOS: i64 = 1_000_000_000;
 /// Progress is reported to the manager after this many compared bytes.
-const PROGRESS_STEP: u64 = 32 << 20;
+const PROGRESS_REPORT_BYTES: u64 = 32 << 20;
 /// Maximum size of a file. A sparse file can be so large that the list of its blocks does not fit into memory.
 const MAX_FILE_BYTES: u64 = 64 << 40;
 
 /// The state of a file on the target node of a volume transfer, as the source node tracks it.
 #[derive(Debug, Default)]
-struct RemoteFile {
+struct TargetFileState {
     file: VolumeFile,
     digests: BlockDigests,
     /// The inode of the local file that has this content; 0 if it was not compared yet.
@@ -42,18 +42,18 @@ struct RemoteFile {
 
 /// The sending side of a volume copy.
 #[derive(Debug)]
-pub(super) struct CopySource {
+pub(super) struct VolumeCopySource {
     tree: VolumeTree,
     reader: Arc<BlockReader>,
     clock: Arc<dyn Clock>,
-    known: BTreeMap<Bytes, RemoteFile>,
+    known: BTreeMap<Bytes, TargetFileState>,
     /// When the previous copy pass began, in nanoseconds since 1970; `None` before the first pass.
     began: Option<i64>,
     progress: VolumeProgress,
     reported: u64,
 }
 
-impl CopySource {
+impl VolumeCopySource {
     pub(super) fn new(tree: VolumeTree, hasher: BlockHasher, clock: Arc<dyn Clock>) -> Self {
         let (known, progress) = (BTreeMap::new(), VolumeProgress::default());
         let reader = Arc::new(BlockReader::new(tree.clone(), hasher));
@@ -92,7 +92,10 @@ impl CopySource {
             self.progress.differing += 1;
             self.progress.example.clone_from(&file.path);
         }
-        self.known.insert(file.path.clone(), RemoteFile { file, digests, ..RemoteFile::default() });
+        self.known.insert(
+            file.path.clone(),
+            TargetFileState { file, digests, ..TargetFileState::default() },
+        );
     }
 
     fn pass(&mut self, pass: &VolumePass, out: &mpsc::Sender<Frame>) -> Result<(), VolumeError> {
@@ -124,7 +127,7 @@ impl CopySource {
         if !pass.last {
             self.tree.flush(due.iter().copied())?;
         }
-        let due: Vec<_> = due.into_iter().map(BlockSelection::all_of).collect();
+        let due: Vec<_> = due.into_iter().map(FileBlockSelection::all_of).collect();
         let reader = Arc::clone(&self.reader);
         std::thread::scope(|scope| {
             let mut blocks = reader.begin(scope, &due)?;
@@ -180,20 +183,20 @@ impl CopySource {
                 self.add_progress(length, out)?;
             }
             known = match has_vanished {
-                false => RemoteFile { digests, inode, changed, ..known },
+                false => TargetFileState { digests, inode, changed, ..known },
                 // The next pass removes it there, too.
-                true => RemoteFile { digests: BlockDigests::new(), inode: 0, ..known },
+                true => TargetFileState { digests: BlockDigests::new(), inode: 0, ..known },
             };
         } else {
             self.progress.done += file.size;
         }
-        self.known.insert(file.path.clone(), RemoteFile { file, ..known });
+        self.known.insert(file.path.clone(), TargetFileState { file, ..known });
         Ok(())
     }
 
     fn add_progress(&mut self, bytes: u64, out: &mpsc::Sender<Frame>) -> Result<(), VolumeError> {
         self.progress.done += bytes;
-        if self.progress.done - self.reported < PROGRESS_STEP {
+        if self.progress.done - self.reported < PROGRESS_REPORT_BYTES {
             return Ok(());
         }
         self.reported = self.progress.done;

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use super::bucket::ObjectStore;
-use super::pack::EncodedBackup;
+use super::pack::BackupDigestAndSize;
 use super::tree::VolumeError;
 use crate::domain::backup::name::{BackupName, UNVERIFIED};
 use crate::domain::backup::plan::is_bucket;
@@ -91,10 +91,10 @@ impl BackupStorage {
         (name, size): (&BackupName, u64),
         pack: P,
         verify: V,
-    ) -> Result<EncodedBackup, VolumeError>
+    ) -> Result<BackupDigestAndSize, VolumeError>
     where
-        P: FnOnce(&mut dyn Write) -> Result<EncodedBackup, VolumeError> + Send + 'static,
-        V: FnOnce(BackupReader, EncodedBackup) -> Result<(), VolumeError> + Send + 'static,
+        P: FnOnce(&mut dyn Write) -> Result<BackupDigestAndSize, VolumeError> + Send + 'static,
+        V: FnOnce(BackupReader, BackupDigestAndSize) -> Result<(), VolumeError> + Send + 'static,
     {
         let name = name.to_string();
         match self.backend.clone() {
@@ -240,9 +240,9 @@ fn check_directory(directory: &Path, draft: &str) -> Result<(), VolumeError> {
 fn write_file(
     directory: &Path,
     name: &str,
-    pack: impl FnOnce(&mut dyn Write) -> Result<EncodedBackup, VolumeError>,
-    verify: impl FnOnce(BackupReader, EncodedBackup) -> Result<(), VolumeError>,
-) -> Result<EncodedBackup, VolumeError> {
+    pack: impl FnOnce(&mut dyn Write) -> Result<BackupDigestAndSize, VolumeError>,
+    verify: impl FnOnce(BackupReader, BackupDigestAndSize) -> Result<(), VolumeError>,
+) -> Result<BackupDigestAndSize, VolumeError> {
     let draft = directory.join(format!("{name}{UNVERIFIED}"));
     let failed = failed_at(&draft);
     let write = || {

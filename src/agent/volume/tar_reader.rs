@@ -12,7 +12,7 @@ use super::pax::{PaxRecord, attribute_name, decode_records};
 use crate::wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
 /// Size in bytes of a tar block. A header takes one block, and file content is padded to a multiple of this size.
-const TAR_BLOCK: u64 = 512;
+const TAR_BLOCK_SIZE: u64 = 512;
 /// Maximum size of an extended header or a long name.
 const MAX_EXTENSION_BYTES: u64 = 64 << 20;
 /// Prefix of the total disk usage in the PAX `comment` of the first file, which other readers ignore.
@@ -120,7 +120,7 @@ impl<R: Read> TarReader<R> {
             return Err(io::Error::other(text));
         }
         let stored = records.number("size")?.map_or_else(|| header.entry_size(), Ok)?;
-        self.unread = stored.checked_next_multiple_of(TAR_BLOCK).ok_or_else(truncated)?;
+        self.unread = stored.checked_next_multiple_of(TAR_BLOCK_SIZE).ok_or_else(truncated)?;
         let Some(gnu) = header.as_gnu().filter(|_| header.entry_type().is_gnu_sparse()) else {
             self.extents.push_back(FileExtent::Data(stored));
             return Ok(stored);

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::blocks::{
-    BLOCK_SIZE, BlockDigests, BlockHasher, BlockReader, BlockSelection, Digest, block_count,
+    BLOCK_SIZE, BlockDigests, BlockHasher, BlockReader, Digest, FileBlockSelection, block_count,
 };
 use super::marker;
 use super::source::send_frame;
-use super::tree::{ExistingPathKind, VolumeError, VolumeTree, hard_link, parent_of};
+use super::tree::{PreviousHardLinkState, VolumeError, VolumeTree, hard_link, parent_of};
 use super::writer::{BlockWriter, TargetFile};
 use crate::domain::Timestamp;
 use crate::domain::volume::copy::{CopyKind, CopyMarker};
@@ -30,7 +30,7 @@ const REPORT_BATCH_SIZE: usize = 1024;
 
 /// The receiving side of a volume copy.
 #[derive(Debug)]
-pub(super) struct CopyTarget {
+pub(super) struct VolumeCopyTarget {
     tree: VolumeTree,
     hasher: BlockHasher,
     reader: BlockReader,
@@ -53,7 +53,7 @@ pub(super) struct CopyTarget {
     data_set: Option<DataSet>,
 }
 
-impl CopyTarget {
+impl VolumeCopyTarget {
     pub(super) fn new(tree: VolumeTree, hasher: BlockHasher) -> Self {
         Self {
             reader: BlockReader::new(tree.clone(), hasher.clone()),
@@ -159,7 +159,8 @@ impl CopyTarget {
                     continue;
                 }
                 let Some(open) = self.tree.open(&file.path)? else { continue };
-                let blocks = BlockSelection { path: file.path.clone(), size: file.size, numbers };
+                let blocks =
+                    FileBlockSelection { path: file.path.clone(), size: file.size, numbers };
                 evict_from_page_cache(&open, &blocks);
                 unread.push(blocks);
             }
@@ -231,7 +232,11 @@ impl CopyTarget {
         let is_link = self.links.contains_key(&file.path);
         self.tree.create(
             file,
-            if is_link { ExistingPathKind::HardLink } else { ExistingPathKind::NotHardLink },
+            if is_link {
+                PreviousHardLinkState::HardLink
+            } else {
+                PreviousHardLinkState::NotHardLink
+            },
         )?;
         self.track_file(file);
         self.touch_folder(&file.path);
@@ -306,7 +311,7 @@ impl CopyTarget {
 }
 
 /// Evicts blocks from the page cache, so that the next read verifies what is on the disk.
-fn evict_from_page_cache(file: &File, blocks: &BlockSelection) {
+fn evict_from_page_cache(file: &File, blocks: &FileBlockSelection) {
     let (first, last) = (blocks.numbers.iter().min(), blocks.numbers.iter().max());
     if let (Some(first), Some(last)) = (first, last) {
         let place = |number: u64| number.saturating_mul(BLOCK_SIZE as u64);

@@ -10,10 +10,12 @@ use tokio::sync::mpsc;
 
 use super::blocks::{BLOCK_SIZE, BlockHasher};
 use super::marker;
-use super::source::CopySource;
-use super::target::CopyTarget;
-use super::tree::{ExistingPathKind, MARKER_FILE, VolumeTree};
-use crate::domain::volume::copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
+use super::source::VolumeCopySource;
+use super::target::VolumeCopyTarget;
+use super::tree::{MARKER_FILE, PreviousHardLinkState, VolumeTree};
+use crate::domain::volume::copy::{
+    CopyKind, CopyMarker, ExistingVolumeCopy, ExistingVolumeCopyAction,
+};
 use crate::env::SystemClock;
 use crate::runtime::RootUserMapping;
 use crate::wire::node::volume_frame::Kind as Frame;
@@ -35,9 +37,9 @@ fn transfer(from: &Path, to: &Path, between: impl FnOnce()) -> [VolumeProgress; 
     std::thread::scope(|threads| {
         let hasher = BlockHasher::negotiate(&[5; 32]);
         let clock = Arc::new(SystemClock::new());
-        let source = CopySource::new(tree(from), hasher.clone(), clock);
+        let source = VolumeCopySource::new(tree(from), hasher.clone(), clock);
         threads.spawn(move || source.run(source_in, &source_out).unwrap());
-        let target = CopyTarget::new(tree(to), hasher);
+        let target = VolumeCopyTarget::new(tree(to), hasher);
         threads.spawn(move || target.run(target_in, &target_out).unwrap());
         threads.spawn(move || {
             while let Some(frame) = answered.blocking_recv() {
@@ -129,13 +131,13 @@ fn a_volume_with_data_of_its_own_is_not_overwritten() {
     let to = tempfile::tempdir().unwrap();
     fs::write(to.path().join("PG_VERSION"), b"16").unwrap();
     let action = |unmarked| marker::action(to.path(), None, unmarked).unwrap();
-    assert_eq!(action(ExistingCopy::Unknown), ExistingCopyAction::Refuse);
-    assert_eq!(action(ExistingCopy::Superseded), ExistingCopyAction::KeepAside);
+    assert_eq!(action(ExistingVolumeCopy::Unknown), ExistingVolumeCopyAction::Refuse);
+    assert_eq!(action(ExistingVolumeCopy::Superseded), ExistingVolumeCopyAction::KeepAside);
     let as_of = crate::domain::Timestamp(1_800_000_000_000_000_000);
     let superseded = CopyMarker { kind: CopyKind::Superseded, as_of, data_set: None };
     marker::write(to.path(), superseded).unwrap();
     assert_eq!(marker::read(to.path()), Some(superseded));
-    assert_eq!(action(ExistingCopy::Unknown), ExistingCopyAction::KeepAside);
+    assert_eq!(action(ExistingVolumeCopy::Unknown), ExistingVolumeCopyAction::KeepAside);
 }
 
 #[test]
@@ -146,7 +148,7 @@ fn nothing_is_written_outside_of_the_volume() {
     for path in ["../x", "out/x", "/x", "a/../../x", MARKER_FILE] {
         let kind = VolumeFileKind::Regular.into();
         let file = VolumeFile { path: Bytes::from(path), kind, ..VolumeFile::default() };
-        assert!(tree.create(&file, ExistingPathKind::NotHardLink).is_err(), "{path}");
+        assert!(tree.create(&file, PreviousHardLinkState::NotHardLink).is_err(), "{path}");
         assert!(tree.remove(&file.path).is_err(), "{path}");
     }
     assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);

@@ -32,17 +32,17 @@ const SELINUX_XATTR: &[u8] = b"security.selinux";
 const MAX_INDIVIDUAL_FLUSHES: usize = 512;
 /// Maximum number of threads that read file metadata when a volume is scanned. Each thread gets at least
 /// `MIN_FILES_PER_THREAD` files.
-const SCAN_THREADS: usize = 4;
+const METADATA_SCAN_THREADS: usize = 4;
 const MIN_FILES_PER_THREAD: usize = 1_000;
 /// Number of files that are flushed concurrently.
-const FLUSH_THREADS: usize = 16;
+const FILE_FLUSH_THREADS: usize = 16;
 
 /// The error of a volume operation, as a message for users.
 pub(super) type VolumeError = String;
 
 /// Whether a path was a hard link before it is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ExistingPathKind {
+pub(super) enum PreviousHardLinkState {
     /// The path was a file of its own, or did not exist.
     NotHardLink,
     /// The path was a hard link to another file, which must not change with it.
@@ -169,7 +169,7 @@ impl VolumeTree {
     /// Reads the metadata of files, on several threads if there are many.
     fn read_all(&self, paths: &[Bytes]) -> Result<Vec<Option<ScannedFile>>, VolumeError> {
         let read = |paths: &[Bytes]| paths.iter().map(|it| self.read(it)).collect();
-        let share = paths.len().div_ceil(SCAN_THREADS).max(MIN_FILES_PER_THREAD);
+        let share = paths.len().div_ceil(METADATA_SCAN_THREADS).max(MIN_FILES_PER_THREAD);
         if paths.len() <= share {
             return read(paths);
         }
@@ -282,14 +282,14 @@ impl VolumeTree {
     pub(super) fn create(
         &self,
         file: &VolumeFile,
-        was: ExistingPathKind,
+        was: PreviousHardLinkState,
     ) -> Result<(), VolumeError> {
         let failed = self.failed(&file.path);
         let host_path = self.host_path(&file.path)?;
         let there = self.read(&file.path)?;
         let fits = |it: &ScannedFile| {
             let it = &it.file;
-            was == ExistingPathKind::NotHardLink
+            was == PreviousHardLinkState::NotHardLink
                 && it.kind == file.kind
                 && it.target == file.target
                 && it.device == file.device
@@ -414,7 +414,7 @@ impl VolumeTree {
                 ignore_not_found(flushed).map(drop).map_err(self.failed(&file.path))
             })
         };
-        let share = files.len().div_ceil(FLUSH_THREADS).max(1);
+        let share = files.len().div_ceil(FILE_FLUSH_THREADS).max(1);
         if share == files.len() {
             return flush(&files);
         }

@@ -17,9 +17,9 @@ use crate::env::files;
 use crate::wire::node::{VolumeBlock, VolumeFile};
 
 /// Number of blocks that are written concurrently: network disks have a high latency, but handle many requests at once.
-const THREADS: usize = 8;
+const BLOCK_WRITER_THREADS: usize = 8;
 /// Direct I/O needs buffers that are aligned to the disk's sector size; this value suits all common disks.
-const ALIGNMENT: usize = 4 << 10;
+const DIRECT_IO_ALIGNMENT: usize = 4 << 10;
 
 /// A file on the target to which blocks are written.
 #[derive(Debug)]
@@ -42,22 +42,22 @@ pub(super) struct WrittenBlock {
     pub(super) digest: Option<Digest>,
 }
 
-type WriteRequest = (Arc<TargetFile>, VolumeBlock);
-type WriteResult = Result<Vec<WrittenBlock>, VolumeError>;
+type BlockWriteRequest = (Arc<TargetFile>, VolumeBlock);
+type BlockWriteResult = Result<Vec<WrittenBlock>, VolumeError>;
 
 /// A pool of threads that write the full-size blocks of a volume transfer to disk. Blocks are distributed over the
 /// threads round-robin.
 #[derive(Debug)]
 pub(super) struct BlockWriter {
-    queues: Vec<SyncSender<WriteRequest>>,
-    threads: Vec<JoinHandle<WriteResult>>,
+    queues: Vec<SyncSender<BlockWriteRequest>>,
+    threads: Vec<JoinHandle<BlockWriteResult>>,
     next: usize,
 }
 
 impl BlockWriter {
     pub(super) fn begin(hasher: &BlockHasher) -> Result<Self, VolumeError> {
         let mut writer = Self { queues: Vec::new(), threads: Vec::new(), next: 0 };
-        for _ in 0..THREADS {
+        for _ in 0..BLOCK_WRITER_THREADS {
             let ((queue, requests), hasher) = (sync_channel(1), hasher.clone());
             let work = move || write_all(&requests, &hasher);
             let thread = Builder::new().name("volume".to_owned()).spawn(work);
@@ -75,7 +75,7 @@ impl BlockWriter {
     }
 
     /// Waits until all queued blocks are written, and returns them.
-    pub(super) fn end(self) -> WriteResult {
+    pub(super) fn end(self) -> BlockWriteResult {
         drop(self.queues);
         let stopped = |_| Err("a thread that writes blocks has panicked".to_owned());
         // All threads end, even if the first has failed.
@@ -86,9 +86,9 @@ impl BlockWriter {
     }
 }
 
-fn write_all(requests: &Receiver<WriteRequest>, hasher: &BlockHasher) -> WriteResult {
-    let mut room = vec![0; BLOCK_SIZE + ALIGNMENT];
-    let start = room.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+fn write_all(requests: &Receiver<BlockWriteRequest>, hasher: &BlockHasher) -> BlockWriteResult {
+    let mut room = vec![0; BLOCK_SIZE + DIRECT_IO_ALIGNMENT];
+    let start = room.as_ptr().addr().wrapping_neg() % DIRECT_IO_ALIGNMENT;
     let aligned = &mut room[start..start + BLOCK_SIZE];
     let mut written = Vec::new();
     for (file, block) in requests {

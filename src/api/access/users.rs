@@ -16,7 +16,9 @@ use crate::api_types::accounts::{
     AccountResponse, AuthorizationResponse, ConnectionDetails, CreateAccountRequest,
     CreatedAccount, IssueKeyRequest, IssuedCredential, KeyResponse, UpdateAccountRequest,
 };
-use crate::app::accounts::{self, AccountUpdate, ApiPort, CreateKeyRequest, KeySecret, access};
+use crate::app::accounts::{
+    self, AccountUpdate, CreateKeyRequest, KeySecret, RemoteApiConnectionInfo, access,
+};
 use crate::app::authorization;
 use crate::domain::Timestamp;
 use crate::domain::access::{AccessKey, Account};
@@ -114,7 +116,7 @@ pub(in crate::api) async fn create_key(
 }
 
 /// Returns the managers' addresses, their API port and its CA certificate.
-pub(super) fn connection_details(ctx: &Ctx, port: &ApiPort) -> ConnectionDetails {
+pub(super) fn connection_details(ctx: &Ctx, port: &RemoteApiConnectionInfo) -> ConnectionDetails {
     ConnectionDetails {
         root: port.root_pem().to_owned(),
         managers: port.managers.iter().map(ToString::to_string).collect(),

@@ -22,8 +22,10 @@ fn healthy_diagnostics() -> NodeDiagnostics {
     let answered = RouteTraffic { statuses: [0, 1, 0, 0, 0], ..RouteTraffic::default() };
     traffic.routes.insert(("shop.test".to_owned(), "shop".to_owned()), answered);
     vitals.traffic = Arc::new(traffic);
-    vitals.raft =
-        Some(crate::raft::MemberHealth { free: 1 << 40, ..crate::raft::MemberHealth::default() });
+    vitals.raft = Some(crate::raft::RaftMemberHealth {
+        free: 1 << 40,
+        ..crate::raft::RaftMemberHealth::default()
+    });
     vitals
 }
 

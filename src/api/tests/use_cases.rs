@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::api::oidc_client::HttpOidcClient;
-use crate::app::images::ImageStores;
+use crate::app::images::NodeImageStores;
 use crate::app::{self, App, LocalEngine};
 use crate::dispatcher::Dispatcher;
 use crate::domain::node::stored_image::StoredImage;
@@ -27,7 +27,7 @@ impl LocalEngine for EmptyEngine {
     }
 }
 
-impl ImageStores for EmptyEngine {
+impl NodeImageStores for EmptyEngine {
     fn images(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, app::Error>> {
         Box::pin(async { Ok(Vec::new()) })
     }

@@ -25,7 +25,7 @@ use crate::app::volumes::space::{self, RemoveVolumeRequest, VolumeUsageByNode, d
 use crate::domain::Timestamp;
 use crate::domain::volume::BackupState;
 use crate::health::name_of;
-use crate::health::volumes::{CopyStatus, VolumeRow, volumes};
+use crate::health::volumes::{VolumeCopyStatus, VolumeRow, volumes};
 use crate::state::View;
 
 /// `GET /x/v1/volumes`: lists volumes. `size` adds their sizes; `volume=NODE/NAME` selects one volume.
@@ -58,7 +58,7 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
 fn api_volume(view: &View, row: &VolumeRow, spaces: Option<&VolumeUsageByNode>) -> ApiVolume {
     let time_if_set = |at: Timestamp| (at != Timestamp::default()).then(|| at.to_string());
     let as_of = match row.standing {
-        Some(CopyStatus::Other(_, as_of)) => as_of,
+        Some(VolumeCopyStatus::Other(_, as_of)) => as_of,
         _ => None,
     };
     let other = || view.data().other_copy(row.node, &row.name)?.data_set;

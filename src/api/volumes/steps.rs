@@ -10,7 +10,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::api::error::Error;
 use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeStep};
 use crate::app::volumes::steps::{ProgressEvent, ProgressReceiver};
-use crate::dispatcher::{OutputChunk, TransferPassKind};
+use crate::dispatcher::{DumpOutputChunk, TransferPassKind};
 use crate::domain::text::base64;
 
 /// Streams progress events to the client as they occur.
@@ -46,10 +46,10 @@ fn volume_step(event: ProgressEvent) -> VolumeStep {
         ProgressEvent::Stored { file, bytes } => VolumeStep::Stored { file, bytes },
         ProgressEvent::Copied => VolumeStep::Copied,
         ProgressEvent::Selected(file) => VolumeStep::Selected { file },
-        ProgressEvent::Output(OutputChunk::Stdout(data)) => {
+        ProgressEvent::Output(DumpOutputChunk::Stdout(data)) => {
             VolumeStep::Stdout { data: base64::encode(&data) }
         }
-        ProgressEvent::Output(OutputChunk::Stderr(data)) => {
+        ProgressEvent::Output(DumpOutputChunk::Stderr(data)) => {
             VolumeStep::Stderr { data: base64::encode(&data) }
         }
         ProgressEvent::Unpacking => VolumeStep::Unpacking,

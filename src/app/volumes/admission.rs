@@ -9,10 +9,10 @@ use crate::domain::volume::LABEL_DATA;
 use crate::domain::volume::mount::VolumeAffinity;
 use crate::health::data::waiting_reasons;
 use crate::state::State;
-use crate::state::data::placer::VolumePlacer;
+use crate::state::data::placer::VolumePlacementResolver;
 
 /// The maximum number of slots whose volumes are examined for warnings.
-const SLOTS_MAX: u32 = 16;
+const MAX_SLOTS_CHECKED_FOR_WARNINGS: u32 = 16;
 
 /// Rejects a spec with an unknown value of the label `swarm.data`, or one that would make a service and its canary run at
 /// the same time although the service runs at most once or both would write to the same exclusive volume. Problems that
@@ -24,7 +24,8 @@ pub(in crate::app) fn check(
 ) -> Result<(), Error> {
     let known = current.map(ServiceSpec::unknown_data_labels).unwrap_or_default();
     if let Some(value) = spec.unknown_data_labels().difference(&known).next() {
-        let text = format!("the label {LABEL_DATA} must be bind, shared, prefer or free, not {value:?}");
+        let text =
+            format!("the label {LABEL_DATA} must be bind, shared, prefer or free, not {value:?}");
         return Err(Error::control(Code::InvalidArgument, text));
     }
     match second_writer(state, spec) {
@@ -85,7 +86,7 @@ pub(in crate::app) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String>
     if sources.is_empty() {
         return Vec::new();
     }
-    let (data, placer, service) = (state.data(), VolumePlacer::default(), &spec.name);
+    let (data, placer, service) = (state.data(), VolumePlacementResolver::default(), &spec.name);
     let count = spec.mode.slots().map(|count| u32::try_from(count).unwrap_or(u32::MAX));
     let mut found = Vec::new();
     for source in &sources {
@@ -106,7 +107,7 @@ pub(in crate::app) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String>
             _ => None,
         });
     }
-    let slots = (1..=count.unwrap_or(0).min(SLOTS_MAX))
+    let slots = (1..=count.unwrap_or(0).min(MAX_SLOTS_CHECKED_FOR_WARNINGS))
         .map(|number| (service.clone(), Slot::Number(number)));
     found.extend(waiting_reasons(state, slots.collect()));
     found

@@ -7,7 +7,7 @@ use super::put_claims;
 use super::relocation::{self, VolumeSplitPolicy, claims_to_replace, with_new_data};
 use super::users::{node_with_volume, qualified_name};
 use crate::app::{App, Error, Requester, lookup};
-use crate::dispatcher::CopyRole;
+use crate::dispatcher::VolumeCopyRole;
 use crate::domain::access::Permission;
 use crate::domain::task::Slot;
 use crate::domain::volume::claim::VolumePresence;
@@ -65,7 +65,9 @@ pub(crate) async fn adopt(app: &App, by: &Requester, copies: &[String]) -> Resul
     by.caller.authorize(Permission::Admin)?;
     let view = app.read_to_change().await?.view;
     let rows = copies.iter().map(|text| row(&view, text)).collect::<Result<Vec<_>, _>>()?;
-    let Some(first) = rows.first() else { return Err(Error::invalid("Volume: at least one volume copy must be given, as NODE/NAME")) };
+    let Some(first) = rows.first() else {
+        return Err(Error::invalid("Volume: at least one volume copy must be given, as NODE/NAME"));
+    };
     if let Some(other) = rows.iter().find(|it| it.node != first.node) {
         let (one, other) = (&first.host, &other.host);
         return Err(Error::invalid(format!(
@@ -88,16 +90,16 @@ pub(crate) async fn adopt(app: &App, by: &Requester, copies: &[String]) -> Resul
     };
     decide(&view)?;
     // The node checks the copies itself, since its last report may be stale.
-    adopt_on_node(app, first.node, &rows, CopyRole::Standby).await?;
+    adopt_on_node(app, first.node, &rows, VolumeCopyRole::Standby).await?;
     app.change(by, |read| decide(&read.view)).await?;
-    adopt_on_node(app, first.node, &rows, CopyRole::Active).await
+    adopt_on_node(app, first.node, &rows, VolumeCopyRole::Active).await
 }
 
 async fn adopt_on_node(
     app: &App,
     node: NodeId,
     rows: &[VolumeRow],
-    fate: CopyRole,
+    fate: VolumeCopyRole,
 ) -> Result<(), Error> {
     let Ok(tunnels) = app.tunnels() else { return Ok(()) };
     for row in rows {

@@ -86,7 +86,8 @@ pub(super) fn check_users(state: &State, node: NodeId, volume: &str) -> Result<(
         None => true,
     });
     stays.map_or(Ok(()), |(_, spec)| {
-        let (service, host) = (&spec.name, state.node(node).map(|it| it.title()).unwrap_or_default());
+        let (service, host) =
+            (&spec.name, state.node(node).map(|it| it.title()).unwrap_or_default());
         Err(Error::conflict(format!(
             "{service} uses the volume {volume} on {host} but is not stopped automatically for \
              this operation: stop it first, for example with `swarm service scale {service}=0`"
@@ -267,7 +268,9 @@ fn lacks_marker(state: &State, claim: &VolumeClaim, copy: &SupersededCopy) -> bo
 pub(super) async fn mark_superseded(app: &App, volume: &str, copy: SupersededCopy) -> bool {
     let marked = async { Ok::<_, Error>(app.tunnels()?.supersede(volume, copy).await?) }.await;
     marked
-        .inspect_err(|error| tracing::debug!(volume, %error, "failed to mark an outdated copy of a volume"))
+        .inspect_err(
+            |error| tracing::debug!(volume, %error, "failed to mark an outdated copy of a volume"),
+        )
         .is_ok()
 }
 

@@ -22,7 +22,7 @@ use super::transfers::{Transfer, check_route, is_transient};
 use super::users::tasks_using;
 use crate::app::admit::require_format;
 use crate::app::{App, Error, Requester};
-use crate::dispatcher::{CopyRole, TransferPassKind, TunnelError, VolumeTransfer};
+use crate::dispatcher::{TransferPassKind, TunnelError, VolumeCopyRole, VolumeTransfer};
 use crate::domain::container::RegistryAuth;
 use crate::domain::volume::claim::{
     MaintenanceOperation, SupersededCopy, VolumeCutover, VolumeMaintenance,
@@ -32,7 +32,7 @@ use crate::state::data::group::VolumeGroup;
 use crate::state::{Change, State};
 
 /// How long a command waits for a move that another manager performs.
-const END_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const MOVE_COMPLETION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The number of times that the final copy of a volume move is retried while the services are stopped. `RETRY_DELAY`
 /// between the attempts is short, because agents reconnect to another manager within seconds.
 const RETRIES: u32 = 12;
@@ -104,7 +104,9 @@ impl MovePlan {
             }
         }
         Err(refusal.unwrap_or_else(|| {
-            Error::conflict(format!("volume {volume} cannot be moved, because no other node accepts tasks"))
+            Error::conflict(format!(
+                "volume {volume} cannot be moved, because no other node accepts tasks"
+            ))
         }))
     }
 }
@@ -301,8 +303,11 @@ impl RunningMove {
     /// a complete copy, the tasks start on the source node instead, whose data is unchanged.
     async fn release(&self) -> Result<(), Error> {
         let tunnels = self.app.tunnels()?;
-        let released: Vec<_> =
-            self.volumes.iter().map(|it| tunnels.adopt(self.to, it, CopyRole::Active)).collect();
+        let released: Vec<_> = self
+            .volumes
+            .iter()
+            .map(|it| tunnels.adopt(self.to, it, VolumeCopyRole::Active))
+            .collect();
         let refusal = match try_join_all(released).await {
             Ok(_) => None,
             Err(TunnelError::Refused(text)) => Some(text),
@@ -355,7 +360,7 @@ impl RunningMove {
             ));
         }
         maintenance::mark_superseded(&self.app, volume, copy).await;
-        Ok(tunnels.adopt(self.to, volume, CopyRole::Active).await?)
+        Ok(tunnels.adopt(self.to, volume, VolumeCopyRole::Active).await?)
     }
 
     /// Instructs the source node of a finished move to mark its copies as outdated at once, so that a later move back
@@ -397,7 +402,7 @@ pub(super) async fn await_end(app: &App, volume: &str, to: NodeId) -> Result<(),
             }
         }
     };
-    match clock.timeout(END_TIMEOUT, ended).await {
+    match clock.timeout(MOVE_COMPLETION_TIMEOUT, ended).await {
         Ok(Some(true)) => Ok(()),
         Ok(Some(false)) => Err(Error::unavailable(
             "the volume move was aborted, and the data stays where it was: see `swarm status` \

@@ -14,10 +14,10 @@ use crate::domain::volume::data_set::DataSet;
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Node, NodeId, Task, VolumeClaim};
 use crate::state::State;
-use crate::state::data::copies::{CurrentCopy, VolumeClaimView};
-use crate::state::data::group::{GroupMember, VolumeGroup, refusal_to_run};
+use crate::state::data::copies::{CurrentVolumeCopy, StateWithVolumeClaims};
+use crate::state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
 use crate::state::data::placement::{VolumePlacement, VolumePlacementError};
-use crate::state::data::placer::VolumePlacer;
+use crate::state::data::placer::VolumePlacementResolver;
 
 /// A predicate that selects volume claims.
 type VolumeClaimFilter<'a> = &'a dyn Fn(&Arc<VolumeClaim>) -> bool;
@@ -43,7 +43,7 @@ pub(super) fn check(
 ) -> Result<(), Error> {
     let mut table = state.claim_table.clone();
     claims.iter().for_each(|claim| table.insert(Arc::new(claim.clone())));
-    let after = VolumeClaimView { state, claims: &table };
+    let after = StateWithVolumeClaims { state, claims: &table };
     let volumes: BTreeSet<&str> = claims.iter().map(|it| it.volume.as_str()).collect();
     let copies: Vec<_> = volumes.iter().filter_map(|it| after.claimed_copy(node.id, it)).collect();
     let mut members = VolumeGroup::of(after, copies).members;
@@ -57,7 +57,7 @@ pub(super) fn check(
              that data cannot be moved to another node"
         )));
     }
-    let is_paused = |member: &&GroupMember| {
+    let is_paused = |member: &&VolumeGroupMember| {
         let update =
             member.service.update.as_ref().filter(|it| it.target == member.service.current);
         let is_old = |task: &Arc<Task>| {
@@ -69,13 +69,13 @@ pub(super) fn check(
                 .tasks_of(member.service.id)
                 .any(|it| it.slot == member.slot && is_old(it) && !state.is_on_unreachable_node(it))
     };
-    if let Some(GroupMember { service, .. }) = members.iter().find(is_paused) {
+    if let Some(VolumeGroupMember { service, .. }) = members.iter().find(is_paused) {
         let name = &service.name;
         return Err(Error::conflict(format!(
             "{name} would start again with the version whose update has failed: correct it first, or `swarm service rollback {name}`"
         )));
     }
-    let placer = VolumePlacer::default();
+    let placer = VolumePlacementResolver::default();
     for member in members.iter().filter(|it| it.is_wanted()) {
         let is_stopped = || {
             let before = placer.place(state.data(), member.request());
@@ -93,7 +93,7 @@ pub(super) fn check(
 
 /// Whether a global service needs the volume of a volume claim on the node of its slot. That is the case if the service
 /// writes to the volume, or if no service writes to it.
-fn stays_on_its_node(data: VolumeClaimView<'_>, claim: &VolumeClaim) -> bool {
+fn stays_on_its_node(data: StateWithVolumeClaims<'_>, claim: &VolumeClaim) -> bool {
     let service = data.state.service_named(&claim.service).filter(|it| !it.removing);
     let spec = service.and_then(|it| data.state.current_spec(it));
     let volumes = spec.map(|it| it.tied_volumes(claim.slot)).unwrap_or_default();
@@ -104,9 +104,9 @@ fn stays_on_its_node(data: VolumeClaimView<'_>, claim: &VolumeClaim) -> bool {
 /// Returns the reason why a service's slot could not run on `node` after the given volumes are relocated there. Returns
 /// `None` if the slot could run there, either at once or after another operation has ended.
 fn explain(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     (node, volumes): (&Node, &BTreeSet<&str>),
-    member: &GroupMember,
+    member: &VolumeGroupMember,
     placement: &VolumePlacement,
 ) -> Option<String> {
     let (service, host) = (&member.service.name, node.title());
@@ -189,7 +189,7 @@ pub(super) fn claims_to_replace(
             || claim.superseded.iter().any(|it| it.node == node.id)
     };
     let is_unusable = |claim: &Arc<VolumeClaim>| {
-        CurrentCopy::of([claim].into_iter())
+        CurrentVolumeCopy::of([claim].into_iter())
             .is_none_or(|it| data.unavailability(&it).is_some() || data.is_missing(&it))
     };
     let criteria: [VolumeClaimFilter<'_>; 4] =

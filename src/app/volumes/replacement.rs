@@ -18,7 +18,7 @@ use crate::state::State;
 use crate::state::data::group::VolumeGroup;
 
 /// How long a restore waits for containers that the planner does not stop to release the volume.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const VOLUME_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks that a backup can replace a volume on a node, and that the volume's services can then run.
 pub(super) fn check(state: &State, volume: &str, node: NodeId) -> Result<(), Error> {
@@ -130,7 +130,7 @@ pub(super) async fn replace(
 
 async fn exchange(app: &App, mut unpacked: StagedRestore) -> Result<String, Error> {
     unpacked.block_starts().await?;
-    let exchanged = app.env.clock.timeout(IDLE_TIMEOUT, unpacked.finish()).await;
+    let exchanged = app.env.clock.timeout(VOLUME_RELEASE_TIMEOUT, unpacked.finish()).await;
     let in_use = |_| {
         Error::unavailable("containers that no service owns still use the volume: stop them first")
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use crate::app::{App, Error};
-use crate::dispatcher::{OutputChunk, TransferPassKind, TransferProgress};
+use crate::dispatcher::{DumpOutputChunk, TransferPassKind, TransferProgress};
 
 /// The number of progress events that are buffered for a slow reader.
 const CHANNEL_CAPACITY: usize = 64;
@@ -34,7 +34,7 @@ pub(crate) enum ProgressEvent {
     /// This backup was selected from a directory or a prefix for the restore.
     Selected(String),
     /// A chunk of a dump, or of the output of the command that loads it.
-    Output(OutputChunk),
+    Output(DumpOutputChunk),
     /// The backup is unpacked beside the volume.
     Unpacking,
     /// The backup has replaced the volume's data; the former data is in the volume with this name.
@@ -62,8 +62,10 @@ impl ProgressSender {
     /// Reports a progress event. A slow reader misses intermediate events, but never the last one.
     pub(super) fn report(&self, step: ProgressEvent) {
         if self.0.try_send(step).is_err() {
-            tracing::trace!("dropped a progress event of a volume operation: the client is slow or has \
-                 disconnected");
+            tracing::trace!(
+                "dropped a progress event of a volume operation: the client is slow or has \
+                 disconnected"
+            );
         }
     }
 }

@@ -88,9 +88,12 @@ impl BackupSource {
         let (tunnels, location) = (app.tunnels()?, &self.location);
         let listing = tunnels.list_backups(node, volume, location, self.credentials.clone());
         let listed = app.env.clock.timeout(LIST_TIMEOUT, listing).await;
-        let late =
-            |_| Error::unavailable(format!("timed out listing the backups in {location}: check that the node can access \
-                 this location"));
+        let late = |_| {
+            Error::unavailable(format!(
+                "timed out listing the backups in {location}: check that the node can access \
+                 this location"
+            ))
+        };
         Ok(listed.map_err(late)??)
     }
 }

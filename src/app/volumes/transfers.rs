@@ -13,7 +13,8 @@ use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
 use super::users::{qualified_name, tasks_using};
 use crate::app::{App, Caller, Error, lookup};
 use crate::dispatcher::{
-    CopyRole, TransferPassKind, TransferProgress, TransferRequest, TunnelError, VolumeTransfer,
+    TransferPassKind, TransferProgress, TransferRequest, TunnelError, VolumeCopyRole,
+    VolumeTransfer,
 };
 use crate::domain::access::Permission;
 use crate::domain::container::RegistryAuth;
@@ -22,10 +23,10 @@ use crate::domain::{Node, NodeId};
 use crate::state::{State, View};
 
 /// The maximum number of incremental copy rounds that a volume transfer runs while containers still write to the volume.
-const MAX_LIVE_PASSES: u32 = 5;
+const MAX_LIVE_COPY_ROUNDS: u32 = 5;
 /// If an incremental copy round takes less than this time, few changes remain, so the service can be stopped or paused
 /// for the final round.
-const SHORT_PASS_THRESHOLD: Duration = Duration::from_millis(1_500);
+const SHORT_COPY_ROUND_THRESHOLD: Duration = Duration::from_millis(1_500);
 /// The maximum number of attempts at a copy whose connection is interrupted, and the delay between them.
 const MAX_ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -274,7 +275,7 @@ impl Transfer {
             None => self.connect().await?,
         };
         self.pass(&mut session, kind).await?;
-        session.end(CopyRole::Standby).await
+        session.end(VolumeCopyRole::Standby).await
     }
 
     /// Copies the volume in incremental rounds while containers still write to it, until few changes remain. Resumes
@@ -306,7 +307,7 @@ impl Transfer {
             self.steps.report(ProgressEvent::Warning(text));
         }
         let mut before = Duration::MAX;
-        for _ in 0..MAX_LIVE_PASSES {
+        for _ in 0..MAX_LIVE_COPY_ROUNDS {
             let began = clock.instant();
             let passed = tokio::select! {
                 biased;
@@ -352,7 +353,7 @@ impl Transfer {
 /// for about as long as the final round takes, and another round reduces that downtime only while the rounds keep getting
 /// shorter.
 fn has_converged(before: Duration, took: Duration) -> bool {
-    took < SHORT_PASS_THRESHOLD || took > before / 5 * 3
+    took < SHORT_COPY_ROUND_THRESHOLD || took > before / 5 * 3
 }
 
 #[cfg(test)]

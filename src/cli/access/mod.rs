@@ -222,7 +222,7 @@ impl GrantChange {
     }
 }
 
-const ACCOUNTS: TableLayout = TableLayout {
+const ACCOUNT_TABLE: TableLayout = TableLayout {
     template: "{{.Name}}\t{{.Kind}}\t{{.Status}}\t{{.Grants}}\t{{.Keys}}",
     headings: &[
         ("Name", "NAME"),
@@ -261,7 +261,7 @@ impl UserCommand {
                         .with("Grants", grants.join(", "))
                         .with("Keys", account.keys.iter().filter(|key| !key.ended).count())
                 });
-                ACCOUNTS.print(&mut shell.out, list.format.as_deref(), rows.collect())
+                ACCOUNT_TABLE.print(&mut shell.out, list.format.as_deref(), rows.collect())
             }
             Self::Disable(names) => names.set_disabled(shell, true).await,
             Self::Enable(names) => names.set_disabled(shell, false).await,

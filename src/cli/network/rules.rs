@@ -25,7 +25,7 @@ to db.";
 /// `swarm network allow` and `swarm network deny`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = RULE_HELP)]
-pub(crate) struct RuleArgs {
+pub(crate) struct NetworkRuleArgs {
     /// Source of the connections
     #[arg(value_name = "FROM")]
     from: RulePeer,
@@ -42,7 +42,7 @@ pub(crate) struct RuleArgs {
 #[command(after_help = "Examples:
   swarm network rules
   swarm network rules db")]
-pub(crate) struct RulesArgs {
+pub(crate) struct ListNetworkRulesArgs {
     /// Only list the rules that refer to this service
     service: Option<String>,
     /// Output format: 'table', 'table TEMPLATE', 'json', or a Go template such as '{{.Rule}}'
@@ -71,7 +71,7 @@ const RULES: TableLayout = TableLayout {
     headings: &[("Service", "SERVICE"), ("Rule", "RULE"), ("Source", "SET BY")],
 };
 
-impl RuleArgs {
+impl NetworkRuleArgs {
     /// Adds or removes rules. All rules are validated before the first is sent.
     pub(crate) async fn run(self, verdict: RuleVerdict, shell: &mut Shell) -> anyhow::Result<()> {
         let rule = |(to, port)| NetworkRule::new(verdict, self.from.clone(), to, port);
@@ -90,7 +90,7 @@ impl RuleArgs {
     }
 }
 
-impl RulesArgs {
+impl ListNetworkRulesArgs {
     /// Lists the rules.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         if let Some(name) = &self.service {

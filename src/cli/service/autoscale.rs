@@ -83,7 +83,7 @@ fn schedule(text: &str) -> Result<ScheduleArg, String> {
     if text.trim().is_empty() { Ok(None) } else { text.parse().map(Some) }
 }
 
-const LISTING: TableLayout = TableLayout {
+const AUTOSCALE_TABLE: TableLayout = TableLayout {
     template: "{{.Name}}\t{{.Targets}}\t{{.Min}}\t{{.Max}}\t{{.Replicas}}\t{{.LastChange}}",
     headings: &[
         ("Name", "NAME"),
@@ -211,7 +211,7 @@ impl AutoscaleArgs {
             let verdict = evaluate_policy(shell, service, policy).await?;
             rows.push(row(service, policy, &verdict));
         }
-        LISTING.print(&mut shell.out, self.format.as_deref(), rows)
+        AUTOSCALE_TABLE.print(&mut shell.out, self.format.as_deref(), rows)
     }
 }
 

@@ -3,10 +3,10 @@
 
 use anyhow::bail;
 
-use super::follow::{self, FollowFlags};
+use super::follow::{self, SubmitAndWaitFlags};
 use crate::cli::shell::Shell;
 use crate::client::engine_api::services::ServiceUpdateOptions;
-use crate::client::follow::AwaitedChange;
+use crate::client::follow::AwaitedServiceChange;
 use crate::client::is_not_found;
 use crate::client::reply::ApiService;
 use crate::domain::ServiceSpec;
@@ -94,7 +94,7 @@ pub(super) async fn run(
     service: &ApiService,
     next: &ServiceSpec,
     step: CanaryStep,
-    follow: &FollowFlags,
+    follow: &SubmitAndWaitFlags,
 ) -> anyhow::Result<()> {
     let canary = find(shell, &service.spec).await?;
     let name = &service.spec.name;
@@ -119,7 +119,7 @@ pub(super) async fn run(
                 None => shell.client.create_service(&spec, auth.as_deref()).await?.id,
             };
             shell.out.line(&spec.name)?;
-            follow::wait_for_convergence(shell, &id, follow, AwaitedChange::Update).await
+            follow::wait_for_convergence(shell, &id, follow, AwaitedServiceChange::Update).await
         }
         (CanaryStep::Promote, canary) => {
             let mut spec = service.spec.clone();
@@ -128,7 +128,7 @@ pub(super) async fn run(
             shell.out.line(name)?;
             // The canary keeps serving until the service's tasks run the new version.
             let follow = follow.attached();
-            follow::wait_for_convergence(shell, &service.id, &follow, AwaitedChange::Update)
+            follow::wait_for_convergence(shell, &service.id, &follow, AwaitedServiceChange::Update)
                 .await?;
             remove(shell, canary).await
         }

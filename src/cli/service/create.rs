@@ -3,13 +3,13 @@
 use anyhow::{Context, bail};
 use clap::Args;
 
-use super::flags::SharedFlags;
-use super::follow::{self, FollowFlags};
+use super::flags::CreateAndUpdateFlags;
+use super::follow::{self, SubmitAndWaitFlags};
 use super::references;
 use super::route::RouteFlags;
 use crate::cli::shell::Shell;
 use crate::client::Client;
-use crate::client::follow::AwaitedChange;
+use crate::client::follow::AwaitedServiceChange;
 use crate::client::image::{self, tagged};
 use crate::client::reply;
 use crate::domain::ServiceSpec;
@@ -54,9 +54,9 @@ pub(crate) struct ServiceCreateArgs {
     #[command(flatten)]
     routes: RouteFlags,
     #[command(flatten)]
-    shared: SharedFlags,
+    shared: CreateAndUpdateFlags,
     #[command(flatten)]
-    follow: FollowFlags,
+    follow: SubmitAndWaitFlags,
 }
 
 /// The repeatable flags of `swarm service create`.
@@ -139,7 +139,8 @@ impl ServiceCreateArgs {
             shell.out.warn(warning)?;
         }
         shell.out.line(&created.id)?;
-        follow::wait_for_convergence(shell, &created.id, &self.follow, AwaitedChange::Update).await
+        follow::wait_for_convergence(shell, &created.id, &self.follow, AwaitedServiceChange::Update)
+            .await
     }
 
     /// Builds the spec without its secrets and configs, whose IDs must be looked up on the daemon.
@@ -220,7 +221,7 @@ impl RepeatableFlags {
 async fn create(
     client: &Client,
     spec: &ServiceSpec,
-    follow: &FollowFlags,
+    follow: &SubmitAndWaitFlags,
 ) -> anyhow::Result<reply::CreateResponse> {
     let auth = follow.registry_auth(spec).await?;
     client.create_service(spec, auth.as_deref()).await

@@ -18,7 +18,7 @@ use crate::values::{env, number};
 
 /// The flags that `service create` and `service update` have in common.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct SharedFlags {
+pub(crate) struct CreateAndUpdateFlags {
     #[command(flatten)]
     pub(crate) scale: ScaleFlags,
     #[command(flatten)]
@@ -256,7 +256,7 @@ fn set_option_if_given<T: Clone>(field: &mut Option<T>, given: Option<&T>) {
     }
 }
 
-impl SharedFlags {
+impl CreateAndUpdateFlags {
     /// Writes the flags that were given into a spec.
     ///
     /// # Errors

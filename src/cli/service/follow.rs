@@ -18,7 +18,7 @@ use crate::cli::shell::{OutputStreams, Shell, StdoutKind};
 use crate::cli::text::units;
 use crate::client::auth;
 use crate::client::follow::{
-    self, AwaitedChange, ConvergenceTracker, POLL_INTERVAL, ServiceSnapshot,
+    self, AwaitedServiceChange, POLL_INTERVAL, ServiceConvergenceTracker, ServiceSnapshot,
 };
 use crate::client::observer::Observer;
 use crate::client::progress::{self, ServiceProgress};
@@ -27,12 +27,12 @@ use crate::domain::text::duration;
 use crate::domain::{Nanos, ServiceSpec};
 
 /// The daemon's message for an update without further details.
-const PLAIN_UPDATE: &str = "update in progress";
+const GENERIC_UPDATE_MESSAGE: &str = "update in progress";
 
 /// The flags that control how a service change is submitted and awaited.
 #[derive(Args, Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "one per flag")]
-pub(crate) struct FollowFlags {
+pub(crate) struct SubmitAndWaitFlags {
     /// Exit immediately instead of waiting for the service to converge
     #[arg(short, long)]
     detach: bool,
@@ -50,7 +50,7 @@ pub(crate) struct FollowFlags {
     pub(super) no_resolve_image: bool,
 }
 
-impl FollowFlags {
+impl SubmitAndWaitFlags {
     /// Returns these flags with `--detach` cleared, for a command that has to wait.
     pub(super) fn attached(&self) -> Self {
         Self { detach: false, ..self.clone() }
@@ -72,15 +72,15 @@ impl FollowFlags {
 pub(super) async fn wait_for_convergence(
     shell: &mut Shell,
     id: &str,
-    flags: &FollowFlags,
-    options: AwaitedChange,
+    flags: &SubmitAndWaitFlags,
+    options: AwaitedServiceChange,
 ) -> anyhow::Result<()> {
     if flags.detach {
         return Ok(());
     }
     let mut display =
         ProgressDisplay::new(if flags.quiet { None } else { Some(shell.out.screen()) });
-    let mut follower = ConvergenceTracker::new(options);
+    let mut follower = ServiceConvergenceTracker::new(options);
     let begun = Moment::now();
     // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
     let mut interrupted = std::pin::pin!(os::interrupted());
@@ -100,7 +100,10 @@ pub(super) async fn wait_for_convergence(
             }
             step = next => step?,
         };
-        if pause.is_zero() && options != AwaitedChange::JobRun && step.service.is_idle_cron_job() {
+        if pause.is_zero()
+            && options != AwaitedServiceChange::JobRun
+            && step.service.is_idle_cron_job()
+        {
             return Ok(shell.out.note(schedule::describe_next_run(&step.service, os::now()))?);
         }
         let done = follower.step(&step);
@@ -117,21 +120,21 @@ pub(super) async fn wait_for_convergence(
     }
 }
 
-impl ConvergenceTracker {
+impl ServiceConvergenceTracker {
     /// Returns the lines of the progress display. Each line has a key that identifies it from one poll of the service to
     /// the next.
-    fn lines(&self, snapshot: &ServiceSnapshot) -> Vec<(String, ScreenLine)> {
+    fn lines(&self, snapshot: &ServiceSnapshot) -> Vec<(String, ProgressLine)> {
         let ServiceProgress { running, wanted, slots, .. } = &snapshot.progress;
         let rollback = if self.rolled_back.is_some() { "rolling back update: " } else { "" };
         let mut lines = Vec::new();
         if let Some(message) = self.rolled_back.as_ref().filter(|words| !words.is_empty()) {
-            lines.push(("rollback".to_owned(), ScreenLine::Text(format!("rollback: {message}"))));
+            lines.push(("rollback".to_owned(), ProgressLine::Text(format!("rollback: {message}"))));
         }
         let news = snapshot.service.update_status.as_ref().filter(|it| it.state == "updating");
-        if let Some(status) = news.filter(|it| it.message != PLAIN_UPDATE) {
+        if let Some(status) = news.filter(|it| it.message != GENERIC_UPDATE_MESSAGE) {
             lines.push((
                 "update".to_owned(),
-                ScreenLine::Text(format!("update: {}", status.message)),
+                ProgressLine::Text(format!("update: {}", status.message)),
             ));
         }
         let overall = match snapshot.service.spec.mode {
@@ -148,9 +151,9 @@ impl ConvergenceTracker {
                 format!("overall progress: {rollback}{running} out of {wanted} tasks")
             }
         };
-        lines.push(("overall".to_owned(), ScreenLine::Text(overall)));
+        lines.push(("overall".to_owned(), ProgressLine::Text(overall)));
         for slot in slots {
-            lines.push((slot.label.clone(), ScreenLine::Slot(slot.clone())));
+            lines.push((slot.label.clone(), ProgressLine::Slot(slot.clone())));
         }
         if let Some(since) = self.converged {
             let left = snapshot.monitor_period().saturating_sub(since.elapsed());
@@ -165,14 +168,14 @@ impl ConvergenceTracker {
                 let seconds = left.as_millis().div_ceil(1_000);
                 format!("verify: Waiting {seconds} seconds to verify that tasks are stable...")
             };
-            lines.push(("verify".to_owned(), ScreenLine::Text(text)));
+            lines.push(("verify".to_owned(), ProgressLine::Text(text)));
         }
         lines
     }
 }
 
 /// A line of the progress display.
-pub(in crate::cli) enum ScreenLine {
+pub(in crate::cli) enum ProgressLine {
     Text(String),
     Slot(progress::SlotProgress),
 }
@@ -195,7 +198,7 @@ impl ProgressDisplay {
     pub(in crate::cli) fn draw(
         &mut self,
         out: &mut OutputStreams,
-        lines: &[(String, ScreenLine)],
+        lines: &[(String, ProgressLine)],
     ) -> io::Result<()> {
         match self.screen {
             None => Ok(()),
@@ -207,7 +210,7 @@ impl ProgressDisplay {
     fn redraw(
         &mut self,
         out: &mut OutputStreams,
-        lines: &[(String, ScreenLine)],
+        lines: &[(String, ProgressLine)],
         columns: usize,
     ) -> io::Result<()> {
         let mut text = String::new();
@@ -217,8 +220,8 @@ impl ProgressDisplay {
         for (_, line) in lines {
             let line = match line {
                 // A wrapped line would make the number of lines above the cursor wrong.
-                ScreenLine::Text(text) => units::ellipsis(text, columns.saturating_sub(1)),
-                ScreenLine::Slot(slot) => progress::bar(slot, columns),
+                ProgressLine::Text(text) => units::ellipsis(text, columns.saturating_sub(1)),
+                ProgressLine::Slot(slot) => progress::bar(slot, columns),
             };
             text.push_str(&format!("\r\x1b[2K{line}\n"));
         }
@@ -231,14 +234,14 @@ impl ProgressDisplay {
     fn append(
         &mut self,
         out: &mut OutputStreams,
-        lines: &[(String, ScreenLine)],
+        lines: &[(String, ProgressLine)],
     ) -> io::Result<()> {
         for (key, line) in lines {
             let (text, gist) = match line {
-                ScreenLine::Text(text) => (text.clone(), normalize_for_dedup(text)),
+                ProgressLine::Text(text) => (text.clone(), normalize_for_dedup(text)),
                 // Progress bars are only for terminals; elsewhere a slot has a line only for its error.
-                ScreenLine::Slot(slot) if slot.error.is_empty() => continue,
-                ScreenLine::Slot(slot) => {
+                ProgressLine::Slot(slot) if slot.error.is_empty() => continue,
+                ProgressLine::Slot(slot) => {
                     (format!("{}: {}", slot.label, slot.error), normalize_for_dedup(&slot.error))
                 }
             };
@@ -283,7 +286,8 @@ impl Observer for ConsoleObserver<'_> {
     }
 
     fn progress(&mut self, services: &[(String, String)]) -> io::Result<()> {
-        let line = |(name, text): &(String, String)| (name.clone(), ScreenLine::Text(text.clone()));
+        let line =
+            |(name, text): &(String, String)| (name.clone(), ProgressLine::Text(text.clone()));
         self.display.draw(self.out, &services.iter().map(line).collect::<Vec<_>>())
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct ServiceInspectArgs {
     pretty: bool,
 }
 
-const LISTING: TableLayout = TableLayout {
+const SERVICE_TABLE: TableLayout = TableLayout {
     template: "{{.ID}}\t{{.Name}}\t{{.Mode}}\t{{.Replicas}}\t{{.Image}}\t{{.Ports}}\t{{.Digest}}",
     headings: &[
         ("ID", "ID"),
@@ -60,7 +60,7 @@ pub(in crate::cli) async fn list(shell: &mut Shell, args: &ListArgs) -> anyhow::
     }
     let now = crate::cli::os::now();
     let rows = services.iter().map(|service| row(service, now)).collect();
-    LISTING.print(&mut shell.out, args.format.as_deref(), rows)
+    SERVICE_TABLE.print(&mut shell.out, args.format.as_deref(), rows)
 }
 
 fn row(service: &reply::ApiService, now: Timestamp) -> Row {

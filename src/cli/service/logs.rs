@@ -14,7 +14,7 @@ use crate::cli::shell::Shell;
 use crate::cli::tasks::NameCache;
 use crate::cli::text::units;
 use crate::client::engine_api::logs::{LogQuery, LogSourceKind};
-use crate::client::log_frames::{FrameDecoder, LogFrame, TaskLine, Timestamps};
+use crate::client::log_frames::{FrameDecoder, LogFrame, TaskLogLine, Timestamps};
 use crate::client::{ResponseStream, combine_failures, is_not_found};
 use crate::domain::container::auxiliary::LABEL_CONTAINER;
 use crate::values::UsageError;
@@ -192,7 +192,7 @@ impl LogFlags {
         let text = if self.raw {
             frame.payload.clone()
         } else {
-            let line = TaskLine::parse(&frame.payload, self.times())?;
+            let line = TaskLogLine::parse(&frame.payload, self.times())?;
             let prefix = prefixes.of(shell, &line.attributes, self).await?;
             let mut text = Vec::new();
             if let Some(time) = line.time {
@@ -252,7 +252,7 @@ pub(in crate::cli) fn messages(stream: &[u8]) -> Vec<Vec<u8>> {
     for piece in stream.chunks(7) {
         frames.add(piece);
         while let Ok(Some(frame)) = frames.next() {
-            if let Ok(line) = TaskLine::parse(&frame.payload, Timestamps::Present) {
+            if let Ok(line) = TaskLogLine::parse(&frame.payload, Timestamps::Present) {
                 line.details();
                 found.push(line.message.to_vec());
             }

@@ -95,9 +95,9 @@ pub(crate) enum ServiceCommand {
     /// Revert changes to a service's configuration
     Rollback(scale::ServiceRollbackArgs),
     /// Run a job now
-    Run(schedule::RunArgs),
+    Run(schedule::RunJobArgs),
     /// List the recent runs of a cron job
-    Runs(schedule::RunsArgs),
+    Runs(schedule::ListJobRunsArgs),
     /// Scale one or multiple replicated services
     Scale(scale::ScaleArgs),
     /// Start stopped tasks, or all tasks of a service

@@ -4,9 +4,9 @@ use anyhow::bail;
 use clap::Args;
 
 use super::capacity::CapacityFlags;
-use super::follow::{self, FollowFlags};
+use super::follow::{self, SubmitAndWaitFlags};
 use crate::cli::shell::Shell;
-use crate::client::follow::AwaitedChange;
+use crate::client::follow::AwaitedServiceChange;
 use crate::client::service_actions;
 use crate::values::UsageError;
 
@@ -22,7 +22,7 @@ pub(crate) struct ScaleArgs {
     #[command(flatten)]
     room: CapacityFlags,
     #[command(flatten)]
-    follow: FollowFlags,
+    follow: SubmitAndWaitFlags,
 }
 
 /// `swarm service rollback`.
@@ -33,7 +33,7 @@ pub(crate) struct ServiceRollbackArgs {
     /// Service name or ID
     service: String,
     #[command(flatten)]
-    follow: FollowFlags,
+    follow: SubmitAndWaitFlags,
 }
 
 /// Parses a service name and a replica count, such as `web=5`.
@@ -77,7 +77,8 @@ impl ScaleArgs {
             }
         }
         for id in scaled {
-            follow::wait_for_convergence(shell, &id, &self.follow, AwaitedChange::Update).await?;
+            follow::wait_for_convergence(shell, &id, &self.follow, AwaitedServiceChange::Update)
+                .await?;
         }
         crate::client::combine_failures(&failures)
     }
@@ -91,7 +92,7 @@ impl ServiceRollbackArgs {
             shell.out.warn(warning)?;
         }
         shell.out.line(&self.service)?;
-        follow::wait_for_convergence(shell, &id, &self.follow, AwaitedChange::Rollback).await
+        follow::wait_for_convergence(shell, &id, &self.follow, AwaitedServiceChange::Rollback).await
     }
 }
 

@@ -3,12 +3,12 @@
 use anyhow::bail;
 use clap::Args;
 
-use super::follow::{self, FollowFlags};
+use super::follow::{self, SubmitAndWaitFlags};
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::cli::text::units;
-use crate::client::follow::AwaitedChange;
+use crate::client::follow::AwaitedServiceChange;
 use crate::client::reply::{ApiRun, ApiService};
 use crate::client::service_actions;
 use crate::domain::service::job::{
@@ -85,19 +85,19 @@ impl ScheduleFlags {
 
 Waits until the run finishes. If another run is in progress, this one starts after it, unless runs
 may overlap.")]
-pub(crate) struct RunArgs {
+pub(crate) struct RunJobArgs {
     /// Job name or ID
     service: String,
     #[command(flatten)]
-    follow: FollowFlags,
+    follow: SubmitAndWaitFlags,
 }
 
-impl RunArgs {
+impl RunJobArgs {
     /// Runs a job now.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let id = service_actions::run(&shell.client, &self.service).await?;
         shell.out.line(&self.service)?;
-        follow::wait_for_convergence(shell, &id, &self.follow, AwaitedChange::JobRun).await
+        follow::wait_for_convergence(shell, &id, &self.follow, AwaitedServiceChange::JobRun).await
     }
 }
 
@@ -106,7 +106,7 @@ impl RunArgs {
 #[command(after_help = "Examples:
   swarm service runs backup
   swarm service runs --format '{{.Run}} {{.Result}}' backup")]
-pub(crate) struct RunsArgs {
+pub(crate) struct ListJobRunsArgs {
     /// Job name or ID
     service: String,
     /// Output format: 'table', 'table TEMPLATE', 'json', or a Go template such as '{{.Run}} {{.Result}}'
@@ -114,7 +114,7 @@ pub(crate) struct RunsArgs {
     format: Option<String>,
 }
 
-const LISTING: TableLayout = TableLayout {
+const JOB_RUN_TABLE: TableLayout = TableLayout {
     template: "{{.Run}}\t{{.Began}}\t{{.Cause}}\t{{.Duration}}\t{{.Result}}",
     headings: &[
         ("Run", "RUN"),
@@ -125,7 +125,7 @@ const LISTING: TableLayout = TableLayout {
     ],
 };
 
-impl RunsArgs {
+impl ListJobRunsArgs {
     /// Lists the recent runs of a job, newest first.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let service = shell.client.inspect_service(&self.service).await?;
@@ -135,7 +135,7 @@ impl RunsArgs {
         };
         let now = os::now();
         let rows = schedule.runs.iter().rev().map(|run| row(run, now)).collect();
-        LISTING.print(&mut shell.out, self.format.as_deref(), rows)
+        JOB_RUN_TABLE.print(&mut shell.out, self.format.as_deref(), rows)
     }
 }
 

@@ -11,13 +11,13 @@ use clap::Args;
 use self::lists::{ListEditFlags, edit_list};
 use super::canary::{self, CanaryStep};
 use super::capacity::CapacityFlags;
-use super::flags::{CommandLine, SharedFlags, command_line};
-use super::follow::{self, FollowFlags};
+use super::flags::{CommandLine, CreateAndUpdateFlags, command_line};
+use super::follow::{self, SubmitAndWaitFlags};
 use super::references;
 use super::route::RouteEditFlags;
 use crate::cli::shell::Shell;
 use crate::client::engine_api::services::ServiceUpdateOptions;
-use crate::client::follow::AwaitedChange;
+use crate::client::follow::AwaitedServiceChange;
 use crate::client::image;
 use crate::client::is_not_found;
 use crate::domain::ServiceSpec;
@@ -73,11 +73,11 @@ pub(crate) struct ServiceUpdateArgs {
     #[command(flatten)]
     routes: RouteEditFlags,
     #[command(flatten)]
-    shared: SharedFlags,
+    shared: CreateAndUpdateFlags,
     #[command(flatten)]
     room: CapacityFlags,
     #[command(flatten)]
-    follow: FollowFlags,
+    follow: SubmitAndWaitFlags,
 }
 
 /// The flags that add and remove key-value entries: labels, environment variables and sysctls.
@@ -195,7 +195,11 @@ impl ServiceUpdateArgs {
             shell.out.warn(warning)?;
         }
         shell.out.line(&self.service)?;
-        let options = if self.rollback { AwaitedChange::Rollback } else { AwaitedChange::Update };
+        let options = if self.rollback {
+            AwaitedServiceChange::Rollback
+        } else {
+            AwaitedServiceChange::Update
+        };
         follow::wait_for_convergence(shell, &service.id, &self.follow, options).await
     }
 

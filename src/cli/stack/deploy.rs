@@ -8,7 +8,7 @@ use crate::cli::service::follow::ConsoleObserver;
 use crate::cli::shell::Shell;
 use crate::client::observer::Session;
 use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
-use crate::client::stack::plan::OrphanedServices;
+use crate::client::stack::plan::OrphanedServicePolicy;
 use crate::client::stack::show;
 use crate::values::UsageError;
 
@@ -133,7 +133,8 @@ impl DeployTarget {
             ResolveImage::Changed => ImageResolution::Changed,
             ResolveImage::Never => ImageResolution::Never,
         };
-        let leftovers = if self.prune { OrphanedServices::Pruned } else { OrphanedServices::Kept };
+        let leftovers =
+            if self.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
         PlannedDeploy::new(&mut shell.session(), stack, lookup, leftovers).await
     }
 }

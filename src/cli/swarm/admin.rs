@@ -29,7 +29,7 @@ pub(crate) enum JoinRole {
 
 /// Settings of the cluster that `init` and `update` share.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct SpecFlags {
+pub(crate) struct ClusterSpecFlags {
     /// Task history retention limit: terminated tasks kept per slot (default 5)
     #[arg(long, value_name = "COUNT")]
     task_history_limit: Option<i64>,
@@ -91,7 +91,7 @@ pub(crate) struct SpecFlags {
     max_snapshots: Option<u64>,
 }
 
-impl SpecFlags {
+impl ClusterSpecFlags {
     /// Writes the flags that were given into a spec.
     pub(crate) fn apply(&self, spec: &mut ClusterSpec) {
         if let Some(limit) = self.task_history_limit {
@@ -221,7 +221,7 @@ pub(crate) struct SwarmUpdateArgs {
           default_missing_value = "true")]
     autolock: Option<bool>,
     #[command(flatten)]
-    spec: SpecFlags,
+    spec: ClusterSpecFlags,
 }
 
 /// `swarm unlock-key`.

@@ -23,7 +23,7 @@ pub(crate) struct BackupListArgs {
     quiet: bool,
 }
 
-const LISTING: TableLayout = TableLayout {
+const BACKUP_TABLE: TableLayout = TableLayout {
     template: "{{.Name}}\t{{.Created}}\t{{.Size}}\t{{.Services}}\t{{.State}}",
     headings: &[
         ("Name", "NAME"),
@@ -45,7 +45,7 @@ impl BackupListArgs {
             }
         } else {
             let rows = files.iter().map(row).collect();
-            LISTING.print(&mut shell.out, self.format.as_deref(), rows)?;
+            BACKUP_TABLE.print(&mut shell.out, self.format.as_deref(), rows)?;
         }
         if !self.quiet && rows::explicit_format(self.format.as_deref()).is_none() {
             let (last, next) = (schedule.last.as_deref(), schedule.next.as_deref());

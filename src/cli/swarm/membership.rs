@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
-use super::admin::{self, SpecFlags};
+use super::admin::{self, ClusterSpecFlags};
 use super::start;
 use crate::cli::shell::Shell;
 use crate::domain::SpecPolicy;
@@ -56,7 +56,7 @@ pub(crate) fn availability(text: &str) -> Result<Availability, String> {
 
 /// The initial security policy of a new swarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum PolicyChoice {
+pub(crate) enum InitialSecurityPolicy {
     /// Allow all host access, as Docker Swarm does.
     Everything,
     /// Refuse host mounts, devices and other privileged options, unless `swarm policy allow` permits them.
@@ -94,9 +94,9 @@ pub(crate) struct InitArgs {
     force_new_cluster: bool,
     /// Security policy for services' access to hosts (see `swarm policy`)
     #[arg(long, value_enum, value_name = "WORD", default_value = "everything", ignore_case = true)]
-    policy: PolicyChoice,
+    policy: InitialSecurityPolicy,
     #[command(flatten)]
-    spec: SpecFlags,
+    spec: ClusterSpecFlags,
 }
 
 /// `swarm join`.
@@ -144,8 +144,8 @@ impl InitArgs {
         self.spec.apply(&mut spec);
         spec.encryption_config.auto_lock_managers = self.autolock;
         spec.policy = Some(match self.policy {
-            PolicyChoice::Everything => SpecPolicy::everything(),
-            PolicyChoice::Restricted => SpecPolicy::default(),
+            InitialSecurityPolicy::Everything => SpecPolicy::everything(),
+            InitialSecurityPolicy::Restricted => SpecPolicy::default(),
         });
         let body = json!({
             "ListenAddr": self.address.listen_addr,

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::table;
 use crate::cli::shell::OutputStreams;
-use crate::template::{MissingField, Template};
+use crate::template::{MissingFieldBehavior, Template};
 
 /// The columns and the default table template of a list command.
 #[derive(Clone, Copy, Debug)]
@@ -92,11 +92,11 @@ impl TableLayout {
         let template = Template::parse(template)?;
         let mut text = String::new();
         if heading {
-            text.push_str(&template.render(&self.heading(), MissingField::Refused)?);
+            text.push_str(&template.render(&self.heading(), MissingFieldBehavior::Refused)?);
             text.push('\n');
         }
         for row in rows {
-            text.push_str(&template.render(row, MissingField::Refused)?);
+            text.push_str(&template.render(row, MissingFieldBehavior::Refused)?);
             text.push('\n');
         }
         Ok(if heading { table::align(&text) } else { text })

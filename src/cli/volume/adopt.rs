@@ -8,13 +8,13 @@ use crate::cli::shell::Shell;
 
 /// The arguments of `swarm volume use`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct UseArgs {
+pub(crate) struct UseVolumeCopyArgs {
     /// Copies to switch to, as NODE/NAME; all volumes of a service must be on the same node
     #[arg(value_name = "VOLUME", required = true)]
     volumes: Vec<String>,
 }
 
-pub(super) async fn run(shell: &mut Shell, args: &UseArgs) -> anyhow::Result<()> {
+pub(super) async fn run(shell: &mut Shell, args: &UseVolumeCopyArgs) -> anyhow::Result<()> {
     let mut volumes = Vec::new();
     for text in &args.volumes {
         volumes.push(shell.client.volume(text).await?);

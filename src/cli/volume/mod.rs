@@ -63,7 +63,7 @@ The volume itself is kept. When its node returns, the old task is stopped there,
   swarm volume use host-3/shop_db-data host-3/shop_db-wal     # all volumes of a service together
 
 Writes made after the copy was taken remain only in the previous copy, which is kept.")]
-    Use(adopt::UseArgs),
+    Use(adopt::UseVolumeCopyArgs),
     /// Create a standby copy of a volume on another node, while its service keeps running
     #[command(after_help = "Examples:
   swarm volume copy db-data host-3

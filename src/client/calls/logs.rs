@@ -2,7 +2,7 @@
 
 use futures::stream::{BoxStream, StreamExt as _, try_unfold};
 
-use crate::client::log_frames::{FrameDecoder, TaskLine, Timestamps};
+use crate::client::log_frames::{FrameDecoder, TaskLogLine, Timestamps};
 use crate::client::{ApiPath, Client, Error, ResponseStream, reply};
 
 /// The options of [`Client::logs`].
@@ -52,7 +52,7 @@ impl LogBuffer {
         match self {
             Self::Framed(frames) => {
                 let Some(frame) = frames.next()? else { return Ok(None) };
-                let line = TaskLine::parse(&frame.payload, Timestamps::Present)?;
+                let line = TaskLogLine::parse(&frame.payload, Timestamps::Present)?;
                 Ok(Some(LogLine {
                     task: line.attributes.get(TASK_ID_ATTRIBUTE).cloned().unwrap_or_default(),
                     time: line.time.unwrap_or_default().to_owned(),

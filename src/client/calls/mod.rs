@@ -10,7 +10,7 @@ pub(super) mod stacks;
 use std::path::Path;
 
 use super::address::Address;
-use super::context::{ContextStore, EndpointChoice};
+use super::context::{ContextStore, DaemonSelection};
 use super::tls::TlsEndpoint;
 use super::{ApiPath, Client, Error};
 
@@ -26,7 +26,7 @@ impl Client {
             return Self::at(&host);
         }
         let socket = given("SWARM_SOCKET").map(Into::into);
-        let choice = EndpointChoice { host: None, socket, context: given("SWARM_CONTEXT") };
+        let choice = DaemonSelection { host: None, socket, context: given("SWARM_CONTEXT") };
         let address = choice.address(&ContextStore::for_current_user());
         let address = address.map_err(|error| Error::invalid(&error))?;
         Ok(Self::new(address.unwrap_or_default()))

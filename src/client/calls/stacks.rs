@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::client::observer::{Observer, Session};
 use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use crate::client::stack::files::StackFiles;
-use crate::client::stack::plan::OrphanedServices;
+use crate::client::stack::plan::OrphanedServicePolicy;
 use crate::client::stack::remove::{self, RemovalOrder};
 use crate::client::stack::{rollback, stack_filter};
 use crate::client::{ApiPath, Client, Error, ServiceInfo, reply};
@@ -87,7 +87,8 @@ impl Client {
         let read = read.map_err(|error| Error::invalid(&error))?;
         let mut session = Session { client: self, out: &mut report };
         let lookup = if stack.keep_tags { ImageResolution::Never } else { ImageResolution::Always };
-        let leftovers = if stack.prune { OrphanedServices::Pruned } else { OrphanedServices::Kept };
+        let leftovers =
+            if stack.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
         let planned = PlannedDeploy::new(&mut session, read, lookup, leftovers).await?;
         let StackDeploy { atomic, detach, with_registry_auth, .. } = *stack;
         let options = DeployOptions { detach, atomic, with_registry_auth };

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::follow::{self, WaitCondition};
 use super::plan::{
     self, CurrentState, DesiredObject, LABEL_LAST_DEPLOY, LABEL_VERSION_OF, ObjectKind,
-    OrphanedServices, PlanAction, PlanStep, StackPlan,
+    OrphanedServicePolicy, PlanAction, PlanStep, StackPlan,
 };
 use super::{checks, rollback, routes, scaling, stack_filter, wildcard};
 use crate::client::filters::FilterArgs;
@@ -58,7 +58,7 @@ impl PlannedDeploy {
         session: &mut Session<'_>,
         (name, mut stack): (String, Stack),
         lookup: ImageResolution,
-        leftovers: OrphanedServices,
+        leftovers: OrphanedServicePolicy,
     ) -> anyhow::Result<Self> {
         let mut present = read_current_state(session.client, &name, &stack).await?;
         // Services may have different credentials for the same registry, such as those of two projects.

@@ -7,7 +7,9 @@ use std::time::Duration;
 use anyhow::bail;
 
 use super::stack_filter;
-use crate::client::follow::{AwaitedChange, ConvergenceTracker, POLL_INTERVAL, ServiceSnapshot};
+use crate::client::follow::{
+    AwaitedServiceChange, POLL_INTERVAL, ServiceConvergenceTracker, ServiceSnapshot,
+};
 use crate::client::observer::Session;
 use crate::client::{ApiPath, Client, os, reply};
 
@@ -50,7 +52,7 @@ impl WaitCondition {
 
 /// The state of a service that is waited for.
 struct AwaitedService {
-    follower: ConvergenceTracker,
+    follower: ServiceConvergenceTracker,
     /// The result, once the wait for the service has ended.
     end: Option<Result<(), String>>,
 }
@@ -84,14 +86,14 @@ pub(crate) async fn wait_for_stack(
             snapshots = next => snapshots?,
         };
         let change = if matches!(until, WaitCondition::RolledBack(_)) {
-            AwaitedChange::Rollback
+            AwaitedServiceChange::Rollback
         } else {
-            AwaitedChange::Update
+            AwaitedServiceChange::Update
         };
         if std::mem::take(&mut is_first) {
             for snapshot in snapshots.iter().filter(|snapshot| until.applies_to(snapshot)) {
                 let awaiting =
-                    AwaitedService { follower: ConvergenceTracker::new(change), end: None };
+                    AwaitedService { follower: ServiceConvergenceTracker::new(change), end: None };
                 awaited.insert(snapshot.service.spec.name.clone(), awaiting);
             }
         }

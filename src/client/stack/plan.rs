@@ -10,12 +10,12 @@ pub(crate) use self::step::{DesiredObject, ObjectKind, PlanAction, PlanStep};
 use super::changes::changes;
 use super::checks;
 use super::preserve::preserve_external_changes;
-use super::scaling::{self, ScalingChange};
+use super::scaling::{self, AutoscalePolicyChange};
 use super::wildcard;
 use crate::client::image::tagged;
 use crate::client::reply;
 use crate::domain::container::ConfigReference;
-use crate::domain::secret::reference::PayloadReference;
+use crate::domain::secret::reference::SecretOrConfigReference;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::versions::TaskSpecDifference;
 use crate::domain::{ConfigId, Labels, SecretId, ServiceSpec};
@@ -65,7 +65,7 @@ impl StackPlan {
 
 /// Whether services that are no longer in the files are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OrphanedServices {
+pub(crate) enum OrphanedServicePolicy {
     Kept,
     Pruned,
 }
@@ -78,7 +78,7 @@ pub(crate) fn plan(
     name: &str,
     stack: &Stack,
     present: &CurrentState,
-    orphans: OrphanedServices,
+    orphans: OrphanedServicePolicy,
 ) -> anyhow::Result<StackPlan> {
     checks::check_external_objects(stack, present)?;
     checks::check_routes(stack, present)?;
@@ -93,7 +93,7 @@ pub(crate) fn plan(
     let deploys =
         specs.flatten().filter_map(|spec| spec.labels.get(LABEL_LAST_DEPLOY)?.parse().ok());
     let deploy = 1 + deploys.max().unwrap_or(0u64);
-    let known = ObjectIndex {
+    let known = ExistingObjectIndex {
         networks: present.networks.iter().map(|it| (it.name.as_str(), it.id.as_str())).collect(),
         network_names: present.networks.iter().map(|it| (&*it.id, &*it.name)).collect(),
         services: present.services.iter().map(|it| (it.spec.name.as_str(), it)).collect(),
@@ -225,7 +225,7 @@ fn ids(payloads: &[reply::ApiPayload]) -> BTreeMap<&str, &str> {
 }
 
 /// The existing services and the IDs of other existing objects, indexed by name.
-struct ObjectIndex<'a> {
+struct ExistingObjectIndex<'a> {
     networks: BTreeMap<&'a str, &'a str>,
     /// The names of networks by ID.
     network_names: BTreeMap<&'a str, &'a str>,
@@ -239,7 +239,7 @@ struct ObjectIndex<'a> {
     deploy: u64,
 }
 
-impl ObjectIndex<'_> {
+impl ExistingObjectIndex<'_> {
     fn service(&self, service: &manifest::StackService, needed: &str) -> PlanStep {
         let mut spec = service.spec.clone();
         let present = self.services.get(spec.name.as_str()).copied();
@@ -262,7 +262,7 @@ impl ObjectIndex<'_> {
         if !needed.is_empty() {
             spec.labels.insert(DEPENDS_ON.to_owned(), needed.to_owned());
         }
-        let scaling = ScalingChange::between(present, service);
+        let scaling = AutoscalePolicyChange::between(present, service);
         scaling::record_in_labels(&mut spec, service.autoscale.as_ref(), scaling.as_ref());
         if let Some(present) = present {
             notes = preserve_external_changes(&mut spec, present, scaling.as_ref());
@@ -270,7 +270,10 @@ impl ObjectIndex<'_> {
         let mut changes =
             present.map(|it| changes(&it.spec, &spec, &self.network_names)).unwrap_or_default();
         changes.extend(
-            scaling.iter().filter(|_| present.is_some()).map(ScalingChange::to_field_change),
+            scaling
+                .iter()
+                .filter(|_| present.is_some())
+                .map(AutoscalePolicyChange::to_field_change),
         );
         let action = match present {
             None => PlanAction::Create,
@@ -334,7 +337,7 @@ fn orphaned_service_steps(
     name: &str,
     stack: &Stack,
     present: &CurrentState,
-    orphans: OrphanedServices,
+    orphans: OrphanedServicePolicy,
 ) -> Vec<PlanStep> {
     let wanted: BTreeSet<&str> =
         stack.services.values().map(|service| service.spec.name.as_str()).collect();
@@ -344,12 +347,12 @@ fn orphaned_service_steps(
     let steps = left.map(|service| {
         let (action, notes) = match orphans {
             // The service has become a sidecar or init container; keeping it would do the same work twice.
-            OrphanedServices::Kept if joined.contains(&service.spec.name) => (
+            OrphanedServicePolicy::Kept if joined.contains(&service.spec.name) => (
                 PlanAction::Remove,
                 vec!["it is now a sidecar or init container of another service".to_owned()],
             ),
-            OrphanedServices::Pruned => (PlanAction::Remove, Vec::new()),
-            OrphanedServices::Kept => (
+            OrphanedServicePolicy::Pruned => (PlanAction::Remove, Vec::new()),
+            OrphanedServicePolicy::Kept => (
                 PlanAction::Keep,
                 vec![format!("is no longer in the files of {name}: use `--prune` to remove it")],
             ),
@@ -360,15 +363,17 @@ fn orphaned_service_steps(
 }
 
 /// Returns the ID of the secret or config that a reference points to.
-fn referenced(reference: PayloadReference, present: &CurrentState) -> Option<String> {
+fn referenced(reference: SecretOrConfigReference, present: &CurrentState) -> Option<String> {
     let named = |all: &[reply::ApiPayload], name: &String| {
         all.iter().find(|it| it.spec.name == *name).map(|it| it.id.clone())
     };
     match reference {
-        PayloadReference::ContainerSecret(id) => Some(id.to_string()),
-        PayloadReference::ContainerConfig(id) => Some(id.to_string()),
-        PayloadReference::BackupCredentials { secret, .. } => named(&present.secrets, &secret),
-        PayloadReference::ErrorPage(names) => {
+        SecretOrConfigReference::ContainerSecret(id) => Some(id.to_string()),
+        SecretOrConfigReference::ContainerConfig(id) => Some(id.to_string()),
+        SecretOrConfigReference::BackupCredentials { secret, .. } => {
+            named(&present.secrets, &secret)
+        }
+        SecretOrConfigReference::ErrorPage(names) => {
             names.iter().find_map(|it| named(&present.configs, it))
         }
     }

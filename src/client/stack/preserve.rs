@@ -1,7 +1,7 @@
 //! Preserves the service settings that were changed outside of the stack's files.
 
 use super::plan::LABEL_FILE_REPLICAS;
-use super::scaling::ScalingChange;
+use super::scaling::AutoscalePolicyChange;
 use crate::client::reply;
 use crate::domain::ServiceSpec;
 use crate::domain::service::Mode;
@@ -12,7 +12,7 @@ use crate::domain::service::Mode;
 pub(super) fn preserve_external_changes(
     spec: &mut ServiceSpec,
     service: &reply::ApiService,
-    scaling: Option<&ScalingChange>,
+    scaling: Option<&AutoscalePolicyChange>,
 ) -> Vec<String> {
     let (present, mut notes) = (&service.spec, Vec::new());
     spec.task_template.force_update = present.task_template.force_update;

@@ -8,7 +8,7 @@ use super::plan::{
     DesiredObject, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep,
     StackPlan,
 };
-use super::scaling::ScalingChange;
+use super::scaling::AutoscalePolicyChange;
 use super::{changes, show};
 use crate::client::observer::Session;
 use crate::client::{ApiPath, reply};
@@ -93,9 +93,9 @@ fn step(
             PlanAction::Keep
         }
         Some(previous) => {
-            scaling = ScalingChange::for_rollback(service)?;
+            scaling = AutoscalePolicyChange::for_rollback(service)?;
             changes = changes::changes(spec, previous, networks);
-            changes.extend(scaling.iter().map(ScalingChange::to_field_change));
+            changes.extend(scaling.iter().map(AutoscalePolicyChange::to_field_change));
             match TaskSpecDifference::after_update(spec, previous) {
                 TaskSpecDifference::Different => PlanAction::Restart,
                 TaskSpecDifference::Same

@@ -19,12 +19,12 @@ pub(super) const LABEL_PREVIOUS_AUTOSCALE: &str = "com.docker.stack.autoscale-be
 
 /// A change of a service's autoscaling policy. `None` stands for no policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ScalingChange {
+pub(crate) struct AutoscalePolicyChange {
     pub(crate) from: Option<Autoscale>,
     pub(crate) to: Option<Autoscale>,
 }
 
-impl ScalingChange {
+impl AutoscalePolicyChange {
     /// Returns the change that a file makes to a service's policy. A policy that was set by other means is kept if the
     /// file has none.
     pub(super) fn between(
@@ -71,7 +71,7 @@ impl ScalingChange {
 pub(super) fn record_in_labels(
     spec: &mut ServiceSpec,
     policy: Option<&Autoscale>,
-    change: Option<&ScalingChange>,
+    change: Option<&AutoscalePolicyChange>,
 ) {
     if let Some(policy) = policy {
         spec.labels.insert(LABEL_AUTOSCALE.to_owned(), text(policy));

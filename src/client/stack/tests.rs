@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::checks::check_policy;
 use super::plan::{
-    CurrentState, DesiredObject, OrphanedServices, PlanAction, StackPlan, plan, versions,
+    CurrentState, DesiredObject, OrphanedServicePolicy, PlanAction, StackPlan, plan, versions,
 };
-use super::scaling::ScalingChange;
+use super::scaling::AutoscalePolicyChange;
 use super::{routes, show};
 use crate::client::reply;
 use crate::domain::SpecPolicy;
@@ -30,7 +30,7 @@ fn stack(text: &str) -> Stack {
 }
 
 fn plan_for(stack: &Stack, present: &CurrentState) -> StackPlan {
-    plan("t", stack, present, OrphanedServices::Kept).unwrap()
+    plan("t", stack, present, OrphanedServicePolicy::Kept).unwrap()
 }
 
 fn id(number: usize) -> String {
@@ -216,7 +216,7 @@ fn missing_external_objects_reject_the_plan() {
     let text = "services: {web: {image: a, networks: [proxy, host], secrets: [key]}}
 networks: {proxy: {external: true}, host: {external: true, name: host}}
 secrets: {key: {external: true}}";
-    let told = plan("t", &stack(text), &CurrentState::default(), OrphanedServices::Kept)
+    let told = plan("t", &stack(text), &CurrentState::default(), OrphanedServicePolicy::Kept)
         .unwrap_err()
         .to_string();
     assert!(
@@ -236,7 +236,7 @@ fn orphaned_services_are_removed_only_with_prune() {
         show::text(&kept)
             .contains("t_db\n    is no longer in the files of t: use `--prune` to remove it")
     );
-    let pruned = plan("t", &less, &present, OrphanedServices::Pruned).unwrap();
+    let pruned = plan("t", &less, &present, OrphanedServicePolicy::Pruned).unwrap();
     let removed: Vec<_> = pruned
         .changing_steps()
         .filter(|it| it.action == PlanAction::Remove)
@@ -310,7 +310,7 @@ fn rollback_restores_the_previous_autoscaling_policy() {
         services.into_iter().find(|it| it.spec.name == "t_web").unwrap()
     };
     let back = |service: &reply::ApiService| {
-        ScalingChange::for_rollback(service).unwrap().map(|change| change.to)
+        AutoscalePolicyChange::for_rollback(service).unwrap().map(|change| change.to)
     };
     let text = SHOP.replace("deploy: ", "x-autoscale: {max: 9}, deploy: ");
     let web = changed(&text);
@@ -385,7 +385,7 @@ fn ineffective_labels_are_noted_unless_traefik_is_running() {
 fn invalid_route_rejects_the_whole_stack() {
     let files =
         stack("services: {web: {image: nginx, deploy: {labels: {swarm.route: 'a.test:80'}}}}");
-    let said = plan("t", &files, &CurrentState::default(), OrphanedServices::Kept)
+    let said = plan("t", &files, &CurrentState::default(), OrphanedServicePolicy::Kept)
         .unwrap_err()
         .to_string();
     assert!(said.starts_with("service web: the label swarm.route: a.test:80"), "{said}");

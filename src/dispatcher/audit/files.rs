@@ -53,13 +53,13 @@ pub(super) struct AuditFiles {
 struct AuditTail {
     last: Option<Arc<AuditRecord>>,
     /// The file that is being appended to; `None` until the first write.
-    open: Option<OpenFile>,
+    open: Option<OpenAuditFile>,
     /// The number of the newest file.
     newest: u64,
 }
 
 #[derive(Debug)]
-struct OpenFile {
+struct OpenAuditFile {
     file: Box<dyn AppendOnlyFile>,
     bytes: u64,
     began: Timestamp,
@@ -168,7 +168,7 @@ impl AuditFiles {
     fn add(&self, tail: &mut AuditTail, batch: &[Arc<AuditRecord>]) -> io::Result<()> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
         let Env { device, entropy, .. } = &self.env;
-        let is_full = |open: &OpenFile| {
+        let is_full = |open: &OpenAuditFile| {
             open.bytes > MAX_FILE_BYTES || first.at.0.saturating_sub(open.began.0) > MAX_FILE_AGE
         };
         if let Some(mut full) = tail.open.take_if(|open| is_full(open)) {
@@ -181,7 +181,7 @@ impl AuditFiles {
             let path = self.storage.dir.join(name);
             device.replace(&path, &mut |_| Ok(()))?;
             let file = device.open_append(&path)?;
-            tail.open = Some(OpenFile { file, bytes: 0, began: first.at, unsynced: 0 });
+            tail.open = Some(OpenAuditFile { file, bytes: 0, began: first.at, unsynced: 0 });
             tail.newest += 1;
         }
         let Some(open) = &mut tail.open else { return Ok(()) };

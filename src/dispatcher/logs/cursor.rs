@@ -21,7 +21,7 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct LogCursor {
     options: LogOptions,
     /// Tasks that may have more output.
-    open: BTreeMap<TaskId, ReadProgress>,
+    open: BTreeMap<TaskId, TaskLogReadProgress>,
     /// For tasks of which no line was read yet: the timestamp after which log lines count as new.
     from: u64,
     /// Whether the stream of a task was interrupted since the last request; which task is unknown.
@@ -33,7 +33,7 @@ pub(super) struct LogCursor {
 
 /// How far the logs of one task have been read.
 #[derive(Clone, Copy, Default)]
-struct ReadProgress {
+struct TaskLogReadProgress {
     /// The time of the task's last line.
     last: u64,
     /// Log lines with a timestamp up to this one were already read before the last request, and are skipped as
@@ -48,7 +48,7 @@ impl LogCursor {
     pub(super) fn new(selection: LogSelection, env: &Env) -> Self {
         let LogSelection { tasks, options } = selection;
         let from = if options.tail_set { env.clock.now().0 } else { options.since };
-        let open = tasks.into_iter().map(|task| (task, ReadProgress::default())).collect();
+        let open = tasks.into_iter().map(|task| (task, TaskLogReadProgress::default())).collect();
         Self { options, open, from, is_interrupted: false, due: None, planned: 0 }
     }
 
@@ -97,8 +97,11 @@ impl LogCursor {
     /// Prepares the next request, which selects only lines that were not read yet.
     pub(super) fn prepare_retry(&mut self) {
         for task in self.open.values_mut() {
-            *task =
-                ReadProgress { floor: self.from.max(task.last), is_acknowledged: false, ..*task };
+            *task = TaskLogReadProgress {
+                floor: self.from.max(task.last),
+                is_acknowledged: false,
+                ..*task
+            };
         }
         let since = self.open.values().map(|task| task.floor).min().unwrap_or(self.from);
         self.options = LogOptions { tail_set: false, since, ..self.options };

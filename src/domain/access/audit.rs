@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::domain::Timestamp;
 
 /// The maximum length of a record's text, in bytes.
-const TEXT_MAX: usize = 4_000;
+const MAX_AUDIT_TEXT_BYTES: usize = 4_000;
 
 /// A record of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl AuditEvent {
     pub fn to_text(&self) -> String {
         let text = |event: &Self| serde_json::to_string(event).unwrap_or_default();
         let whole = text(self);
-        if whole.len() <= TEXT_MAX {
+        if whole.len() <= MAX_AUDIT_TEXT_BYTES {
             return whole;
         }
         let short = |it: &String| it.chars().take(200).collect::<String>();

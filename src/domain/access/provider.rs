@@ -176,8 +176,11 @@ impl ClaimGrant {
         }
         let length: usize = self.claims.iter().map(|(name, value)| name.len() + value.len()).sum();
         if length > 1_000 {
-            return Err("claim: the names and values of a grant's token claims must be at most 1000 \
-                 characters in total".to_owned());
+            return Err(
+                "claim: the names and values of a grant's token claims must be at most 1000 \
+                 characters in total"
+                    .to_owned(),
+            );
         }
         if self.claims.keys().any(|name| !NON_IDENTIFYING_CLAIMS.contains(&name.as_str())) {
             return Ok(());
@@ -219,7 +222,8 @@ impl IdentityProvider {
         let is_short = |it: &String| it.len() <= 500 && !it.chars().any(char::is_control);
         if !is_short(&self.audience) || !is_short(&self.client) {
             return Err("audience, client: each must be at most 500 characters, without control \
-                 characters".to_owned());
+                 characters"
+                .to_owned());
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::domain::{ServiceSpec, Task, TaskId};
 
 /// Selects the service in which a backup command runs, among the services that mount the volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServiceSelector<'a> {
+pub enum BackupServiceSelector<'a> {
     /// The service with this name, with or without its stack prefix.
     Named(&'a str),
     /// The service that writes to the volume and whose mount has the backup schedule.
@@ -25,7 +25,7 @@ pub enum ServiceSelector<'a> {
     Writer,
 }
 
-impl<'a> ServiceSelector<'a> {
+impl<'a> BackupServiceSelector<'a> {
     /// Returns `Named` if the user gave a non-empty service name, and this choice otherwise.
     #[must_use]
     pub const fn or_named(self, named: &'a str) -> Self {
@@ -58,19 +58,19 @@ struct VolumeMount<'a> {
 pub fn command_containers<'a>(
     volume: &str,
     tasks: impl IntoIterator<Item = (&'a Task, &'a ServiceSpec)>,
-    choice: ServiceSelector<'_>,
+    choice: BackupServiceSelector<'_>,
 ) -> Result<Vec<TaskContainerName>, String> {
     let mut mounts: Vec<_> =
         tasks.into_iter().flat_map(|(task, spec)| mounts_of(volume, task, spec)).collect();
-    if mounts.is_empty() && !matches!(choice, ServiceSelector::Named(_)) {
+    if mounts.is_empty() && !matches!(choice, BackupServiceSelector::Named(_)) {
         return Ok(Vec::new());
     }
     let users = services(&mounts);
     let has_schedule = |it: &VolumeMount<'_>| BackupPlan::of(it.mount).is_some();
     match choice {
-        ServiceSelector::Named(name) => mounts.retain(|it| is_named(it.spec, name)),
-        ServiceSelector::Scheduled => mounts.retain(|it| is_writer(it) && has_schedule(it)),
-        ServiceSelector::Writer => mounts.retain(is_writer),
+        BackupServiceSelector::Named(name) => mounts.retain(|it| is_named(it.spec, name)),
+        BackupServiceSelector::Scheduled => mounts.retain(|it| is_writer(it) && has_schedule(it)),
+        BackupServiceSelector::Writer => mounts.retain(is_writer),
     }
     prefer(&mut mounts, |it| !it.mount.read_only);
     prefer(&mut mounts, |it| it.sidecar.is_none());
@@ -80,7 +80,7 @@ pub fn command_containers<'a>(
         "name the service for the command with --service, or the label swarm.backup.service";
     match (services(&mounts).as_slice(), choice) {
         ([_], _) => {}
-        ([], ServiceSelector::Named(name)) => {
+        ([], BackupServiceSelector::Named(name)) => {
             return Err(format!("no task of service {name} mounts volume {volume} on this node"));
         }
         ([], _) => {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     /// The service and the sidecar in which a command runs.
-    fn chosen(specs: &[&Value], choice: ServiceSelector<'_>) -> Result<String, String> {
+    fn chosen(specs: &[&Value], choice: BackupServiceSelector<'_>) -> Result<String, String> {
         let task = |(number, spec): (u8, &&Value)| {
             let task = fixtures::task(number, number);
             (task, serde_json::from_value::<ServiceSpec>((*spec).clone()).unwrap())
@@ -176,7 +176,7 @@ mod tests {
         let (mut job, mut canary) = (service("job", &json!({})), service("canary", &json!({})));
         job["Mode"] = json!({"ReplicatedJob": {}});
         canary["Labels"][CANARY] = json!("shop_db 10%");
-        let writer = ServiceSelector::Writer;
+        let writer = BackupServiceSelector::Writer;
         assert_eq!(chosen(&[&reader, &job, &canary, &db], writer).unwrap(), "shop_db/");
         let refused = chosen(&[&reader, &job, &canary], writer).unwrap_err();
         assert!(refused.contains("(canary, job, reader): start it"), "{refused}");
@@ -188,13 +188,16 @@ mod tests {
     fn among_several_writers_the_schedule_or_the_user_decides() {
         let schedule = json!({"VolumeOptions": {"Labels": {"swarm.backup.schedule": "@daily"}}});
         let (db, app) = (service("shop_db", &schedule), service("shop_app", &json!({})));
-        assert_eq!(chosen(&[&app, &db], ServiceSelector::Writer).unwrap(), "shop_db/");
+        assert_eq!(chosen(&[&app, &db], BackupServiceSelector::Writer).unwrap(), "shop_db/");
         let app = service("shop_app", &schedule);
-        let refused = chosen(&[&app, &db], ServiceSelector::Scheduled).unwrap_err();
+        let refused = chosen(&[&app, &db], BackupServiceSelector::Scheduled).unwrap_err();
         assert!(refused.contains("(shop_app, shop_db)") && refused.contains("--service"));
         for name in ["db", "shop_db"] {
-            assert_eq!(chosen(&[&app, &db], ServiceSelector::Named(name)).unwrap(), "shop_db/");
+            assert_eq!(
+                chosen(&[&app, &db], BackupServiceSelector::Named(name)).unwrap(),
+                "shop_db/"
+            );
         }
-        assert!(chosen(&[&app], ServiceSelector::Named("db")).is_err());
+        assert!(chosen(&[&app], BackupServiceSelector::Named("db")).is_err());
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::retention::RetentionPolicy;
 use crate::domain::container::{Mount, MountKind};
-use crate::domain::service::cron::Recurrence;
+use crate::domain::service::cron::CronSchedule;
 use crate::domain::text::duration::DurationSyntax;
 use crate::domain::{ServiceSpec, Timestamp};
 
@@ -88,9 +88,9 @@ impl BackupPlan {
     ///
     /// # Errors
     /// Fails if the schedule or time zone is invalid.
-    pub fn recurrence(&self) -> Result<Recurrence, String> {
+    pub fn recurrence(&self) -> Result<CronSchedule, String> {
         let zone = if self.timezone.is_empty() { "UTC" } else { &self.timezone };
-        let times = Recurrence::new(&self.schedule, zone);
+        let times = CronSchedule::new(&self.schedule, zone);
         times.map_err(|reason| format!("{LABEL}schedule or {LABEL}timezone: {reason}"))
     }
 

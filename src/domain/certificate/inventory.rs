@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     ACME_CHALLENGE_SETTINGS, ACME_ERROR, ACME_FAILURES, ACME_NAMES, ACME_SERVER, ACME_URL,
-    AcmeSpec, AcmeStateKind, SiteCertificate,
+    AcmeSpec, AcmeStateKind, ProxyCertificateInfo,
 };
 use crate::domain::{Secret, SecretId, Timestamp};
 
@@ -127,7 +127,7 @@ pub struct CertificateInventory {
     acme: AcmeSpec,
     /// The reason why HTTP-01 challenges cannot currently succeed, if any.
     obstacle: Option<String>,
-    sites: Vec<SiteCertificate>,
+    sites: Vec<ProxyCertificateInfo>,
     orders: Vec<AcmeOrderRecord>,
     challenges: Vec<SecretId>,
     /// The renewal times that CAs have suggested (ACME Renewal Information).
@@ -145,7 +145,7 @@ impl CertificateInventory {
     ) -> Self {
         let mut inventory = Self { acme, obstacle, ..Self::default() };
         for secret in secrets {
-            inventory.sites.extend(SiteCertificate::of(secret));
+            inventory.sites.extend(ProxyCertificateInfo::of(secret));
             inventory.orders.extend(AcmeOrderRecord::of(secret));
             if AcmeStateKind::of(secret) == Some(AcmeStateKind::Challenge) {
                 inventory.challenges.push(secret.id);
@@ -162,7 +162,7 @@ impl CertificateInventory {
     }
 
     /// The certificates that the cluster manages through ACME.
-    pub fn managed(&self) -> impl Iterator<Item = &SiteCertificate> {
+    pub fn managed(&self) -> impl Iterator<Item = &ProxyCertificateInfo> {
         self.sites.iter().filter(|site| site.by_acme)
     }
 
@@ -252,7 +252,7 @@ impl CertificateInventory {
 
     /// The user-supplied certificate for a name. It is ignored on its last day, so that an ACME certificate is ordered
     /// before it expires.
-    fn user_supplied(&self, name: &str, now: Timestamp) -> Option<&SiteCertificate> {
+    fn user_supplied(&self, name: &str, now: Timestamp) -> Option<&ProxyCertificateInfo> {
         let own = self.sites.iter().filter(|site| !site.by_acme && site.covers(name));
         own.filter(|site| site.from <= now && now < site.last_day()).max_by_key(|site| site.until)
     }
@@ -276,20 +276,20 @@ impl CertificateInventory {
     }
 
     /// Ranks certificates for the same name: those from the configured CA first, then by latest expiry.
-    fn rank(&self, site: &SiteCertificate) -> (bool, Timestamp, SecretId) {
+    fn rank(&self, site: &ProxyCertificateInfo) -> (bool, Timestamp, SecretId) {
         (self.is_current(site), site.until, site.secret)
     }
 
     /// Whether a certificate comes from the configured CA. Imported certificates, whose CA is unknown, are assumed to.
-    fn is_current(&self, site: &SiteCertificate) -> bool {
+    fn is_current(&self, site: &ProxyCertificateInfo) -> bool {
         site.server.as_deref().is_none_or(|server| server == self.acme.directory())
     }
 
-    fn best(&self, name: &str) -> Option<&SiteCertificate> {
+    fn best(&self, name: &str) -> Option<&ProxyCertificateInfo> {
         self.managed().filter(|site| site.covers(name)).max_by_key(|site| self.rank(site))
     }
 
-    fn is_best(&self, site: &SiteCertificate, name: &str) -> bool {
+    fn is_best(&self, site: &ProxyCertificateInfo, name: &str) -> bool {
         self.best(name).is_some_and(|best| best.secret == site.secret)
     }
 
@@ -299,7 +299,7 @@ impl CertificateInventory {
         names.iter().map(|name| of(name).unwrap_or_default()).min().unwrap_or_default()
     }
 
-    fn renewal_of(&self, site: &SiteCertificate) -> Timestamp {
+    fn renewal_of(&self, site: &ProxyCertificateInfo) -> Timestamp {
         if !self.is_current(site) {
             return Timestamp::default();
         }

@@ -10,7 +10,7 @@ use crate::domain::{Secret, SecretId, Timestamp};
 
 /// The metadata of a TLS certificate that the reverse proxy serves. It does not include the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SiteCertificate {
+pub struct ProxyCertificateInfo {
     /// The secret that holds the certificate.
     pub secret: SecretId,
     /// The host names that the certificate covers, in lower case; may be wildcards.
@@ -25,7 +25,7 @@ pub struct SiteCertificate {
     pub server: Option<String>,
 }
 
-impl SiteCertificate {
+impl ProxyCertificateInfo {
     /// Reads the certificate in a secret; `None` if the secret is not labelled as a certificate or cannot be parsed.
     #[must_use]
     pub fn of(secret: &Secret) -> Option<Self> {
@@ -93,7 +93,8 @@ fn read(text: &[u8]) -> Result<(Vec<String>, Timestamp, Timestamp), String> {
     let block = block.ok_or(
         "there is no certificate in it: provide the certificate chain and the key in PEM format",
     )?;
-    let certificate = block.parse_x509().map_err(|error| format!("its certificate cannot be parsed: {error}"))?;
+    let certificate =
+        block.parse_x509().map_err(|error| format!("its certificate cannot be parsed: {error}"))?;
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.iter().flat_map(|names| &names.value.general_names).filter_map(host);
     let names: Vec<String> = names.collect();
@@ -135,7 +136,7 @@ mod tests {
         assert_eq!(names, ["shop.example.com", "*.a.test", "10.0.0.1"]);
         assert_eq!(from.brief(), "2026-12-21T10:42:39Z");
         assert_eq!(until.brief(), "2126-11-27T10:42:39Z");
-        let site = SiteCertificate {
+        let site = ProxyCertificateInfo {
             secret: SecretId::default(),
             names,
             from,

@@ -237,7 +237,10 @@ impl ClusterSpec {
     pub(crate) fn check_alerts(&self) -> Result<(), String> {
         let alerts = self.alerts.as_deref().unwrap_or_default();
         if alerts.len() > MAX_ALERTS {
-            return Err(format!("{} alerts exceed the maximum of {MAX_ALERTS}: remove some", alerts.len()));
+            return Err(format!(
+                "{} alerts exceed the maximum of {MAX_ALERTS}: remove some",
+                alerts.len()
+            ));
         }
         for (index, alert) in alerts.iter().enumerate() {
             alert.check()?;

@@ -327,8 +327,9 @@ impl ProbeHandler {
             ));
         };
         let port = port.parse().ok().filter(|port| *port > 0);
-        let port =
-            port.ok_or_else(|| format!("{authority:?} is not a port: it must be a number from 1 to 65535"))?;
+        let port = port.ok_or_else(|| {
+            format!("{authority:?} is not a port: it must be a number from 1 to 65535")
+        })?;
         match scheme.to_ascii_lowercase().as_str() {
             scheme @ ("http" | "https") => {
                 if !path.bytes().all(|it| it.is_ascii_graphic()) {

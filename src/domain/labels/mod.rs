@@ -9,7 +9,7 @@ mod rules;
 mod table;
 mod warnings;
 
-pub use rules::{FormatRequirement, LabelPermission, LabelTarget, TaskReplacement};
+pub use rules::{FormatRequirement, LabelPermission, LabelTarget, TaskReplacementRule};
 pub use table::*;
 pub use warnings::suggestion;
 

@@ -1,6 +1,6 @@
 //! Generates docs/labels.md from the tables, and checks that the file is current.
 
-use super::{LabelFamily, LabelPermission, LabelTarget, TaskReplacement, extensions};
+use super::{LabelFamily, LabelPermission, LabelTarget, TaskReplacementRule, extensions};
 
 const INTRODUCTION: &str = "\
 # Labels and stack file extensions
@@ -57,8 +57,8 @@ fn user_labels(heading: &str, targets: &[LabelTarget]) -> String {
             LabelPermission::Admin => "admin",
         };
         let replaces_tasks = match family.task_replacement() {
-            TaskReplacement::Never => "no",
-            TaskReplacement::IfDifferent(_) | TaskReplacement::ForcedOnUpdate(_) => "yes",
+            TaskReplacementRule::Never => "no",
+            TaskReplacementRule::IfDifferent(_) | TaskReplacementRule::ForcedOnUpdate(_) => "yes",
         };
         rows(family, &[role, replaces_tasks][..column_count])
     });

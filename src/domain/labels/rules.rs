@@ -65,7 +65,7 @@ pub enum LabelPermission {
 
 /// Whether a change of a service's label replaces its tasks.
 #[derive(Clone, Copy, Debug)]
-pub enum TaskReplacement {
+pub enum TaskReplacementRule {
     /// Changing the label does not replace running tasks.
     Never,
     /// A task is replaced if the function reports a difference between the task's spec and the service's current spec.
@@ -232,16 +232,20 @@ impl LabelFamily {
     /// Whether changing the family's labels on a service replaces its tasks. Replacement is needed for labels that nodes
     /// read from the version of the spec with which the task was created.
     #[must_use]
-    pub const fn task_replacement(self) -> TaskReplacement {
+    pub const fn task_replacement(self) -> TaskReplacementRule {
         match self {
             Self::Api => {
-                TaskReplacement::ForcedOnUpdate(|one, other| one.api_role() != other.api_role())
+                TaskReplacementRule::ForcedOnUpdate(|one, other| one.api_role() != other.api_role())
             }
-            Self::Hook => TaskReplacement::IfDifferent(|one, other| !Hooks::are_same(one, other)),
+            Self::Hook => {
+                TaskReplacementRule::IfDifferent(|one, other| !Hooks::are_same(one, other))
+            }
             Self::Once => {
-                TaskReplacement::IfDifferent(|one, other| one.is_once() != other.is_once())
+                TaskReplacementRule::IfDifferent(|one, other| one.is_once() != other.is_once())
             }
-            Self::Probe => TaskReplacement::IfDifferent(|one, other| !Probes::are_same(one, other)),
+            Self::Probe => {
+                TaskReplacementRule::IfDifferent(|one, other| !Probes::are_same(one, other))
+            }
             Self::Acme
             | Self::Backup
             | Self::Balance
@@ -267,7 +271,7 @@ impl LabelFamily {
             | Self::Taint
             | Self::Timeout
             | Self::Tolerate
-            | Self::Writable => TaskReplacement::Never,
+            | Self::Writable => TaskReplacementRule::Never,
         }
     }
 

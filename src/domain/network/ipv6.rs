@@ -20,7 +20,7 @@ pub struct Subnet6 {
 
 /// The subnets of a dual-stack network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DualSubnet {
+pub struct DualStackSubnets {
     /// The IPv4 subnet from which addresses are allocated.
     pub ipv4: Subnet,
     /// The IPv6 subnet to which the IPv4 addresses map.
@@ -58,7 +58,7 @@ impl From<Ipv6Addr> for Subnet6 {
     }
 }
 
-impl DualSubnet {
+impl DualStackSubnets {
     /// The IPv6 address that an IPv4 address maps to; `None` outside the subnet.
     #[must_use]
     pub fn ipv6_of(self, addr: Ipv4Addr) -> Option<Ipv6Addr> {
@@ -144,8 +144,8 @@ impl std::fmt::Display for Subnet6 {
 mod tests {
     use super::*;
 
-    fn dual(ipv4: &str, ipv6: &str) -> DualSubnet {
-        DualSubnet { ipv4: ipv4.parse().unwrap(), ipv6: ipv6.parse().unwrap() }
+    fn dual(ipv4: &str, ipv6: &str) -> DualStackSubnets {
+        DualStackSubnets { ipv4: ipv4.parse().unwrap(), ipv6: ipv6.parse().unwrap() }
     }
 
     #[test]

@@ -115,7 +115,7 @@ pub struct PeerStats {
 
 /// Tries the candidate endpoints of a peer in turn until one responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PathSelector {
+pub struct PeerEndpointSelector {
     /// The candidate endpoints, best first. If there are several, the last is a relay.
     candidates: Vec<SocketAddr>,
     index: usize,
@@ -126,7 +126,7 @@ pub struct PathSelector {
     at: Option<SocketAddr>,
 }
 
-impl PathSelector {
+impl PeerEndpointSelector {
     /// Returns the endpoint to switch to, if it should change. WireGuard itself follows a peer that roams to another
     /// endpoint.
     pub fn next(
@@ -213,7 +213,7 @@ mod tests {
 
     /// A path selector and the tunnel that it controls. One packet per second arrives over each working path.
     struct Search {
-        search: PathSelector,
+        search: PeerEndpointSelector,
         stats: PeerStats,
         now: u64,
     }
@@ -232,7 +232,7 @@ mod tests {
     }
 
     fn search() -> Search {
-        Search { search: PathSelector::default(), stats: PeerStats::default(), now: 0 }
+        Search { search: PeerEndpointSelector::default(), stats: PeerStats::default(), now: 0 }
     }
 
     #[test]
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(it.stats.at, Some(hole));
         it.run(3, &[hole, relay], &[relay]);
         assert_eq!(it.stats.at, Some(relay));
-        it.search = PathSelector::default();
+        it.search = PeerEndpointSelector::default();
         it.run(30, &[hole, relay], &[relay]);
         assert_eq!(it.stats.at, Some(relay));
         // A node with a reachable address is always contacted there.

@@ -157,12 +157,12 @@ pub fn decide<'r>(
 /// The protected subnet or host port that a connection's destination matches. Tasks can only reach it with an explicit
 /// network policy rule.
 #[derive(Clone, Copy, Debug)]
-enum ProtectedTarget {
+enum ProtectedSubnetOrPort {
     Address(Subnet),
     Port(RulePort),
 }
 
-impl ProtectedTarget {
+impl ProtectedSubnetOrPort {
     /// Whether a rule names the protected destination explicitly, instead of a wider range that includes it.
     fn is_named_by(self, rule: &NetworkRule) -> bool {
         match (self, &rule.to) {
@@ -174,12 +174,15 @@ impl ProtectedTarget {
 }
 
 impl ProtectedDestinations {
-    fn of(&self, to: ConnectionPeer<'_>, port: Option<RulePort>) -> Option<ProtectedTarget> {
+    fn of(&self, to: ConnectionPeer<'_>, port: Option<RulePort>) -> Option<ProtectedSubnetOrPort> {
         let (ConnectionPeer::Host(addr) | ConnectionPeer::Outside(addr)) = to else { return None };
         let subnet = self.addresses.iter().find(|guard| guard.offset(addr).is_some());
         let port =
             port.filter(|port| matches!(to, ConnectionPeer::Host(_)) && self.ports.contains(port));
-        subnet.copied().map(ProtectedTarget::Address).or_else(|| port.map(ProtectedTarget::Port))
+        subnet
+            .copied()
+            .map(ProtectedSubnetOrPort::Address)
+            .or_else(|| port.map(ProtectedSubnetOrPort::Port))
     }
 
     /// Whether a rule only concerns protected destinations, in which case it does not restrict any others.
@@ -360,11 +363,9 @@ impl FromStr for RulePeer {
     fn from_str(text: &str) -> Result<Self, String> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         match text {
-            "" => {
-                Err("the rule's source or destination is missing: specify a service, `any`, \
+            "" => Err("the rule's source or destination is missing: specify a service, `any`, \
                      `hosts`, `outside` or an address"
-                    .to_owned())
-            }
+                .to_owned()),
             "any" => Ok(Self::Any),
             "hosts" => Ok(Self::Hosts),
             "outside" | "0.0.0.0/0" => Ok(Self::Outside),

@@ -451,8 +451,10 @@ impl AssignmentDiff {
 
 /// The error for an assignment diff that cannot be applied at the assignment set's current Raft log position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the assignment diff from Raft log position {from:?} to {to:?} cannot be applied at the \
-     current position {known:?}")]
+#[error(
+    "the assignment diff from Raft log position {from:?} to {to:?} cannot be applied at the \
+     current position {known:?}"
+)]
 pub struct DiffOutOfSequence {
     /// The current Raft log position of the assignment set.
     pub known: Position,

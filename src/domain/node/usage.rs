@@ -238,12 +238,12 @@ pub struct UsageQuery {
     /// Time between two readings of the period.
     pub step: Duration,
     /// The kind of usage to report.
-    pub about: UsageKind,
+    pub about: UsageReportKind,
 }
 
 /// Selects the metrics that a usage query returns, such as the resource usage of tasks or the requests of each route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum UsageKind {
+pub enum UsageReportKind {
     /// The usage of nodes and tasks.
     #[default]
     Tasks,
@@ -280,7 +280,7 @@ impl UsageQuery {
 
     /// Removes the tasks that this query does not select from a node's usage reading.
     pub fn select(&self, reading: &mut NodeUsage) {
-        if self.about == UsageKind::Nodes {
+        if self.about == UsageReportKind::Nodes {
             reading.tasks.clear();
         } else if !self.tasks.is_empty() {
             reading.tasks.retain(|task, _| self.tasks.contains(task));

@@ -35,7 +35,9 @@ impl FromStr for Canary {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let parts = text.trim().rsplit_once(char::is_whitespace);
-        let (of, share) = parts.ok_or("the canary label must name a service and a share of its traffic, such as api 10%")?;
+        let (of, share) = parts.ok_or(
+            "the canary label must name a service and a share of its traffic, such as api 10%",
+        )?;
         Ok(Self { of: of.trim().to_owned(), percent: percent(share)? })
     }
 }

@@ -1,7 +1,7 @@
 //! Parses the CORS settings (`accesscontrol…`) of Traefik's `headers` middleware.
 
 use super::CorsPolicy;
-use super::labels::LabelGroup;
+use super::labels::RoutingLabelGroup;
 use super::middleware::is_valid_header;
 use super::rule::pattern;
 
@@ -9,7 +9,7 @@ use super::rule::pattern;
 ///
 /// # Errors
 /// Fails on an invalid value, so that other origins never get more access than intended.
-pub(super) fn read(own: &mut LabelGroup) -> Result<Option<CorsPolicy>, String> {
+pub(super) fn read(own: &mut RoutingLabelGroup) -> Result<Option<CorsPolicy>, String> {
     let has = |it: &String| it.starts_with("accesscontrol");
     if !own.0.keys().any(has) {
         own.take("addvaryheader");

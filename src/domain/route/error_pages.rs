@@ -1,11 +1,11 @@
 //! Parses Traefik's `errors` middleware, which serves error pages from another pool.
 
 use super::Middleware;
-use super::labels::LabelGroup;
+use super::labels::RoutingLabelGroup;
 
 /// Removes the `errors` middleware's settings from the label group and parses them. Invalid settings stay in the group,
 /// and clients then see the task's own error pages.
-pub(super) fn read(own: &mut LabelGroup) -> Option<Middleware> {
+pub(super) fn read(own: &mut RoutingLabelGroup) -> Option<Middleware> {
     let texts = own.0.get("status")?.split(',').map(str::trim);
     let statuses: Option<Vec<_>> = texts.map(range).collect();
     let (statuses, pool) = (statuses?, own.0.get("service").filter(|it| !it.is_empty())?.clone());

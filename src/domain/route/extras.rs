@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::labels::{Diagnostics, LabelGroup, list};
+use super::labels::{Diagnostics, RoutingLabelGroup, list};
 use super::middleware::{check_user, is_valid_header};
 use super::native::addresses;
 use super::rule::is_range;
@@ -16,7 +16,7 @@ const HSTS_HEADER: &str = "strict-transport-security";
 
 /// Builds the route's middlewares; `None` if a setting that may restrict access is invalid.
 pub(super) fn middlewares(
-    settings: &mut LabelGroup,
+    settings: &mut RoutingLabelGroup,
     all: &BTreeSet<&str>,
     notes: &mut Diagnostics<'_>,
 ) -> Option<Vec<Middleware>> {
@@ -36,7 +36,7 @@ pub(super) fn middlewares(
     let response_headers = settings.take("auth.headers");
     if let Some(address) = settings.take("auth") {
         let service = notes.service;
-        let mut asked = LabelGroup::default();
+        let mut asked = RoutingLabelGroup::default();
         asked.0.insert("address".to_owned(), address);
         asked.0.insert(
             "authresponseheaders".to_owned(),
@@ -94,7 +94,7 @@ fn limit(text: &str) -> Result<Middleware, String> {
 
 /// Parses response headers (`header.NAME`) and request headers (`request-header.NAME`); an empty value removes the
 /// header.
-fn headers(settings: &mut LabelGroup, notes: &mut Diagnostics<'_>) -> Option<Middleware> {
+fn headers(settings: &mut RoutingLabelGroup, notes: &mut Diagnostics<'_>) -> Option<Middleware> {
     let mut fields = |prefix: &str| {
         let mut fields = BTreeMap::new();
         for (name, value) in settings.take_prefixed(prefix) {
@@ -117,7 +117,7 @@ fn headers(settings: &mut LabelGroup, notes: &mut Diagnostics<'_>) -> Option<Mid
 /// # Errors
 /// Fails unless the value is 1 or 2.
 pub(super) fn proxy_protocol(
-    settings: &mut LabelGroup,
+    settings: &mut RoutingLabelGroup,
 ) -> Result<Option<ProxyProtocolVersion>, String> {
     match settings.take("proxy-protocol").as_deref().map(str::trim) {
         None => Ok(None),

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::labels::LabelGroup;
+use super::labels::RoutingLabelGroup;
 use super::middleware::is_valid_header;
 use super::native::ROUTE_AUTH;
 use super::rule::{hosts, pattern};
 use super::short_names::{in_same_stack, resolve_service_name};
 use super::{
-    BackendScheme, ForwardAuth, Middleware, PoolMember, ROUTE, ROUTE_PORT, RouteDiagnostic,
-    RouteTable, TaskPool, has_routing_labels,
+    BackendScheme, ForwardAuth, Middleware, PoolMember, ROUTE, ROUTE_PORT, RouteBackendPool,
+    RouteDiagnostic, RouteTable, has_routing_labels,
 };
 use crate::domain::Labels;
 
@@ -17,7 +17,7 @@ use crate::domain::Labels;
 ///
 /// # Errors
 /// Fails on invalid or unsupported settings, since ignoring them could admit unauthenticated clients.
-pub(super) fn read(own: &mut LabelGroup) -> Result<ForwardAuth, String> {
+pub(super) fn read(own: &mut RoutingLabelGroup) -> Result<ForwardAuth, String> {
     let address = own.take("address").filter(|it| !it.is_empty());
     let mut auth = parse(&address.ok_or("its forwardauth.address is missing")?)?;
     if own.take_bool("forwardbody") {
@@ -169,7 +169,7 @@ pub(super) fn add_auth_pools(table: &mut RouteTable) {
                 let member = PoolMember { service: service.clone(), port: Some(auth.port), share: None };
                 if !auth.is_foreign || open.contains(&member) {
                     let members = vec![member];
-                    let pool = TaskPool { members, scheme: auth.scheme, ..TaskPool::default() };
+                    let pool = RouteBackendPool { members, scheme: auth.scheme, ..RouteBackendPool::default() };
                     pools.entry(name).or_insert(pool);
                     continue;
                 }

@@ -9,9 +9,9 @@ use crate::domain::text::duration::DurationSyntax;
 /// `traefik.http.routers.web.tls.certresolver`. Parsers remove the settings that they handle; the rest is reported to the
 /// user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct LabelGroup(pub(super) BTreeMap<String, String>);
+pub(super) struct RoutingLabelGroup(pub(super) BTreeMap<String, String>);
 
-impl LabelGroup {
+impl RoutingLabelGroup {
     /// Removes and returns a setting.
     pub(super) fn take(&mut self, name: &str) -> Option<String> {
         self.0.remove(name)

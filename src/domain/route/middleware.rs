@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::labels::{Diagnostics, LabelGroup, is_on};
+use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
 use super::rule::{is_range, pattern};
 use super::{Middleware, cors, error_pages, forward_auth};
 
@@ -11,14 +11,14 @@ use super::{Middleware, cors, error_pages, forward_auth};
 /// # Errors
 /// Fails if the middleware is invalid or unsupported. A route must not be served without it, since it may restrict
 /// access.
-pub(super) fn build(settings: &mut LabelGroup) -> Result<Vec<Middleware>, String> {
+pub(super) fn build(settings: &mut RoutingLabelGroup) -> Result<Vec<Middleware>, String> {
     let kinds = settings.0.keys().map(|key| key.split('.').next().unwrap_or_default().to_owned());
     let mut kinds: Vec<String> = kinds.collect();
     kinds.dedup();
     let [kind] = &*kinds else {
         return Err(format!("a middleware must be of one kind, not {}", kinds.join(" and ")));
     };
-    let mut own = LabelGroup(settings.take_prefixed(&format!("{kind}.")));
+    let mut own = RoutingLabelGroup(settings.take_prefixed(&format!("{kind}.")));
     settings.take(kind);
     let built = build_kind(kind, &mut own);
     settings.0.extend(own.0.into_iter().map(|(key, value)| (format!("{kind}.{key}"), value)));
@@ -26,7 +26,7 @@ pub(super) fn build(settings: &mut LabelGroup) -> Result<Vec<Middleware>, String
 }
 
 /// Reports the middleware settings that have no effect. Related settings are reported only once.
-pub(super) fn report_unused(settings: &LabelGroup, notes: &mut Diagnostics<'_>) {
+pub(super) fn report_unused(settings: &RoutingLabelGroup, notes: &mut Diagnostics<'_>) {
     let mut reported = None;
     for setting in settings.0.keys() {
         let text = match setting.split('.').next() {
@@ -60,7 +60,7 @@ pub(super) fn check_user(user: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn build_kind(kind: &str, own: &mut LabelGroup) -> Result<Vec<Middleware>, String> {
+fn build_kind(kind: &str, own: &mut RoutingLabelGroup) -> Result<Vec<Middleware>, String> {
     let needed = |value: Option<String>, name: &str| {
         value.filter(|text| !text.is_empty()).ok_or_else(|| format!("its {kind}.{name} is missing"))
     };
@@ -122,7 +122,7 @@ fn build_kind(kind: &str, own: &mut LabelGroup) -> Result<Vec<Middleware>, Strin
 }
 
 /// Builds the middlewares that limit or restrict clients.
-fn limit(kind: &str, own: &mut LabelGroup) -> Result<Option<Middleware>, String> {
+fn limit(kind: &str, own: &mut RoutingLabelGroup) -> Result<Option<Middleware>, String> {
     match kind {
         "ratelimit" => {
             let average = own.take_number("average")?.unwrap_or(0);
@@ -159,7 +159,7 @@ fn limit(kind: &str, own: &mut LabelGroup) -> Result<Option<Middleware>, String>
     }
 }
 
-fn basic_auth(own: &mut LabelGroup) -> Result<Middleware, String> {
+fn basic_auth(own: &mut RoutingLabelGroup) -> Result<Middleware, String> {
     if own.take("headerfield").is_some_and(|it| !it.is_empty()) {
         let text = "headerfield is not supported: clients could forge the header that tasks trust";
         return Err(text.to_owned());
@@ -193,7 +193,7 @@ const SECURITY_HEADERS: &[(&str, &str, Option<&str>)] = &[
     ("publickey", "public-key-pins", None),
 ];
 
-fn headers(own: &mut LabelGroup) -> Result<Vec<Middleware>, String> {
+fn headers(own: &mut RoutingLabelGroup) -> Result<Vec<Middleware>, String> {
     let cors = cors::read(own)?.map(Middleware::Cors);
     let mut request = own.take_prefixed("customrequestheaders.");
     let mut response = own.take_prefixed("customresponseheaders.");

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::address::RouteAddress;
-use super::labels::{Diagnostics, LabelGroup, is_on};
+use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
 use super::{
-    BackendScheme, Middleware, PoolMember, Route, RouteTable, StickyCookie, TaskPool, extras,
+    BackendScheme, Middleware, PoolMember, Route, RouteBackendPool, RouteTable, StickyCookie,
+    extras,
 };
 use crate::domain::Labels;
 
@@ -80,7 +81,7 @@ pub(super) fn add<'a>(
     let settings = labels
         .iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(below)?.to_owned(), value.clone())));
-    let mut settings = LabelGroup(settings.collect());
+    let mut settings = RoutingLabelGroup(settings.collect());
     let value = labels.get(ROUTE).map(String::as_str);
     settings.take("page");
     if value.is_none() && settings.0.is_empty() {
@@ -175,7 +176,7 @@ pub(super) fn scheme(text: &str) -> Option<BackendScheme> {
 }
 
 /// Removes and parses a boolean setting; absent means false.
-fn take_bool(settings: &mut LabelGroup, setting: &str, notes: &mut Diagnostics<'_>) -> bool {
+fn take_bool(settings: &mut RoutingLabelGroup, setting: &str, notes: &mut Diagnostics<'_>) -> bool {
     let text = settings.take(setting).unwrap_or_default();
     let is_off = ["", "0", "f", "false"].iter().any(|it| text.trim().eq_ignore_ascii_case(it));
     if !is_off && !is_on(&text) {
@@ -186,11 +187,11 @@ fn take_bool(settings: &mut LabelGroup, setting: &str, notes: &mut Diagnostics<'
 
 /// Builds the service's backend pool; `None` if its settings are invalid.
 fn pool(
-    settings: &mut LabelGroup,
+    settings: &mut RoutingLabelGroup,
     service: &str,
     port: Option<u16>,
     notes: &mut Diagnostics<'_>,
-) -> Option<TaskPool> {
+) -> Option<RouteBackendPool> {
     let port = settings.take("port").map_or(Ok(port), |text| match text.trim().parse() {
         Ok(port) if port > 0 => Ok(Some(port)),
         _ => Err(format!("{text} is not a port of the container, such as 3000")),
@@ -206,5 +207,5 @@ fn pool(
     let sticky = take_bool(settings, "sticky", notes).then(|| cookie(service));
     let members = vec![PoolMember { service: service.to_owned(), port: port.ok()?, share: None }];
     let (scheme, proxy_protocol) = (scheme?, proxy_protocol.ok()?);
-    Some(TaskPool { members, scheme, sticky, check: None, proxy_protocol })
+    Some(RouteBackendPool { members, scheme, sticky, check: None, proxy_protocol })
 }

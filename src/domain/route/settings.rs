@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::labels::{Diagnostics, LabelGroup, is_on, list};
+use super::labels::{Diagnostics, RoutingLabelGroup, is_on, list};
 use super::native::{cookie, scheme};
 use super::traefik::split;
 use super::{BackendScheme, PoolHealthCheck, PoolMember, StickyCookie};
@@ -12,7 +12,7 @@ const SHARE: &str = "loadbalancer.share";
 
 /// Parses a service's pool membership and backend protocol. Both may differ between the members of a pool.
 pub(super) fn member(
-    settings: &mut LabelGroup,
+    settings: &mut RoutingLabelGroup,
     service: &str,
     port: Option<u16>,
     notes: &mut Diagnostics<'_>,
@@ -46,10 +46,10 @@ pub(super) fn member(
     (PoolMember { service: service.to_owned(), port: given.or(port), share }, scheme)
 }
 
-pub(super) fn sticky(pool: &str, settings: &mut LabelGroup) -> Option<StickyCookie> {
+pub(super) fn sticky(pool: &str, settings: &mut RoutingLabelGroup) -> Option<StickyCookie> {
     let is_given = settings.take_bool("loadbalancer.sticky");
     let is_named = settings.take("loadbalancer.sticky.cookie").is_some_and(|text| text != "false");
-    let mut options = LabelGroup(settings.take_prefixed("loadbalancer.sticky.cookie."));
+    let mut options = RoutingLabelGroup(settings.take_prefixed("loadbalancer.sticky.cookie."));
     if !is_given && !is_named && options.0.is_empty() {
         return None;
     }
@@ -77,7 +77,9 @@ pub(super) fn sticky(pool: &str, settings: &mut LabelGroup) -> Option<StickyCook
     Some(StickyCookie { name: name.unwrap_or_else(|| cookie(pool).name), attributes })
 }
 
-pub(super) fn health_check(settings: &mut LabelGroup) -> Result<Option<PoolHealthCheck>, String> {
+pub(super) fn health_check(
+    settings: &mut RoutingLabelGroup,
+) -> Result<Option<PoolHealthCheck>, String> {
     let Some(path) = settings.take("loadbalancer.healthcheck.path") else { return Ok(None) };
     let mut seconds = |name: &str, usual: u64| {
         let given = settings.take_millis(&format!("loadbalancer.healthcheck.{name}"))?;
@@ -102,12 +104,12 @@ pub(super) struct RouterTls {
 impl RouterTls {
     /// Removes and parses the `tls` settings; `None` if they are unsupported and the router must be dropped.
     pub(super) fn take(
-        settings: &mut LabelGroup,
+        settings: &mut RoutingLabelGroup,
         known: &BTreeMap<String, bool>,
         notes: &mut Diagnostics<'_>,
     ) -> Option<Self> {
         let bare = settings.take("tls").map(|text| text.is_empty() || is_on(&text));
-        let mut below = LabelGroup(settings.take_prefixed("tls."));
+        let mut below = RoutingLabelGroup(settings.take_prefixed("tls."));
         let is_on = bare.unwrap_or(false) || !below.0.is_empty();
         below.take("certresolver");
         let options = below.take("options").filter(|it| !it.is_empty());
@@ -165,7 +167,7 @@ fn requires_no_client_certificate(options: &str, known: &BTreeMap<String, bool>)
 
 /// Whether a router serves port 80 and port 443, from its entry points.
 pub(super) fn entry_points(
-    settings: &mut LabelGroup,
+    settings: &mut RoutingLabelGroup,
     tls: &RouterTls,
     notes: &mut Diagnostics<'_>,
 ) -> Option<(bool, bool)> {

@@ -5,11 +5,11 @@ mod defaults;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::defaults::{fill_defaults, is_redirect, to_https};
-use super::labels::{Diagnostics, LabelGroup, is_on};
+use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
 use super::native::may_have_certificate;
 use super::settings::{RouterTls, entry_points, health_check, member, sticky};
 use super::{
-    BackendScheme, Middleware, PoolMember, Route, RouteDiagnostic, RouteTable, TaskPool,
+    BackendScheme, Middleware, PoolMember, Route, RouteBackendPool, RouteDiagnostic, RouteTable,
     middleware, rule, traefik_v1,
 };
 use crate::domain::Labels;
@@ -37,7 +37,7 @@ pub(super) struct TraefikDefinitions<'a> {
 /// The definition of a named Traefik router, pool or middleware.
 #[derive(Debug)]
 struct Definition<'a> {
-    settings: LabelGroup,
+    settings: RoutingLabelGroup,
     /// The names of the services that define this router, pool or middleware.
     services: Vec<&'a str>,
     /// Whether the services' definitions conflict, in which case none is used.
@@ -48,14 +48,14 @@ struct Definition<'a> {
 
 /// The Traefik routers, pools and middlewares that one service defines.
 #[derive(Debug, Default)]
-pub(super) struct ServiceDefinitions {
-    pub(super) routers: BTreeMap<String, LabelGroup>,
-    pub(super) pools: BTreeMap<String, LabelGroup>,
-    pub(super) middlewares: BTreeMap<String, LabelGroup>,
+pub(super) struct ServiceTraefikDefinitions {
+    pub(super) routers: BTreeMap<String, RoutingLabelGroup>,
+    pub(super) pools: BTreeMap<String, RoutingLabelGroup>,
+    pub(super) middlewares: BTreeMap<String, RoutingLabelGroup>,
     /// The named sets of Traefik TLS options.
-    tls: BTreeMap<String, LabelGroup>,
+    tls: BTreeMap<String, RoutingLabelGroup>,
     /// The Traefik 1 labels, keyed by Traefik 1 segment name (a part of a service with its own port).
-    pub(super) v1_segments: BTreeMap<String, LabelGroup>,
+    pub(super) v1_segments: BTreeMap<String, RoutingLabelGroup>,
 }
 
 /// The part of a label's key after `traefik.`.
@@ -95,7 +95,7 @@ impl<'a> TraefikDefinitions<'a> {
             return;
         }
         let mut notes = Diagnostics { all, service, label: "" };
-        let Some(mut own) = ServiceDefinitions::of(labels, &mut notes) else { return };
+        let Some(mut own) = ServiceTraefikDefinitions::of(labels, &mut notes) else { return };
         if own.routers.is_empty() && own.pools.is_empty() {
             traefik_v1::add(&mut own, service, &mut notes);
         }
@@ -151,7 +151,7 @@ impl<'a> TraefikDefinitions<'a> {
         &mut self,
         name: &str,
         service: &str,
-        settings: &mut LabelGroup,
+        settings: &mut RoutingLabelGroup,
         notes: &mut Diagnostics<'_>,
     ) -> Option<Route> {
         let text = settings.take("rule").unwrap_or_default();
@@ -221,10 +221,10 @@ impl<'a> TraefikDefinitions<'a> {
         }
     }
 
-    fn pool(&mut self, name: &str, all: &mut Vec<RouteDiagnostic>) -> TaskPool {
+    fn pool(&mut self, name: &str, all: &mut Vec<RouteDiagnostic>) -> RouteBackendPool {
         let Some(found) = name.strip_suffix("@traefik").and_then(|it| self.pools.remove_entry(it))
         else {
-            return TaskPool::default();
+            return RouteBackendPool::default();
         };
         let (bare, mut definition) = found;
         let service = definition.services.first().copied().unwrap_or_default();
@@ -246,7 +246,7 @@ impl<'a> TraefikDefinitions<'a> {
         let scheme = definition.members.first().map(|(_, scheme)| *scheme).unwrap_or_default();
         let members = definition.members.into_iter().map(|(member, _)| member).collect();
         let check = check.ok().flatten();
-        TaskPool { members, scheme, sticky, check, proxy_protocol: None }
+        RouteBackendPool { members, scheme, sticky, check, proxy_protocol: None }
     }
 
     /// Resolves a middleware reference made by the service `at`.
@@ -342,7 +342,7 @@ impl<'a> TraefikDefinitions<'a> {
     }
 }
 
-impl ServiceDefinitions {
+impl ServiceTraefikDefinitions {
     /// Groups labels by the object that they define; `None` if there are no Traefik labels.
     fn of(labels: &Labels, notes: &mut Diagnostics<'_>) -> Option<Self> {
         let mut own = Self::default();
@@ -381,8 +381,11 @@ impl ServiceDefinitions {
             };
             let Some((name, setting)) = key.splitn(3, '.').nth(2).and_then(|it| it.split_once('.'))
             else {
-                notes.ignore(label, "the label must end with a name and a setting, as in \
-                     traefik.http.routers.NAME.rule");
+                notes.ignore(
+                    label,
+                    "the label must end with a name and a setting, as in \
+                     traefik.http.routers.NAME.rule",
+                );
                 continue;
             };
             let settings = kind.entry(name.to_owned()).or_default();
@@ -405,7 +408,7 @@ fn merge<'a, 'm>(
     all: &'m mut BTreeMap<String, Definition<'a>>,
     service: &'a str,
     name: String,
-    settings: &LabelGroup,
+    settings: &RoutingLabelGroup,
 ) -> &'m mut Definition<'a> {
     let definition = all.entry(name).or_insert_with(|| Definition {
         settings: settings.clone(),

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::labels::{Diagnostics, LabelGroup};
-use super::traefik::ServiceDefinitions;
+use super::labels::{Diagnostics, RoutingLabelGroup};
+use super::traefik::ServiceTraefikDefinitions;
 
 /// The first components of Traefik 1 labels, after `traefik.`.
 const ROOTS: &[&str] = &["port", "protocol", "backend", "frontend"];
 
 /// Stores a label if it is a Traefik 1 label, keyed by its *segment*: a part of a service with its own port, whose name
 /// is usually empty.
-pub(super) fn collect(first: &mut BTreeMap<String, LabelGroup>, key: &str, value: &str) {
+pub(super) fn collect(first: &mut BTreeMap<String, RoutingLabelGroup>, key: &str, value: &str) {
     let is_root = |key: &str| key.split('.').next().is_some_and(|root| ROOTS.contains(&root));
     let (segment, setting) = match key.split_once('.') {
         _ if is_root(key) => ("", key),
@@ -22,7 +22,7 @@ pub(super) fn collect(first: &mut BTreeMap<String, LabelGroup>, key: &str, value
 }
 
 /// Adds a router, a pool and middlewares for each Traefik 1 segment (a part of a service with its own port).
-pub(super) fn add(own: &mut ServiceDefinitions, service: &str, notes: &mut Diagnostics<'_>) {
+pub(super) fn add(own: &mut ServiceTraefikDefinitions, service: &str, notes: &mut Diagnostics<'_>) {
     let mut segments = std::mem::take(&mut own.v1_segments);
     // Labels without a segment apply to all segments.
     if segments.len() > 1
@@ -38,7 +38,7 @@ pub(super) fn add(own: &mut ServiceDefinitions, service: &str, notes: &mut Diagn
         let dot = if segment.is_empty() { "" } else { "." };
         let label = |setting: &str| format!("traefik.{segment}{dot}{setting}");
         let name = format!("{service}{dot}{segment}");
-        let (mut router, mut pool) = (LabelGroup::default(), LabelGroup::default());
+        let (mut router, mut pool) = (RoutingLabelGroup::default(), RoutingLabelGroup::default());
         let (rule, prefixes) = rule(&given.take("frontend.rule").unwrap_or_default());
         router.0.insert("rule".to_owned(), rule);
         let middlewares = middlewares(own, &name, prefixes, &mut given);
@@ -81,10 +81,10 @@ pub(super) fn add(own: &mut ServiceDefinitions, service: &str, notes: &mut Diagn
 
 /// Defines the middlewares of a frontend and returns their names.
 fn middlewares(
-    own: &mut ServiceDefinitions,
+    own: &mut ServiceTraefikDefinitions,
     frontend: &str,
     prefixes: String,
-    given: &mut LabelGroup,
+    given: &mut RoutingLabelGroup,
 ) -> String {
     let mut wanted = BTreeMap::new();
     if !prefixes.is_empty() {
@@ -100,7 +100,8 @@ fn middlewares(
     }
     let names = wanted.into_iter().map(|(setting, value)| {
         let name = format!("{frontend}-{}", setting.split('.').next().unwrap_or_default());
-        own.middlewares.insert(name.clone(), LabelGroup([(setting.to_owned(), value)].into()));
+        own.middlewares
+            .insert(name.clone(), RoutingLabelGroup([(setting.to_owned(), value)].into()));
         name
     });
     names.collect::<Vec<_>>().join(",")

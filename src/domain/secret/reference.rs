@@ -10,7 +10,7 @@ use crate::domain::{ConfigId, SecretId, ServiceSpec};
 
 /// A reference from a service spec to a secret or config.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PayloadReference {
+pub enum SecretOrConfigReference {
     /// A secret of a container, as a file or a variable.
     ContainerSecret(SecretId),
     /// A config of a container.
@@ -28,20 +28,21 @@ pub enum PayloadReference {
 
 impl ServiceSpec {
     /// All references of the service spec to secrets and configs, including those of its sidecars and init containers.
-    pub fn payload_references(&self) -> impl Iterator<Item = PayloadReference> {
+    pub fn payload_references(&self) -> impl Iterator<Item = SecretOrConfigReference> {
         let containers = || self.task_template.containers();
         let secrets = containers().flat_map(|it| &it.secrets);
-        let secrets = secrets.map(|it| PayloadReference::ContainerSecret(it.secret_id));
+        let secrets = secrets.map(|it| SecretOrConfigReference::ContainerSecret(it.secret_id));
         let configs = containers().flat_map(|it| &it.configs);
-        let configs = configs.map(|it| PayloadReference::ContainerConfig(it.config_id));
+        let configs = configs.map(|it| SecretOrConfigReference::ContainerConfig(it.config_id));
         let backups = BackupPlan::all(self).filter(|(_, plan)| !plan.credentials.is_empty());
-        let backups = backups.map(|(volume, plan)| PayloadReference::BackupCredentials {
+        let backups = backups.map(|(volume, plan)| SecretOrConfigReference::BackupCredentials {
             volume: volume.to_owned(),
             secret: plan.credentials,
         });
         let page = self.labels.get(ROUTE_PAGE).map(|it| it.trim()).filter(|it| !it.is_empty());
-        let page =
-            page.map(|it| PayloadReference::ErrorPage(candidate_names(&self.name, it).collect()));
+        let page = page.map(|it| {
+            SecretOrConfigReference::ErrorPage(candidate_names(&self.name, it).collect())
+        });
         secrets.chain(configs).chain(backups).chain(page)
     }
 

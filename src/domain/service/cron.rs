@@ -37,12 +37,12 @@ const ALIASES: [(&str, &str); 7] = [
 
 /// A recurring schedule: a cron expression in a time zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Recurrence {
+pub struct CronSchedule {
     cron: Cron,
     zone: Tz,
 }
 
-impl Recurrence {
+impl CronSchedule {
     /// Parses a cron expression and an IANA time zone name.
     ///
     /// # Errors
@@ -279,18 +279,18 @@ mod tests {
 
     #[test]
     fn a_recurrence_uses_its_time_zone() {
-        let nightly = Recurrence::new("30 2 * * *", "Europe/Berlin").unwrap();
+        let nightly = CronSchedule::new("30 2 * * *", "Europe/Berlin").unwrap();
         let last = |now: &str| nightly.last(at(now));
         assert_eq!(last("2026-07-15T12:00:00Z"), Some(at("2026-07-15T00:30:00Z")));
         assert_eq!(last("2026-07-15T00:29:00Z"), Some(at("2026-07-14T00:30:00Z")));
         assert_eq!(last("2026-03-29T12:00:00Z"), Some(at("2026-03-29T01:30:00Z")), "left out");
-        assert!(Recurrence::new("30 2 * *", "UTC").is_err());
-        assert!(Recurrence::new("30 2 * * *", "Berlin").unwrap_err().contains("Europe/Berlin"));
+        assert!(CronSchedule::new("30 2 * *", "UTC").is_err());
+        assert!(CronSchedule::new("30 2 * * *", "Berlin").unwrap_err().contains("Europe/Berlin"));
     }
 
     /// All occurrences between two times according to `next`; also asserts that `last` agrees.
     fn all(cron: &str, zone: &str, (from, to): (&str, &str)) -> Vec<String> {
-        let times = Recurrence::new(cron, zone).unwrap();
+        let times = CronSchedule::new(cron, zone).unwrap();
         let (mut now, to, mut found) = (at(from), at(to), Vec::new());
         while let Some(next) = times.next(now).filter(|next| *next <= to) {
             assert_eq!(times.last(next), Some(next), "{cron}");
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn the_next_time_may_be_years_away_or_never_come() {
-        let next = |cron| Recurrence::new(cron, "UTC").unwrap().next(at("2096-03-01T00:00:00Z"));
+        let next = |cron| CronSchedule::new(cron, "UTC").unwrap().next(at("2096-03-01T00:00:00Z"));
         assert_eq!(next("0 0 29 2 *"), Some(at("2104-02-29T00:00:00Z")));
         assert_eq!(next("0 0 30 2 *"), None);
         assert_eq!(next("@monthly"), Some(at("2096-04-01T00:00:00Z")));

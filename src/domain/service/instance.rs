@@ -125,7 +125,7 @@ pub type CheckResult = Result<(), String>;
 
 /// The result of an instance's health check, together with the check that produced it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InstanceCheckReport {
+pub struct InstanceHealthCheckReport {
     /// The check that was run. The instance's registration may have changed since.
     pub check: InstanceCheck,
     /// The outcome of the check.
@@ -272,7 +272,7 @@ impl ExternalInstance {
     }
 
     /// Records the result of a check. A different error message with unchanged health is ignored.
-    pub fn record_check(&mut self, found: &InstanceCheckReport, now: Timestamp) {
+    pub fn record_check(&mut self, found: &InstanceHealthCheckReport, now: Timestamp) {
         let health =
             if found.outcome.is_ok() { InstanceHealth::Healthy } else { InstanceHealth::Unhealthy };
         let is_wanted =

@@ -4,7 +4,7 @@
 //! number, so several runs can have tasks at once. The planner starts and ends the runs.
 
 use super::JobRun;
-use super::cron::Recurrence;
+use super::cron::CronSchedule;
 use super::policy::{RestartCondition, RestartPolicy};
 use crate::domain::text::duration::DurationSyntax;
 use crate::domain::volume::mount::VolumeAffinity;
@@ -33,7 +33,7 @@ const DEFAULT_CRON_RETRIES: u64 = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobSchedule {
     /// The times at which runs are due.
-    pub times: Recurrence,
+    pub times: CronSchedule,
     /// The cron expression and its time zone, for display.
     pub text: String,
     /// The policy for a run that is due while another is in progress.
@@ -134,7 +134,7 @@ impl JobSchedule {
             ));
         }
         let zone = labels.get(LABEL_TIMEZONE).map_or("UTC", String::as_str);
-        let times = Recurrence::new(cron, zone)
+        let times = CronSchedule::new(cron, zone)
             .map_err(|reason| format!("the label {LABEL_SCHEDULE} or its timezone: {reason}"))?;
         if times.next(Timestamp(0)).is_none() {
             return Err(format!("the label {LABEL_SCHEDULE}: {cron:?} never matches any date"));

@@ -79,7 +79,7 @@ pub struct SpreadOver {
 
 /// A label that a spread preference can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SpreadKey<'a> {
+pub enum SpreadLabelKey<'a> {
     /// A label that users give to the node.
     Node(&'a str),
     /// A label of the node's engine.
@@ -89,13 +89,13 @@ pub enum SpreadKey<'a> {
 /// Parses the label that a spread preference names. Returns `None` if the text names no label; the preference is then
 /// ignored, as in Docker.
 #[must_use]
-pub fn spread_key(descriptor: &str) -> Option<SpreadKey<'_>> {
+pub fn spread_key(descriptor: &str) -> Option<SpreadLabelKey<'_>> {
     let after = |prefix: &str| {
         let (start, name) = descriptor.split_at_checked(prefix.len())?;
         (start.eq_ignore_ascii_case(prefix) && !name.is_empty()).then_some(name)
     };
-    let engine = || after("engine.labels.").map(SpreadKey::Engine);
-    after("node.labels.").map(SpreadKey::Node).or_else(engine)
+    let engine = || after("engine.labels.").map(SpreadLabelKey::Engine);
+    after("node.labels.").map(SpreadLabelKey::Node).or_else(engine)
 }
 
 /// A node's value for the label that a spread preference names. Nodes without the label have the empty value and form
@@ -104,8 +104,8 @@ pub fn spread_key(descriptor: &str) -> Option<SpreadKey<'_>> {
 pub fn label_value<'n>(node: &'n Node, descriptor: &str) -> Option<&'n str> {
     let of = |labels: &'n Labels, key: &str| labels.get(key).map_or("", String::as_str);
     Some(match spread_key(descriptor)? {
-        SpreadKey::Node(key) => of(&node.spec.labels, key),
-        SpreadKey::Engine(key) => {
+        SpreadLabelKey::Node(key) => of(&node.spec.labels, key),
+        SpreadLabelKey::Engine(key) => {
             node.description.as_ref().map_or("", |it| of(&it.engine.labels, key))
         }
     })
@@ -262,8 +262,8 @@ impl Constraint {
     #[must_use]
     pub fn wanted_label(&self) -> Option<(&str, &str)> {
         let name = match spread_key(&self.key)? {
-            SpreadKey::Node(name) => name,
-            SpreadKey::Engine(_) => return None,
+            SpreadLabelKey::Node(name) => name,
+            SpreadLabelKey::Engine(_) => return None,
         };
         (self.relation == ConstraintOperator::Equal).then_some((name, self.value.as_str()))
     }

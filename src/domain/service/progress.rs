@@ -45,7 +45,7 @@ pub enum DesiredSlots<P> {
 
 /// The fields of a task that determine the state of its slot.
 #[derive(Clone, Copy, Debug)]
-pub struct SlotTask<'a, P> {
+pub struct SlotTaskSummary<'a, P> {
     /// The slot that the task fills.
     pub slot: P,
     /// When the task was created.
@@ -172,7 +172,7 @@ pub fn has_slot_on(node: &Node, spec: &ServiceSpec, began: Option<Timestamp>) ->
 pub fn slot_states<'a, P: Ord + Copy>(
     policy: &RestartPolicy,
     stopped: impl Iterator<Item = P>,
-    mut tasks: Vec<SlotTask<'a, P>>,
+    mut tasks: Vec<SlotTaskSummary<'a, P>>,
 ) -> BTreeMap<P, SlotState<'a>> {
     tasks.retain(|task| task.desired < TaskState::Remove);
     tasks.sort_by_key(|task| (task.slot, task.created_at));
@@ -184,11 +184,12 @@ pub fn slot_states<'a, P: Ord + Copy>(
 }
 
 /// The state of a slot, given its tasks from oldest to newest.
-fn state_of<'a, P>(policy: &RestartPolicy, tasks: &[SlotTask<'a, P>]) -> SlotState<'a> {
-    let is_live =
-        |it: &&SlotTask<'a, P>| it.desired <= TaskState::Running && it.state <= TaskState::Running;
+fn state_of<'a, P>(policy: &RestartPolicy, tasks: &[SlotTaskSummary<'a, P>]) -> SlotState<'a> {
+    let is_live = |it: &&SlotTaskSummary<'a, P>| {
+        it.desired <= TaskState::Running && it.state <= TaskState::Running
+    };
     // A task listing may prefix the error with additional text.
-    let reached = |task: &SlotTask<'a, P>| match task.state {
+    let reached = |task: &SlotTaskSummary<'a, P>| match task.state {
         TaskState::Running if is_listed_as_not_ready(task.error) => TaskState::Starting,
         state => state,
     };
@@ -197,7 +198,7 @@ fn state_of<'a, P>(policy: &RestartPolicy, tasks: &[SlotTask<'a, P>]) -> SlotSta
         Some(_) => return SlotState::Starting,
         None => {}
     }
-    let has_ended = |task: &&SlotTask<'a, P>| {
+    let has_ended = |task: &&SlotTaskSummary<'a, P>| {
         matches!(task.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
     };
     let last = tasks.split_last().filter(|(last, _)| has_ended(last));
@@ -235,7 +236,7 @@ mod tests {
         let task = |(age, (slot, desired, state)): (u64, &(u32, TaskState, TaskState))| {
             let at = Timestamp(age);
             let (slot, desired, state) = (*slot, *desired, *state);
-            SlotTask { slot, created_at: at, ended_at: at, desired, state, error: "exit 1" }
+            SlotTaskSummary { slot, created_at: at, ended_at: at, desired, state, error: "exit 1" }
         };
         let tasks = (0..).zip(tasks).map(task).collect();
         let states = slot_states(&policy, std::iter::empty(), tasks);

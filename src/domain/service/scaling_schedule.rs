@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::cron::Recurrence;
+use super::cron::CronSchedule;
 use crate::domain::Timestamp;
 
 /// A recurring time window in which an autoscaled service has different replica bounds.
@@ -43,14 +43,14 @@ impl ScalingSchedule {
     /// Returns the problem and how to correct it.
     pub fn check(&self) -> Result<(), String> {
         let cron = |name, text: &str| {
-            Recurrence::new(text, "UTC").map_err(|wrong| format!("schedule: {name}: {wrong}"))
+            CronSchedule::new(text, "UTC").map_err(|wrong| format!("schedule: {name}: {wrong}"))
         };
         cron("start", &self.start)?;
         cron("end", &self.end)?;
         if self.start == self.end {
             return Err("schedule: start and end must differ".to_owned());
         }
-        Recurrence::new(&self.start, &self.timezone)
+        CronSchedule::new(&self.start, &self.timezone)
             .map_err(|wrong| format!("schedule: {wrong}"))?;
         if self.min.is_none() && self.max.is_none() {
             return Err("schedule: specify the number of tasks: min, max or both".into());
@@ -64,7 +64,7 @@ impl ScalingSchedule {
     /// Whether the window is active at a time: its last start is later than its last end.
     #[must_use]
     pub fn is_active(&self, now: Timestamp) -> bool {
-        let times = |cron| Recurrence::new(cron, &self.timezone);
+        let times = |cron| CronSchedule::new(cron, &self.timezone);
         let (Ok(start), Ok(end)) = (times(&self.start), times(&self.end)) else { return false };
         start.last_local(now) > end.last_local(now)
     }

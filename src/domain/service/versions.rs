@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::{JobRun, UpdateState, UpdateStatus, VersionNumber};
 use crate::domain::admission::MountScope;
-use crate::domain::labels::{LabelFamily, TaskReplacement};
+use crate::domain::labels::{LabelFamily, TaskReplacementRule};
 use crate::domain::{
     Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState, Timestamp,
 };
@@ -67,8 +67,8 @@ impl TaskSpecDifference {
         }
         // A node starts, stops and probes a task according to the labels of the task's own spec version.
         let replaces_tasks = |family: LabelFamily| match family.task_replacement() {
-            TaskReplacement::IfDifferent(differ) => differ(spec, wanted),
-            TaskReplacement::Never | TaskReplacement::ForcedOnUpdate(_) => false,
+            TaskReplacementRule::IfDifferent(differ) => differ(spec, wanted),
+            TaskReplacementRule::Never | TaskReplacementRule::ForcedOnUpdate(_) => false,
         };
         if LabelFamily::all().any(replaces_tasks) {
             return Self::Different;
@@ -250,11 +250,11 @@ impl JobRun {
     }
 }
 
-/// Whether an update changes a label that is [`TaskReplacement::ForcedOnUpdate`].
+/// Whether an update changes a label that is [`TaskReplacementRule::ForcedOnUpdate`].
 fn labels_force_update(current: &ServiceSpec, next: &ServiceSpec) -> bool {
     LabelFamily::all().any(|family| match family.task_replacement() {
-        TaskReplacement::ForcedOnUpdate(differ) => differ(current, next),
-        TaskReplacement::Never | TaskReplacement::IfDifferent(_) => false,
+        TaskReplacementRule::ForcedOnUpdate(differ) => differ(current, next),
+        TaskReplacementRule::Never | TaskReplacementRule::IfDifferent(_) => false,
     })
 }
 

@@ -16,8 +16,10 @@ pub(super) fn check(companions: &[Companion]) -> ValidationResult {
         let is_name = name.starts_with(|first: char| first.is_ascii_alphanumeric())
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"_.-".contains(&it))
             && name.len() <= NAME_MAX;
-        let reason = format!("{name:?}: the container name must have up to {NAME_MAX} letters, digits, -, _ and \
-             ., starting with a letter or digit");
+        let reason = format!(
+            "{name:?}: the container name must have up to {NAME_MAX} letters, digits, -, _ and \
+             ., starting with a letter or digit"
+        );
         ensure!(is_name, "TaskTemplate.Companions.Name", reason);
         let reason = format!("{name} is used twice: each container of a task needs a unique name");
         ensure!(names.insert(name), "TaskTemplate.Companions.Name", reason);

@@ -226,7 +226,8 @@ fn host(line: &str) -> ValidationResult {
     let mut words = line.split_whitespace();
     let addr = words.next().unwrap_or_default();
     let addressed = addr.parse::<IpAddr>().is_ok() || addr == "host-gateway";
-    let reason = format!("{line:?}: a hosts entry must be an IP address followed by one or more names");
+    let reason =
+        format!("{line:?}: a hosts entry must be an IP address followed by one or more names");
     ensure!(addressed && words.next().is_some(), field("Hosts"), reason);
     Ok(())
 }
@@ -242,9 +243,10 @@ fn secret_variables(secrets: &[SecretReference], env: &[String]) -> ValidationRe
         let is_name = !name.is_empty()
             && !name.starts_with(|first: char| first.is_ascii_digit())
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"_.-".contains(&it));
-        let reason =
-            format!("{name:?} is not a valid variable name: use letters, digits and _, and do not \
-                 start with a digit");
+        let reason = format!(
+            "{name:?} is not a valid variable name: use letters, digits and _, and do not \
+                 start with a digit"
+        );
         ensure!(is_name, field(), reason);
         let reason = format!("the variable {name} is set twice: remove one of its values");
         ensure!(seen.insert(name), field(), reason);

@@ -90,7 +90,7 @@ impl CopyMarker {
 
 /// The data that a node already has under the name of a volume that another node is about to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExistingCopy {
+pub enum ExistingVolumeCopy {
     /// No volume, or an empty one.
     Nothing,
     /// A standby, incomplete or outdated copy that has a marker file.
@@ -103,7 +103,7 @@ pub enum ExistingCopy {
 
 /// The way to handle a node's existing data when a copy with the same name arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExistingCopyAction {
+pub enum ExistingVolumeCopyAction {
     /// Update the data in place, transferring only the differences.
     Update,
     /// Move the data to a volume with another name, since it may hold writes that exist nowhere else.
@@ -112,11 +112,11 @@ pub enum ExistingCopyAction {
     Refuse,
 }
 
-impl ExistingCopy {
+impl ExistingVolumeCopy {
     /// Decides how to handle a node's existing volume data when a copy arrives. The existing data may only be overwritten
     /// by newer data of the same data set (the same history of writes).
     #[must_use]
-    pub fn action(self, incoming: Option<DataSet>) -> ExistingCopyAction {
+    pub fn action(self, incoming: Option<DataSet>) -> ExistingVolumeCopyAction {
         let is_replaceable = |marker: CopyMarker| match marker.kind {
             CopyKind::Incomplete => true,
             // Standby copies made by earlier releases have no data set ID. Those releases always updated them in place.
@@ -128,10 +128,10 @@ impl ExistingCopy {
             CopyKind::Standby | CopyKind::Superseded => marker.data_set == incoming,
         };
         match self {
-            Self::Nothing => ExistingCopyAction::Update,
-            Self::Marked(marker) if is_replaceable(marker) => ExistingCopyAction::Update,
-            Self::Marked(_) | Self::Superseded => ExistingCopyAction::KeepAside,
-            Self::Unknown => ExistingCopyAction::Refuse,
+            Self::Nothing => ExistingVolumeCopyAction::Update,
+            Self::Marked(marker) if is_replaceable(marker) => ExistingVolumeCopyAction::Update,
+            Self::Marked(_) | Self::Superseded => ExistingVolumeCopyAction::KeepAside,
+            Self::Unknown => ExistingVolumeCopyAction::Refuse,
         }
     }
 }
@@ -163,9 +163,9 @@ mod tests {
 
     #[test]
     fn only_later_data_of_the_same_data_set_replaces_a_copy() {
-        use ExistingCopyAction::{KeepAside, Refuse, Update};
+        use ExistingVolumeCopyAction::{KeepAside, Refuse, Update};
         let marked = |kind, data_set| {
-            ExistingCopy::Marked(CopyMarker { kind, as_of: Timestamp(1), data_set })
+            ExistingVolumeCopy::Marked(CopyMarker { kind, as_of: Timestamp(1), data_set })
         };
         assert_eq!(marked(CopyKind::Superseded, Some(FIRST)).action(Some(FIRST)), Update);
         assert_eq!(marked(CopyKind::Superseded, Some(FIRST)).action(Some(SECOND)), KeepAside);
@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(marked(CopyKind::Standby, None).action(Some(SECOND)), KeepAside);
         assert_eq!(marked(CopyKind::Superseded, None).action(None), KeepAside);
         assert_eq!(marked(CopyKind::Incomplete, None).action(Some(FIRST)), Update);
-        assert_eq!(ExistingCopy::Superseded.action(Some(FIRST)), KeepAside);
-        assert_eq!(ExistingCopy::Unknown.action(Some(FIRST)), Refuse);
+        assert_eq!(ExistingVolumeCopy::Superseded.action(Some(FIRST)), KeepAside);
+        assert_eq!(ExistingVolumeCopy::Unknown.action(Some(FIRST)), Refuse);
     }
 }

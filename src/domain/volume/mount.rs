@@ -134,7 +134,7 @@ pub fn is_replaceable_path(path: &str) -> bool {
 /// A named volume in a service spec, before template expansion, that binds tasks to its node. Its affinity is not
 /// [`VolumeAffinity::Free`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeBoundSource {
+pub struct NodeBoundVolumeTemplate {
     /// The volume's name, possibly with templates.
     pub source: String,
     /// The strongest affinity among the mounts of the volume.
@@ -152,7 +152,7 @@ pub struct NodeBoundVolume {
     pub tie: VolumeAffinity,
 }
 
-impl NodeBoundSource {
+impl NodeBoundVolumeTemplate {
     /// Expands the volume's name for one slot of a service; `None` if the name differs for each task or node.
     #[must_use]
     pub fn of_slot(&self, service: &str, slot: Slot) -> Option<NodeBoundVolume> {
@@ -172,15 +172,15 @@ impl ServiceSpec {
     /// The named volumes of all containers of a task that bind it to a node. `labels` must come from the service's
     /// current spec, because changing labels replaces no task.
     #[must_use]
-    pub fn tied_sources(&self, labels: &Labels) -> Vec<NodeBoundSource> {
-        let mut all: Vec<NodeBoundSource> = Vec::new();
+    pub fn tied_sources(&self, labels: &Labels) -> Vec<NodeBoundVolumeTemplate> {
+        let mut all: Vec<NodeBoundVolumeTemplate> = Vec::new();
         let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
         for mount in mounts.filter(|_| !self.is_attachment()) {
             let tie = VolumeAffinity::of(mount, labels);
             match all.iter_mut().find(|it| it.source == mount.source) {
                 _ if tie == VolumeAffinity::Free => {}
                 Some(known) => known.tie = known.tie.max(tie),
-                None => all.push(NodeBoundSource { source: mount.source.clone(), tie }),
+                None => all.push(NodeBoundVolumeTemplate { source: mount.source.clone(), tie }),
             }
         }
         all

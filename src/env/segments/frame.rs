@@ -104,7 +104,7 @@ impl FrameHeader {
 /// A complete frame (one checksummed change) that was read from a log segment file.
 pub(super) struct Frame {
     pub(super) sequence: u64,
-    pub(super) change: SegmentChange,
+    pub(super) change: RaftLogFileChange,
     /// The file offset of the next frame.
     pub(super) end: usize,
 }
@@ -118,14 +118,14 @@ pub(super) fn parse(log: &SegmentLogId, segment: &[u8], at: usize) -> Option<Fra
     if checksum(log, payload) != head.sum {
         return None;
     }
-    let change = SegmentChange::parse(head.kind, payload, begin as u64)?;
+    let change = RaftLogFileChange::parse(head.kind, payload, begin as u64)?;
     Some(Frame { sequence: head.sequence, change, end: end.next_multiple_of(FRAME_ALIGNMENT) })
 }
 
 /// A change to the Raft log that one frame of a segment file records: an append, a truncation, a purge, a metadata value,
 /// or the end of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SegmentChange {
+pub(super) enum RaftLogFileChange {
     /// Records were added.
     Records(Vec<RecordLocation>),
     /// All records above an index were removed; all records if absent.
@@ -191,8 +191,8 @@ impl UnwrittenFrame {
     }
 
     /// Returns the log change that this frame records if it is written at the file offset `at`.
-    pub(super) fn change(&self, at: u64) -> Option<SegmentChange> {
-        SegmentChange::parse(self.kind, &self.payload, at + FRAME_HEADER_LEN as u64)
+    pub(super) fn change(&self, at: u64) -> Option<RaftLogFileChange> {
+        RaftLogFileChange::parse(self.kind, &self.payload, at + FRAME_HEADER_LEN as u64)
     }
 
     pub(super) fn encode(
@@ -217,7 +217,7 @@ impl UnwrittenFrame {
     }
 }
 
-impl SegmentChange {
+impl RaftLogFileChange {
     /// Parses the body of a frame; `at` is the body's offset in the segment file.
     fn parse(kind: u8, payload: &[u8], at: u64) -> Option<Self> {
         match kind {

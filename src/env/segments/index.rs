@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::Arc;
 
-use super::frame::{RecordLocation, SegmentChange, UnwrittenFrame};
+use super::frame::{RaftLogFileChange, RecordLocation, UnwrittenFrame};
 
 /// The location of a record: its segment, offset and length.
 #[derive(Clone, Copy, Debug)]
@@ -40,16 +40,16 @@ impl SegmentIndex {
     }
 
     /// Applies the change that a frame describes.
-    pub(super) fn apply(&mut self, segment: u64, change: SegmentChange) {
+    pub(super) fn apply(&mut self, segment: u64, change: RaftLogFileChange) {
         match change {
-            SegmentChange::Records(pieces) => {
+            RaftLogFileChange::Records(pieces) => {
                 for RecordLocation { key, at, length } in pieces {
                     let replaced = self.records.insert(key, IndexEntry { segment, at, length });
                     self.forget(replaced);
                     self.count(segment, 1);
                 }
             }
-            SegmentChange::Truncate(last) => {
+            RaftLogFileChange::Truncate(last) => {
                 let gone = match last {
                     None => std::mem::take(&mut self.records),
                     Some(u64::MAX) => BTreeMap::new(),
@@ -57,14 +57,14 @@ impl SegmentIndex {
                 };
                 self.forget(gone.into_values());
             }
-            SegmentChange::Purge { upto, oldest } => {
+            RaftLogFileChange::Purge { upto, oldest } => {
                 self.purge_to(upto);
                 self.purge = Some((upto, oldest));
             }
-            SegmentChange::Meta { name, value } => {
+            RaftLogFileChange::Meta { name, value } => {
                 self.meta.insert(name, value);
             }
-            SegmentChange::Seal => {}
+            RaftLogFileChange::Seal => {}
         }
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::super::disk::OpenError;
 use super::super::files;
 use super::frame::{
-    self, FRAME_ALIGNMENT, FrameHeader, SEGMENT_HEADER_LEN, SegmentChange, SegmentHeader,
+    self, FRAME_ALIGNMENT, FrameHeader, RaftLogFileChange, SEGMENT_HEADER_LEN, SegmentHeader,
     SegmentLogId,
 };
 use super::index::SegmentIndex;
@@ -144,7 +144,7 @@ fn replay(
         && let Some(frame) = frame::parse(&head.log, bytes, found.at)
         && frame.sequence == found.sequence
     {
-        found.is_sealed = frame.change == SegmentChange::Seal;
+        found.is_sealed = frame.change == RaftLogFileChange::Seal;
         index.apply(head.number, frame.change);
         found.at = frame.end;
         found.sequence += 1;

@@ -19,7 +19,7 @@ pub(crate) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// An error in variable interpolation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ExpandError {
+pub(super) enum InterpolationError {
     /// The string has invalid interpolation syntax, or a required variable is missing. Docker's client rejects such a
     /// string too.
     #[error("Invalid template: {0:?}")]
@@ -47,10 +47,10 @@ pub(super) fn expand(
     rule: UnsetVariablePolicy,
     lookup: VariableLookup<'_>,
     unset: &mut dyn FnMut(&str),
-) -> Result<String, ExpandError> {
+) -> Result<String, InterpolationError> {
     let mut reader = Interpolator { rest: text, lookup, unset };
     reader.expand_until(None, rule, 0).map_err(|error| match error {
-        InterpolationFailure::InvalidSyntax => ExpandError::Template(text.to_owned()),
+        InterpolationFailure::InvalidSyntax => InterpolationError::Template(text.to_owned()),
         InterpolationFailure::Error(error) => error,
     })
 }
@@ -59,7 +59,7 @@ pub(super) fn expand(
 enum InterpolationFailure {
     /// An expression has invalid syntax.
     InvalidSyntax,
-    Error(ExpandError),
+    Error(InterpolationError),
 }
 
 struct Interpolator<'a, 'b> {
@@ -108,7 +108,7 @@ impl<'a> Interpolator<'a, '_> {
             }
             if expanded.len() > MAX_LENGTH {
                 let message = "the value exceeds 1 MiB after variable interpolation".to_owned();
-                return Err(InterpolationFailure::Error(ExpandError::Limit(message)));
+                return Err(InterpolationFailure::Error(InterpolationError::Limit(message)));
             }
         }
     }
@@ -136,7 +136,7 @@ impl<'a> Interpolator<'a, '_> {
     fn braced(&mut self, depth: usize) -> Result<String, InterpolationFailure> {
         if depth >= MAX_DEPTH {
             let message = format!("variables nested deeper than {MAX_DEPTH} levels");
-            return Err(InterpolationFailure::Error(ExpandError::Limit(message)));
+            return Err(InterpolationFailure::Error(InterpolationError::Limit(message)));
         }
         let name = self.name().ok_or(InterpolationFailure::InvalidSyntax)?.to_owned();
         let after = self.rest.strip_prefix(':');
@@ -170,7 +170,7 @@ impl<'a> Interpolator<'a, '_> {
             ('+', false) => Ok(String::new()),
             _ => {
                 let message = format!("required variable {name} is missing a value: {word}");
-                Err(InterpolationFailure::Error(ExpandError::Template(message)))
+                Err(InterpolationFailure::Error(InterpolationError::Template(message)))
             }
         }
     }
@@ -204,7 +204,7 @@ mod tests {
         known.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
     }
 
-    fn expanded(text: &str) -> Result<String, ExpandError> {
+    fn expanded(text: &str) -> Result<String, InterpolationError> {
         expand(text, UnsetVariablePolicy::Emptied, &lookup, &mut |_| {})
     }
 
@@ -254,11 +254,15 @@ mod tests {
             ("${A", "${A"),
             ("${A:-b", "${A:-b"),
         ] {
-            assert_eq!(expanded(text), Err(ExpandError::Template(expected.to_owned())), "{text}");
+            assert_eq!(
+                expanded(text),
+                Err(InterpolationError::Template(expected.to_owned())),
+                "{text}"
+            );
         }
         let deep = expanded(&"${NONE:-".repeat(5_000));
         assert!(
-            matches!(deep, Err(ExpandError::Limit(message)) if message.contains("nested deeper"))
+            matches!(deep, Err(InterpolationError::Limit(message)) if message.contains("nested deeper"))
         );
         let mut names = Vec::new();
         let mut unset = |name: &str| names.push(name.to_owned());

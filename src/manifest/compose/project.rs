@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
-use super::interpolate::{self, ExpandError, UnsetVariablePolicy};
+use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
 use super::{dotenv, merge, portable, ports};
 use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
 use crate::manifest::fields::Fields;
@@ -359,13 +359,15 @@ impl ProjectReader<'_> {
             Value::Text { text, .. } if text.contains('$') => {
                 match self.expanded(text, node.position, scope) {
                     Ok(expanded) => *text = expanded,
-                    Err(ExpandError::Template(template)) => {
+                    Err(InterpolationError::Template(template)) => {
                         let message = format!(
                             "invalid interpolation format for {path}: {template:?}; you may need to escape any $ with another $"
                         );
                         self.log.error(node.position, message);
                     }
-                    Err(ExpandError::Limit(message)) => self.log.error(node.position, message),
+                    Err(InterpolationError::Limit(message)) => {
+                        self.log.error(node.position, message)
+                    }
                 }
             }
             Value::Text { .. } => {}
@@ -378,10 +380,10 @@ impl ProjectReader<'_> {
         text: &str,
         position: SourcePosition,
         scope: &FileScope,
-    ) -> Result<String, ExpandError> {
+    ) -> Result<String, InterpolationError> {
         let too_much = || {
             let message = "the files exceed 32 MiB after variable interpolation".to_owned();
-            Err(ExpandError::Limit(message))
+            Err(InterpolationError::Limit(message))
         };
         if self.interpolated_bytes.get() > MAX_INTERPOLATED_BYTES {
             return too_much();

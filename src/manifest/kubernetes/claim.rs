@@ -10,7 +10,7 @@ use crate::manifest::fields::Fields;
 use crate::manifest::tree::TreeNode;
 
 /// A PersistentVolume in the manifests that is not yet bound to a claim.
-struct UnboundVolume {
+struct UnboundPersistentVolume {
     name: String,
     class: String,
     labels: Labels,
@@ -26,14 +26,14 @@ pub(super) fn read_all(
     stack: &str,
 ) -> BTreeMap<(String, String), PodVolume> {
     let volumes = objects.iter().filter(|object| object.kind == "PersistentVolume");
-    let mut unbound: Vec<UnboundVolume> =
+    let mut unbound: Vec<UnboundPersistentVolume> =
         volumes.filter_map(|object| read_volume(object, stack)).collect();
     let mut claims = BTreeMap::new();
     for object in objects.iter().filter(|object| object.kind == "PersistentVolumeClaim") {
         let Some(spec) = object.fields.nested("spec") else { continue };
         let request = read_claim(&spec);
         unused_fields::reject_unknown(&object.fields);
-        let fits = |volume: &UnboundVolume| match (&request.volume, &volume.claim) {
+        let fits = |volume: &UnboundPersistentVolume| match (&request.volume, &volume.claim) {
             (Some(name), _) => *name == volume.name,
             (None, Some(claim)) => *claim == object.name,
             (None, None) => {
@@ -51,7 +51,7 @@ pub(super) fn read_all(
 }
 
 /// The requirements of a PersistentVolumeClaim, by which it is bound to a volume.
-pub(super) struct ClaimRequest {
+pub(super) struct VolumeClaimRequirements {
     volume: Option<String>,
     class: String,
     selector: Labels,
@@ -59,8 +59,8 @@ pub(super) struct ClaimRequest {
 
 /// Reads the `spec` of a PersistentVolumeClaim. The requested size and storage class do not apply to the local volumes of
 /// swarm nodes.
-pub(super) fn read_claim(spec: &Fields<'_>) -> ClaimRequest {
-    let request = ClaimRequest {
+pub(super) fn read_claim(spec: &Fields<'_>) -> VolumeClaimRequirements {
+    let request = VolumeClaimRequirements {
         volume: spec.text("volumeName").filter(|name| !name.is_empty()),
         class: spec.text("storageClassName").unwrap_or_default(),
         selector: spec.nested("selector").map(|it| it.pairs("matchLabels")).unwrap_or_default(),
@@ -74,7 +74,7 @@ pub(super) fn read_claim(spec: &Fields<'_>) -> ClaimRequest {
     request
 }
 
-fn read_volume(object: &KubeObject<'_>, stack: &str) -> Option<UnboundVolume> {
+fn read_volume(object: &KubeObject<'_>, stack: &str) -> Option<UnboundPersistentVolume> {
     let spec = object.fields.nested("spec")?;
     unused_fields::reject_unknown(&object.fields);
     let volume = if let Some(host) = spec.nested("hostPath").or_else(|| spec.nested("local")) {
@@ -90,7 +90,7 @@ fn read_volume(object: &KubeObject<'_>, stack: &str) -> Option<UnboundVolume> {
         spec.log.warn(object.fields.position, message);
     }
     let claim = spec.get("claimRef").and_then(|claim| claim.get("name")?.text());
-    Some(UnboundVolume {
+    Some(UnboundPersistentVolume {
         name: object.name.clone(),
         class: spec.get("storageClassName").and_then(TreeNode::text).unwrap_or_default().to_owned(),
         labels: object.labels.clone(),

@@ -20,7 +20,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(300);
 
 /// The next action of the backup scheduler: write a backup now, or wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BackupStep {
+pub(super) enum BackupScheduleAction {
     /// A backup is due now.
     Now,
     /// No backup is due. The scheduler checks again after the `Duration`; the `Timestamp` is when the next backup is due.
@@ -51,13 +51,16 @@ impl BackupTimeSlots {
     }
 
     /// Returns whether to write a backup now or how long to wait, given the time of the last backup.
-    pub(super) fn next(self, now: Timestamp, last: Option<Timestamp>) -> BackupStep {
+    pub(super) fn next(self, now: Timestamp, last: Option<Timestamp>) -> BackupScheduleAction {
         let slot = self.slot_of(now);
         if last.is_none_or(|last| self.slot_of(last) != slot) {
-            return BackupStep::Now;
+            return BackupScheduleAction::Now;
         }
         let end = Timestamp((slot.saturating_mul(self.every)).saturating_add(self.offset));
-        BackupStep::Wait(end.since(now).clamp(Duration::from_millis(1), CLOCK_POLL_INTERVAL), end)
+        BackupScheduleAction::Wait(
+            end.since(now).clamp(Duration::from_millis(1), CLOCK_POLL_INTERVAL),
+            end,
+        )
     }
 
     /// Returns the delay before the next backup attempt, after a number of consecutive failures.
@@ -134,19 +137,28 @@ mod tests {
     #[test]
     fn one_backup_per_slot_whatever_the_clock_does() {
         let slots = BackupTimeSlots::new(HOUR, node(0));
-        assert_eq!(slots.next(at(0), None), BackupStep::Now, "the first one at once");
-        assert_eq!(slots.next(at(10), Some(at(0))), BackupStep::Wait(CLOCK_POLL_INTERVAL, at(60)));
-        assert_eq!(slots.next(at(60), Some(at(0))), BackupStep::Now);
+        assert_eq!(slots.next(at(0), None), BackupScheduleAction::Now, "the first one at once");
+        assert_eq!(
+            slots.next(at(10), Some(at(0))),
+            BackupScheduleAction::Wait(CLOCK_POLL_INTERVAL, at(60))
+        );
+        assert_eq!(slots.next(at(60), Some(at(0))), BackupScheduleAction::Now);
         assert_eq!(
             slots.next(at(60 * 24 * 365), Some(at(0))),
-            BackupStep::Now,
+            BackupScheduleAction::Now,
             "a year ahead: one"
         );
         let year = at(60 * 24 * 365);
-        assert!(matches!(slots.next(year, Some(year)), BackupStep::Wait(..)));
-        assert_eq!(slots.next(at(5), Some(year)), BackupStep::Now, "a year back: one");
-        assert!(matches!(slots.next(at(6), Some(at(5))), BackupStep::Wait(..)), "and no more");
-        assert!(matches!(slots.next(at(59), Some(at(0))), BackupStep::Wait(..)), "restarted");
+        assert!(matches!(slots.next(year, Some(year)), BackupScheduleAction::Wait(..)));
+        assert_eq!(slots.next(at(5), Some(year)), BackupScheduleAction::Now, "a year back: one");
+        assert!(
+            matches!(slots.next(at(6), Some(at(5))), BackupScheduleAction::Wait(..)),
+            "and no more"
+        );
+        assert!(
+            matches!(slots.next(at(59), Some(at(0))), BackupScheduleAction::Wait(..)),
+            "restarted"
+        );
     }
 
     #[test]
@@ -185,8 +197,8 @@ mod tests {
             .iter()
             .map(|number| {
                 match BackupTimeSlots::new(HOUR, node(*number)).next(at(0), Some(at(0))) {
-                    BackupStep::Wait(_, due) => due,
-                    BackupStep::Now => panic!("it has just been made"),
+                    BackupScheduleAction::Wait(_, due) => due,
+                    BackupScheduleAction::Now => panic!("it has just been made"),
                 }
             })
             .collect();

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
-use super::super::desired::{DesiredNetwork, NetworkSegment};
-use super::super::service::LocalService;
+use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork};
+use super::super::service::OverlayService;
 use super::{KernelState, LinkOp, bridge_name, vni_of};
 
 /// The IPv6 sysctls of a bridge. In a dual-stack network, the host answers neighbour solicitations for other tasks
 /// without delay, and ignores router advertisements from tasks.
 pub(super) fn sysctls(
     bridge: &str,
-    segment: &NetworkSegment,
+    segment: &DesiredOverlayNetwork,
 ) -> impl Iterator<Item = (String, &'static str)> + use<> {
     let is_dual = segment.dual.is_some();
     let of = |name: &str| format!("net/ipv6/conf/{bridge}/{name}");
@@ -26,14 +26,14 @@ pub(super) fn sysctls(
 }
 
 /// The IPv6 addresses of the other nodes' gateways, which need proxy NDP entries in addition to those of services.
-fn gateways(segment: &NetworkSegment) -> impl Iterator<Item = Ipv6Addr> {
+fn gateways(segment: &DesiredOverlayNetwork) -> impl Iterator<Item = Ipv6Addr> {
     segment.gateways.values().filter_map(|addr| segment.ipv6_of(*addr))
 }
 
 /// Plans the proxy NDP entries.
 pub(super) fn plan(
-    desired: &DesiredNetwork,
-    present: &BTreeMap<&str, &NetworkSegment>,
+    desired: &DesiredNetworkState,
+    present: &BTreeMap<&str, &DesiredOverlayNetwork>,
     observed: &KernelState,
     ops: &mut Vec<LinkOp>,
 ) {
@@ -60,11 +60,11 @@ pub(super) fn plan(
 /// Returns the proxy NDP entries to remove and to add between two states of a service. The removals of all services must
 /// be applied before any additions.
 pub(super) fn plan_incremental(
-    before: Option<&LocalService>,
-    next: Option<&LocalService>,
+    before: Option<&OverlayService>,
+    next: Option<&OverlayService>,
 ) -> [Vec<LinkOp>; 2] {
     let none = BTreeSet::new();
-    let of = |it: Option<&LocalService>| it.map_or_else(String::new, |it| bridge_name(it.vni));
+    let of = |it: Option<&OverlayService>| it.map_or_else(String::new, |it| bridge_name(it.vni));
     let [known, wanted] = [before, next].map(|it| it.map_or(&none, |it| &it.ndp_proxies));
     let gone = known.difference(wanted);
     let gone = gone.map(|addr| LinkOp::DeleteNdpProxy { name: of(before), addr: *addr });

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::wireguard::TunnelRule;
+use super::wireguard::WireGuardRoutingRule;
 use super::{ForwardingTarget, LINK_GROUP, Mac, ReturnRoute, RoutingRule};
 
 /// One change to the kernel's network configuration. Interfaces are identified by name rather than index, so that a
@@ -51,9 +51,9 @@ pub(in crate::overlay) enum LinkOp {
     /// Assign an address to an interface.
     AddAddress { name: String, addr: IpAddr },
     /// Route the packets of encrypted networks into the WireGuard tunnel, and reject them if the tunnel is missing.
-    AddTunnelRule { rule: TunnelRule },
+    AddTunnelRule { rule: WireGuardRoutingRule },
     /// Remove the routing rules into the WireGuard tunnel.
-    DeleteTunnelRule { rule: TunnelRule },
+    DeleteTunnelRule { rule: WireGuardRoutingRule },
 }
 
 /// Describes a step for error messages.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::desired::NetworkSegment;
+use super::super::desired::DesiredOverlayNetwork;
 use super::{FIRST_ROUTING_TABLE, KernelState, LinkOp};
 
 /// A routing rule: packets with a network's mark use the routing table of that network.
@@ -31,7 +31,7 @@ pub(in crate::overlay) struct ReturnRoute {
     pub(in crate::overlay) is_ipv6: bool,
 }
 
-impl NetworkSegment {
+impl DesiredOverlayNetwork {
     /// The routing rules for replies to clients that came through another node, one per address family. Internal networks
     /// have none.
     fn routing_rules(&self) -> impl Iterator<Item = RoutingRule> {
@@ -50,7 +50,7 @@ impl NetworkSegment {
 
 /// Plans routes and routing rules. A route is added before the rule that selects it.
 pub(super) fn plan(
-    present: &BTreeMap<&str, &NetworkSegment>,
+    present: &BTreeMap<&str, &DesiredOverlayNetwork>,
     observed: &KernelState,
     ops: &mut Vec<LinkOp>,
 ) {

@@ -12,9 +12,9 @@ use crate::domain::{AssignmentSet, Network, NodeId, Task, TaskState, TaskStatus,
 use crate::domain::{Labels, Meta};
 use crate::domain::{NetworkId, NetworkNode, ServiceId, TaskId};
 use crate::overlay::desired::LocalNetworkInputs;
-use crate::overlay::port_proxy::ProxyPorts;
+use crate::overlay::port_proxy::PortProxyListenPorts;
 use crate::overlay::published::HostPort;
-use crate::overlay::rules::FragmentKey;
+use crate::overlay::rules::RulesetFragmentKey;
 use std::sync::{Arc, LazyLock};
 
 mod ipv6;
@@ -93,7 +93,7 @@ fn set() -> AssignmentSet {
 fn facts() -> LocalNetworkInputs<'static> {
     static SERVING: BTreeMap<TaskId, bool> = BTreeMap::new();
     static TAKEN: BTreeSet<HostPort> = BTreeSet::new();
-    static PROXIED: ProxyPorts = ProxyPorts::new();
+    static PROXIED: PortProxyListenPorts = PortProxyListenPorts::new();
     static GUARDED: LazyLock<ProtectedDestinations> = LazyLock::new(ProtectedDestinations::default);
     LocalNetworkInputs {
         serving: &SERVING,
@@ -105,9 +105,9 @@ fn facts() -> LocalNetworkInputs<'static> {
 }
 
 /// The desired network of a node for an assignment set.
-fn desired(set: &AssignmentSet, me: NodeId) -> DesiredNetwork {
+fn desired(set: &AssignmentSet, me: NodeId) -> DesiredNetworkState {
     let local = facts();
-    DesiredNetwork::default().next(set, me, local)
+    DesiredNetworkState::default().next(set, me, local)
 }
 
 fn bridge(index: u32) -> Link {
@@ -304,7 +304,7 @@ fn without_networks_only_overlay_objects_are_removed() {
     let good = perform(fresh(), plan(&desired(&set(), node(1)), &fresh()));
     let mut other = good;
     other.neighbours.insert(("docker0".to_owned(), v4("172.17.0.2")), [5; 6]);
-    let after = perform(other.clone(), plan(&DesiredNetwork::default(), &other));
+    let after = perform(other.clone(), plan(&DesiredNetworkState::default(), &other));
     assert_eq!(after.links.keys().collect::<Vec<_>>(), ["docker0", "ov4097", "vxlan0"]);
     assert_eq!(after.neighbours.len(), 1);
     assert!(
@@ -325,7 +325,7 @@ fn own_tunnels_are_recognised_without_their_bridge_and_foreign_ones_are_kept() {
     // A tunnel of a routing daemon, such as one for EVPN.
     let kind = LinkKind::Vxlan { vni: 10, local: Some(addr), port: 4789, learning: false };
     left.links.insert("vx10".to_owned(), Link { index: 50, kind, ..Link::default() });
-    let after = perform(left.clone(), plan(&DesiredNetwork::default(), &left));
+    let after = perform(left.clone(), plan(&DesiredNetworkState::default(), &left));
     assert_eq!(after.links.keys().collect::<Vec<_>>(), ["docker0", "vx10", "vxlan0"]);
 }
 
@@ -392,15 +392,15 @@ fn incremental_state_equals_a_full_rebuild() {
         whole.clone(),
     ];
     let serving = [BTreeMap::new(), BTreeMap::from([(task, false)])];
-    let (taken, mut before) = (BTreeSet::new(), DesiredNetwork::default());
+    let (taken, mut before) = (BTreeSet::new(), DesiredNetworkState::default());
     for (first, second) in (0..sets.len()).flat_map(|at| (0..sets.len()).map(move |to| (at, to))) {
         for (at, serving) in
             [first, second].into_iter().flat_map(|at| serving.iter().map(move |it| (at, it)))
         {
             let local = LocalNetworkInputs { serving, taken: &taken, ..facts() };
             before = before.next(&sets[at], node(1), local);
-            let anew = DesiredNetwork::default().next(&sets[at], node(1), local);
-            let services = |it: &DesiredNetwork| -> Vec<_> {
+            let anew = DesiredNetworkState::default().next(&sets[at], node(1), local);
+            let services = |it: &DesiredNetworkState| -> Vec<_> {
                 it.services.values().map(|it| (it.neighbours.clone(), it.serving.clone())).collect()
             };
             assert_eq!(services(&before), services(&anew), "{first} {second}");
@@ -456,7 +456,7 @@ fn incremental_plan_equals_a_plan_from_kernel_state() {
         let (anew, mut fragments) = (desired(&set, node(1)), next.fragments.clone());
         // A node that has just started remembers no ended tasks.
         for addr in &next.gone {
-            fragments.remove(&FragmentKey::RemovedTask(*addr));
+            fragments.remove(&RulesetFragmentKey::RemovedTask(*addr));
         }
         assert_eq!(crate::overlay::rules::transaction(&anew.fragments, &fragments), "");
         before = next;

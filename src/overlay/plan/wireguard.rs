@@ -14,7 +14,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{DesiredNetwork, KernelState, LINK_GROUP, LinkKind, LinkOp, NetworkSegment};
+use super::{
+    DesiredNetworkState, DesiredOverlayNetwork, KernelState, LINK_GROUP, LinkKind, LinkOp,
+};
 use crate::domain::network::nat::is_tunnel_address;
 use crate::domain::network::tunnel::TunnelKey;
 use crate::domain::node::assignment::OverlayPeer;
@@ -32,7 +34,7 @@ const RELAY_PORT_OFFSET: u16 = 4;
 
 /// A routing rule that forces packets for one UDP port of other nodes through the WireGuard tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::overlay) struct TunnelRule {
+pub(in crate::overlay) struct WireGuardRoutingRule {
     /// The destination UDP port.
     pub(in crate::overlay) port: u16,
     /// Whether the nodes have IPv4 addresses; IPv6 addresses otherwise.
@@ -43,7 +45,7 @@ pub(in crate::overlay) struct TunnelRule {
 
 /// The desired state of a node's WireGuard tunnel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::overlay) struct TunnelPlan {
+pub(in crate::overlay) struct DesiredWireGuardTunnel {
     /// The address on which the node receives encrypted packets.
     pub(in crate::overlay) at: SocketAddr,
     /// The node's address on its physical network.
@@ -51,16 +53,16 @@ pub(in crate::overlay) struct TunnelPlan {
     /// The node's address inside the tunnel, if it differs from `outer`.
     pub(in crate::overlay) inside: Option<IpAddr>,
     /// The peers by public key. A node that is rotating its key has two entries.
-    pub(in crate::overlay) peers: BTreeMap<TunnelKey, PeerPlan>,
+    pub(in crate::overlay) peers: BTreeMap<TunnelKey, DesiredWireGuardPeer>,
     /// This node's next key, as the managers have announced it to the other nodes.
     pub(in crate::overlay) announced: Option<TunnelKey>,
     /// The configuration of this node's relay, if it acts as one.
-    pub(in crate::overlay) relay: Option<RelayPlan>,
+    pub(in crate::overlay) relay: Option<NatRelayConfig>,
 }
 
 /// The desired state of one WireGuard peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::overlay) struct PeerPlan {
+pub(in crate::overlay) struct DesiredWireGuardPeer {
     pub(in crate::overlay) node: NodeId,
     /// The only source address that the peer may use inside the tunnel; `None` for a relay.
     pub(in crate::overlay) addr: Option<IpAddr>,
@@ -76,7 +78,7 @@ pub(in crate::overlay) struct PeerPlan {
 
 /// The configuration of a node that relays traffic for nodes behind NAT.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::overlay) struct RelayPlan {
+pub(in crate::overlay) struct NatRelayConfig {
     pub(in crate::overlay) at: SocketAddr,
     /// All nodes by public key, with the endpoints of those that are not behind NAT.
     pub(in crate::overlay) nodes: BTreeMap<TunnelKey, Option<SocketAddr>>,
@@ -98,8 +100,8 @@ pub fn encryption_overhead(local: IpAddr) -> u32 {
 pub(in crate::overlay) fn tunnel(
     set: &AssignmentSet,
     own: &OverlayPeer,
-    segments: &BTreeMap<u32, NetworkSegment>,
-) -> Option<TunnelPlan> {
+    segments: &BTreeMap<u32, DesiredOverlayNetwork>,
+) -> Option<DesiredWireGuardTunnel> {
     let sealed = || segments.values().filter(|it| it.uses_wireguard);
     let members: BTreeSet<_> = sealed().flat_map(|it| it.peers.keys()).collect();
     let others = || {
@@ -115,8 +117,11 @@ pub(in crate::overlay) fn tunnel(
             let (node, addr, endpoints) =
                 (peer.node, Some(peer.addr), candidate_endpoints(set, own, peer));
             let relay = peer.nat.as_ref().and_then(|nat| nat.relay);
-            let plan = PeerPlan { node, addr, endpoints, relay, is_next: false, keeps_open };
-            let next = peer.next_key.map(|key| (key, PeerPlan { is_next: true, ..plan.clone() }));
+            let plan =
+                DesiredWireGuardPeer { node, addr, endpoints, relay, is_next: false, keeps_open };
+            let next = peer
+                .next_key
+                .map(|key| (key, DesiredWireGuardPeer { is_next: true, ..plan.clone() }));
             peers.extend(next.into_iter().chain([(key, plan)]));
         }
     }
@@ -131,7 +136,7 @@ pub(in crate::overlay) fn tunnel(
         let (node, addr, relay) = (relay_node.node, None, None);
         peers.insert(
             key,
-            PeerPlan { node, addr, endpoints, relay, is_next: false, keeps_open: true },
+            DesiredWireGuardPeer { node, addr, endpoints, relay, is_next: false, keeps_open: true },
         );
     }
     let serves = |(_, peer): (_, &std::sync::Arc<OverlayPeer>)| {
@@ -142,7 +147,7 @@ pub(in crate::overlay) fn tunnel(
         let known =
             known.flat_map(|it| it.key.into_iter().chain(it.next_key).map(move |key| (key, it)));
         let endpoint = |it: &OverlayPeer| it.nat.is_none().then(|| at(it, WIREGUARD_PORT_OFFSET));
-        RelayPlan {
+        NatRelayConfig {
             at: at(own, RELAY_PORT_OFFSET),
             nodes: known.map(|(key, it)| (key, endpoint(it))).collect(),
         }
@@ -158,7 +163,7 @@ pub(in crate::overlay) fn tunnel(
         own.port + WIREGUARD_PORT_OFFSET,
     );
     let (outer, announced) = (own.underlay_addr(), own.next_key);
-    Some(TunnelPlan { at: endpoint, outer, inside, peers, announced, relay })
+    Some(DesiredWireGuardTunnel { at: endpoint, outer, inside, peers, announced, relay })
 }
 
 fn at(peer: &OverlayPeer, port: u16) -> SocketAddr {
@@ -185,18 +190,22 @@ fn candidate_endpoints(
 }
 
 /// Returns the routing rules that the node's networks need for the tunnel.
-fn tunnel_rules(desired: &DesiredNetwork) -> BTreeSet<TunnelRule> {
+fn tunnel_rules(desired: &DesiredNetworkState) -> BTreeSet<WireGuardRoutingRule> {
     let mut rules = BTreeSet::new();
     for segment in desired.segments.values() {
         let (port, is_ipv4) = (segment.port, segment.local.is_ipv4());
         if segment.uses_wireguard || segment.peers.values().any(|addr| is_tunnel_address(*addr)) {
-            rules.insert(TunnelRule { port, is_ipv4, is_for_nat: !segment.uses_wireguard });
+            rules.insert(WireGuardRoutingRule {
+                port,
+                is_ipv4,
+                is_for_nat: !segment.uses_wireguard,
+            });
         }
     }
     rules
 }
 
-impl NetworkSegment {
+impl DesiredOverlayNetwork {
     /// Whether the WireGuard interface exists, if the network needs it.
     pub(super) fn has_required_tunnel(&self, observed: &KernelState) -> bool {
         let is_tunnel = |name| {
@@ -216,7 +225,7 @@ impl NetworkSegment {
 }
 
 /// Plans the settings of the tunnel interface and the routing rules into it. The interface itself must exist already.
-pub(super) fn plan(desired: &DesiredNetwork, observed: &KernelState, ops: &mut Vec<LinkOp>) {
+pub(super) fn plan(desired: &DesiredNetworkState, observed: &KernelState, ops: &mut Vec<LinkOp>) {
     let rules = tunnel_rules(desired);
     for known in observed.tunnel_rules.keys().filter(|known| !rules.contains(known)) {
         ops.push(LinkOp::DeleteTunnelRule { rule: *known });

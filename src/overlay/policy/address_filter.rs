@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use crate::domain::network::rule::RulePort;
-use crate::domain::network::{DualSubnet, Subnet};
+use crate::domain::network::{DualStackSubnets, Subnet};
 
 /// The largest address range that is expanded into individual addresses.
 const MAX_EXPANDED_RANGE: usize = 4_096;
@@ -115,7 +115,7 @@ impl AddressFilter {
 
     /// Renders the same rules for the IPv6 addresses of callers in a dual-stack network. The filter must consist of
     /// single addresses.
-    pub(super) fn text_by_ipv6(&self, net: DualSubnet) -> String {
+    pub(super) fn text_by_ipv6(&self, net: DualStackSubnets) -> String {
         self.render("ip6 saddr", &|(addr, _)| net.ipv6_of(addr).map(|addr| addr.to_string()))
     }
 

@@ -19,15 +19,15 @@ use std::sync::Arc;
 
 use address_filter::{AddressFilter, PortPolicy};
 
-use super::desired::{DesiredNetwork, ServiceChange, ServiceKey};
+use super::desired::{DesiredNetworkState, ServiceChange, ServiceKey};
 use super::published::{PortDestination, host_port, ports};
-use super::rules::{FragmentKey, RulesetFragment, RulesetFragments};
-use super::service::LocalService;
+use super::rules::{RulesetFragment, RulesetFragmentKey, RulesetFragments};
+use super::service::OverlayService;
 use crate::domain::network::rule::{
     ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, RulePeer, RulePort,
     RuleVerdict, decide,
 };
-use crate::domain::network::{DualSubnet, Subnet, Subnet6};
+use crate::domain::network::{DualStackSubnets, Subnet, Subnet6};
 use crate::domain::node::assignment::OverlayPeer;
 use crate::domain::service::Protocol;
 use crate::domain::{AssignmentSet, NetworkId, ServiceId};
@@ -102,7 +102,7 @@ iifname @bridges oifname != @bridges ip6 saddr vmap @leaving6
 /// The inputs of the network policy, apart from the services: this node's tasks, the addresses of all nodes, and the
 /// destinations that are blocked by default.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct PolicyContext {
+pub(super) struct NetworkPolicyInputs {
     /// The addresses of this node's tasks, with the names of their services.
     callers: BTreeMap<Ipv4Addr, String>,
     /// An address of this node.
@@ -113,7 +113,7 @@ pub(super) struct PolicyContext {
     guarded: ProtectedDestinations,
 }
 
-impl PolicyContext {
+impl NetworkPolicyInputs {
     pub(super) fn of(
         set: &AssignmentSet,
         own: &OverlayPeer,
@@ -161,7 +161,7 @@ impl PolicyContext {
     }
 
     /// Builds the filter for traffic from this node's tasks to a service.
-    fn task_ingress_filter(&self, set: &LocalService) -> AddressFilter {
+    fn task_ingress_filter(&self, set: &OverlayService) -> AddressFilter {
         let (rules, to) = (&set.source.rules, ConnectionPeer::Service(&set.source.name));
         let rest = self.port_policy(rules, ConnectionPeer::Service(""), to);
         let mut filter = AddressFilter::new("ip saddr", rest);
@@ -174,7 +174,7 @@ impl PolicyContext {
     }
 
     /// Builds the filter for external clients of a service's published ports. `None` if no rule applies to them.
-    fn external_ingress_filter(&self, set: &LocalService) -> Option<AddressFilter> {
+    fn external_ingress_filter(&self, set: &OverlayService) -> Option<AddressFilter> {
         let (rules, to) = (&set.source.rules, ConnectionPeer::Service(&set.source.name));
         let is_about =
             |it: &&NetworkRule| matches!(it.from, RulePeer::Outside | RulePeer::Subnet(_));
@@ -240,9 +240,9 @@ impl PolicyContext {
     /// Builds the ruleset fragment of a service that has policy rules.
     fn fragment(
         &self,
-        next: &DesiredNetwork,
+        next: &DesiredNetworkState,
         key: ServiceKey,
-        set: &LocalService,
+        set: &OverlayService,
     ) -> RulesetFragment {
         let mut fragment = RulesetFragment::default();
         let (rules, name) = (&set.source.rules, &*set.source.name);
@@ -341,17 +341,17 @@ impl PolicyContext {
 /// Updates the policy's ruleset fragments for the next state.
 pub(super) fn update_fragments(
     fragments: &mut RulesetFragments,
-    (before, next): (&DesiredNetwork, &DesiredNetwork),
+    (before, next): (&DesiredNetworkState, &DesiredNetworkState),
     changed: &[ServiceChange<'_>],
 ) {
     let is_same = before.policy_context == next.policy_context
         && Arc::ptr_eq(&before.published, &next.published);
-    let has_rules = |it: &LocalService| !it.source.rules.is_empty();
+    let has_rules = |it: &OverlayService| !it.source.rules.is_empty();
     let mut keys: BTreeSet<ServiceKey> = changed.iter().map(|change| change.key).collect();
     if !is_same {
         keys.extend(next.services.iter().filter(|(_, it)| has_rules(it)).map(|(key, _)| *key));
     }
-    let mut put = |key: FragmentKey, fragment: Option<RulesetFragment>| match fragment {
+    let mut put = |key: RulesetFragmentKey, fragment: Option<RulesetFragment>| match fragment {
         Some(fragment) if fragments.get(&key).is_some_and(|known| **known == fragment) => {}
         Some(fragment) => drop(fragments.insert(key, Arc::new(fragment))),
         None => drop(fragments.remove(&key)),
@@ -359,7 +359,7 @@ pub(super) fn update_fragments(
     for key in keys {
         let set = next.services.get(&key).filter(|it| has_rules(it));
         put(
-            FragmentKey::Policy(key.0, key.1),
+            RulesetFragmentKey::Policy(key.0, key.1),
             set.map(|set| next.policy_context.fragment(next, key, set)),
         );
     }
@@ -367,18 +367,20 @@ pub(super) fn update_fragments(
     let is_alike = is_same
         || (&old.machines, &old.machines6, &old.guarded)
             == (&new.machines, &new.machines6, &new.guarded);
-    if !is_alike || fragments.get(&FragmentKey::DefaultEgress).is_none() {
-        fragments.insert(FragmentKey::DefaultEgress, Arc::new(new.default_egress_fragment()));
+    if !is_alike || fragments.get(&RulesetFragmentKey::DefaultEgress).is_none() {
+        fragments
+            .insert(RulesetFragmentKey::DefaultEgress, Arc::new(new.default_egress_fragment()));
     }
     let [first, last] = [[0; 16], [0xff; 16]]
-        .map(|id| FragmentKey::Policy(NetworkId::from_bytes(id), ServiceId::from_bytes(id)));
+        .map(|id| RulesetFragmentKey::Policy(NetworkId::from_bytes(id), ServiceId::from_bytes(id)));
     let has_policy = fragments.range(first..=last).next().is_some();
     let mut policy_chains = RulesetFragment::default();
     for (chain, rules) in [("judge", POLICY_CHAIN_RULES), ("judge6", POLICY_CHAIN_RULES6)] {
         policy_chains.chain(chain.to_owned(), if has_policy { rules } else { "" }.to_owned());
     }
-    if fragments.get(&FragmentKey::PolicyChains).is_none_or(|known| **known != policy_chains) {
-        fragments.insert(FragmentKey::PolicyChains, Arc::new(policy_chains));
+    if fragments.get(&RulesetFragmentKey::PolicyChains).is_none_or(|known| **known != policy_chains)
+    {
+        fragments.insert(RulesetFragmentKey::PolicyChains, Arc::new(policy_chains));
     }
 }
 
@@ -400,7 +402,7 @@ pub(super) fn refused(key: &[u8]) -> Option<RejectedFlow> {
 }
 
 /// Parses an element of the nftables set `refused6`, which records the IPv6 flows that the network policy rejected.
-pub(super) fn refused_by_ipv6(key: &[u8], nets: &[DualSubnet]) -> Option<RejectedFlow> {
+pub(super) fn refused_by_ipv6(key: &[u8], nets: &[DualStackSubnets]) -> Option<RejectedFlow> {
     let addr = |at: usize| {
         let addr = Ipv6Addr::from(*key.get(at..)?.first_chunk::<16>()?);
         let task = nets.iter().find_map(|net| net.ipv4_of(addr));

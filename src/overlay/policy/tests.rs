@@ -9,9 +9,9 @@ fn rules(text: &str) -> Vec<NetworkRule> {
 }
 
 /// A node with a task of `web` and one of `shop`; another host; a guarded address.
-fn policy_context() -> PolicyContext {
+fn policy_context() -> NetworkPolicyInputs {
     let addr = |last| Ipv4Addr::new(10, 0, 0, last);
-    PolicyContext {
+    NetworkPolicyInputs {
         callers: [(addr(5), "web".to_owned()), (addr(6), "shop".to_owned())].into(),
         own: Some([10, 99, 0, 1].into()),
         machines: [[10, 99, 0, 1].into(), [10, 99, 0, 2].into()].into(),
@@ -50,7 +50,7 @@ fn ingress_rules_compile_to_map_lookups() {
     let (ipv4, ipv6) = ("10.0.0.0/24".parse().unwrap(), "fd00:1::/64".parse().unwrap());
     let filter = ingress_filter("allow web --to db:5432");
     assert_eq!(
-        filter.text_by_ipv6(DualSubnet { ipv4, ipv6 }),
+        filter.text_by_ipv6(DualStackSubnets { ipv4, ipv6 }),
         "ip6 saddr . meta l4proto . th dport vmap { fd00:1::5 . tcp . 5432 : return }\n\
          ip6 saddr vmap { fd00:1::5 : goto refuse }\n\
          goto refuse\n"
@@ -120,7 +120,7 @@ fn rejected_flows_are_parsed() {
     let (ipv4, ipv6) = ("10.0.0.0/24".parse().unwrap(), "fd00:1::/64".parse().unwrap());
     let at = |last: u16| Ipv6Addr::new(0xfd00, 1, 0, 0, 0, 0, 0, last).octets();
     let key = [&at(5)[..], &at(7), &key[8..]].concat();
-    assert_eq!(refused_by_ipv6(&key, &[DualSubnet { ipv4, ipv6 }]), Some(call));
+    assert_eq!(refused_by_ipv6(&key, &[DualStackSubnets { ipv4, ipv6 }]), Some(call));
     let stranger = refused_by_ipv6(&key, &[]).unwrap();
     assert_eq!(stranger.to, IpAddr::from(at(7)));
 }

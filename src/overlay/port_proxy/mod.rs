@@ -34,7 +34,7 @@ const SOCKET: &str = "port-proxy.sock";
 /// A published port.
 pub(super) type ProxiedPort = (Protocol, u16);
 /// The ports on which the IPv6 port proxy process listens, by published port.
-pub(super) type ProxyPorts = BTreeMap<ProxiedPort, u16>;
+pub(super) type PortProxyListenPorts = BTreeMap<ProxiedPort, u16>;
 
 /// The daemon's handle to the port proxy process.
 #[derive(Debug)]
@@ -71,10 +71,10 @@ impl PortProxy {
         &self,
         (env, scope): (&Env, &Scope),
         ports: BTreeSet<ProxiedPort>,
-    ) -> ProxyPorts {
+    ) -> PortProxyListenPorts {
         let is_needed = !ports.is_empty() && has_ipv6();
         if !is_needed && !self.socket.exists() {
-            return ProxyPorts::new();
+            return PortProxyListenPorts::new();
         }
         let ports = if is_needed { ports } else { BTreeSet::new() };
         let command = PortProxyCommand { program: executable_id(), ports };

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use super::{ChainRules, RulesetFragment};
 use crate::domain::ServiceId;
-use crate::domain::network::DualSubnet;
+use crate::domain::network::DualStackSubnets;
 use crate::domain::network::endpoint::{BalanceAlgorithm, VipPortMappings};
 use crate::domain::service::Protocol;
 
@@ -22,7 +22,7 @@ const COUNTER_PREFIX: &str = "opened_";
 
 /// The data about a service on one network that its nftables load balancing rules are generated from.
 #[derive(Clone, Debug)]
-pub(in crate::overlay) struct BalancedService {
+pub(in crate::overlay) struct LoadBalancedService {
     pub(in crate::overlay) vni: u32,
     pub(in crate::overlay) id: ServiceId,
     pub(in crate::overlay) vip: Option<Ipv4Addr>,
@@ -35,10 +35,10 @@ pub(in crate::overlay) struct BalancedService {
     /// own ports.
     pub(in crate::overlay) backends: BTreeSet<SocketAddrV4>,
     /// Both subnets of the network, if its tasks have IPv6 addresses, too.
-    pub(in crate::overlay) dual: Option<DualSubnet>,
+    pub(in crate::overlay) dual: Option<DualStackSubnets>,
 }
 
-impl BalancedService {
+impl LoadBalancedService {
     /// The name of the chain that forwards to one port of the service's tasks.
     pub(in crate::overlay) fn port_chain(
         vni: u32,
@@ -50,7 +50,7 @@ impl BalancedService {
 
     /// Returns the rule that balances connections across the backends, on the requested port or on another one; `None` if
     /// there are no backends.
-    fn rule(&self, protocol: Option<Protocol>, port: Option<u16>) -> Option<BalanceRule> {
+    fn rule(&self, protocol: Option<Protocol>, port: Option<u16>) -> Option<LoadBalancingRule> {
         let backends = match self.balance {
             BalanceAlgorithm::RoundRobin => self.backends.iter().copied().collect(),
             BalanceAlgorithm::SourceAddress => assign_buckets(&self.backends),
@@ -61,11 +61,16 @@ impl BalancedService {
         };
         let backends: Vec<_> = backends.into_iter().map(to).collect();
         let (counter, balance) = (self.counter(), self.balance);
-        (!backends.is_empty()).then_some(BalanceRule { protocol, counter, balance, backends })
+        (!backends.is_empty()).then_some(LoadBalancingRule { protocol, counter, balance, backends })
     }
 
     /// Adds a chain that balances across the backends and, in a dual-stack network, its IPv6 counterpart.
-    fn add_chain(&self, fragment: &mut RulesetFragment, chain: String, rules: Vec<BalanceRule>) {
+    fn add_chain(
+        &self,
+        fragment: &mut RulesetFragment,
+        chain: String,
+        rules: Vec<LoadBalancingRule>,
+    ) {
         if let Some(net) = self.dual {
             let others = rules.iter().filter_map(|rule| rule.by_ipv6(net)).collect();
             fragment.chains.insert(by_ipv6(&chain), ChainRules::Balanced(others));
@@ -81,7 +86,7 @@ impl BalancedService {
 
 /// A rule that assigns each new connection to one of a service's backends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct BalanceRule {
+pub(super) struct LoadBalancingRule {
     /// The protocol of the connections; `None` for all.
     pub(super) protocol: Option<Protocol>,
     /// The counter of the service's connections.
@@ -92,13 +97,13 @@ pub(super) struct BalanceRule {
     pub(super) backends: Vec<SocketAddr>,
 }
 
-impl BalanceRule {
+impl LoadBalancingRule {
     pub(super) fn is_ipv6(&self) -> bool {
         self.backends.first().is_some_and(SocketAddr::is_ipv6)
     }
 
     /// Returns the same rule for the IPv6 addresses of the backends; `None` if they have none.
-    fn by_ipv6(&self, net: DualSubnet) -> Option<Self> {
+    fn by_ipv6(&self, net: DualStackSubnets) -> Option<Self> {
         let other = |backend: &SocketAddr| match backend {
             SocketAddr::V4(backend) => {
                 Some(SocketAddr::new(net.ipv6_of(*backend.ip())?.into(), backend.port()))
@@ -147,7 +152,7 @@ pub(in crate::overlay) fn counted(counter: &str) -> Option<ServiceId> {
 
 /// Builds the ruleset fragment of a service. Its virtual IP forwards every port to the backends, unchanged or as a label
 /// maps it; a published port forwards to its target port.
-pub(in crate::overlay) fn service(service: &BalancedService) -> RulesetFragment {
+pub(in crate::overlay) fn service(service: &LoadBalancedService) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     fragment.counters.insert(service.counter());
     let vip6 = service.dual.zip(service.vip).and_then(|(net, vip)| net.ipv6_of(vip));
@@ -170,7 +175,7 @@ pub(in crate::overlay) fn service(service: &BalancedService) -> RulesetFragment 
     let mut targets = service.targets.clone();
     if let Some(vip) = service.vip {
         for ((protocol, from), to) in &service.port_mappings {
-            let chain = BalancedService::port_chain(service.vni, service.id, (*protocol, *to));
+            let chain = LoadBalancedService::port_chain(service.vni, service.id, (*protocol, *to));
             let key =
                 |vip: &dyn std::fmt::Display| format!("{vip} . {} . {from}", protocol.as_str());
             if let Some(vip) = vip6 {
@@ -181,7 +186,7 @@ pub(in crate::overlay) fn service(service: &BalancedService) -> RulesetFragment 
         }
     }
     for (protocol, port) in &targets {
-        let chain = BalancedService::port_chain(service.vni, service.id, (*protocol, *port));
+        let chain = LoadBalancedService::port_chain(service.vni, service.id, (*protocol, *port));
         let rule = service.rule(Some(*protocol), Some(*port));
         service.add_chain(&mut fragment, chain, rule.into_iter().collect());
     }

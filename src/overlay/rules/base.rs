@@ -11,7 +11,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::super::desired::{DesiredNetwork, NetworkSegment, ServiceKey};
+use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork, ServiceKey};
 use super::super::plan::{WIREGUARD_INTERFACE, bridge_name, hex, mac_of, vxlan_name};
 use super::super::policy::FIXED as POLICY;
 use super::super::probe::PROBE_MARK;
@@ -249,7 +249,7 @@ fn bridge() -> String {
 }
 
 /// Builds the ruleset fragment of the node itself: its peers, its tasks and its open ports.
-pub(in crate::overlay) fn node(desired: &DesiredNetwork) -> RulesetFragment {
+pub(in crate::overlay) fn node(desired: &DesiredNetworkState) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     for segment in desired.segments.values() {
         fragment.member("inet swarm tunnels", segment.port.to_string());
@@ -326,7 +326,7 @@ pub(in crate::overlay) fn removed_task(addr: Ipv4Addr, ipv6: Option<Ipv6Addr>) -
 /// Builds the anti-spoofing fragment: each container may send only from the addresses of its task.
 pub(in crate::overlay) fn anti_spoofing(
     anti_spoofing: &VethPorts,
-    desired: &DesiredNetwork,
+    desired: &DesiredNetworkState,
 ) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     dual_stack::anti_spoofing(&mut fragment, anti_spoofing, desired);
@@ -342,7 +342,7 @@ pub(in crate::overlay) fn anti_spoofing(
 /// Builds the ruleset fragment of a network. Packets from its bridge must have a source address in the network, so that
 /// no task can pose as one of another network; clients that came through a tunnel are exempt. Packets to addresses of
 /// other networks are dropped.
-pub(in crate::overlay) fn network(segment: &NetworkSegment) -> RulesetFragment {
+pub(in crate::overlay) fn network(segment: &DesiredOverlayNetwork) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     let (bridge, tunnel) = (bridge_name(segment.vni), vxlan_name(segment.vni));
     let (base, prefix) = segment.subnet;

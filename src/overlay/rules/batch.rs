@@ -7,8 +7,8 @@
 use std::net::IpAddr;
 
 use super::super::nfnetlink::{encode, message};
-use super::balance::{BalanceRule, SEED};
-use super::{ChainRules, RulesetSteps, TABLE};
+use super::balance::{LoadBalancingRule, SEED};
+use super::{ChainRules, RulesetTransaction, TABLE};
 use crate::domain::network::endpoint::BalanceAlgorithm;
 use crate::domain::service::Protocol;
 
@@ -56,7 +56,7 @@ const SECOND: u32 = 2;
 const AFTER_IPV4: u32 = 9;
 const AFTER_IPV6: u32 = 12;
 
-impl RulesetSteps<'_> {
+impl RulesetTransaction<'_> {
     /// Encodes the transaction as a netlink batch. The kernel applies all of its messages or none, and acknowledges the
     /// last one. Returns `None` if the transaction can only be applied with the `nft` program.
     pub(in crate::overlay) fn batch(&self) -> Option<Vec<u8>> {
@@ -110,7 +110,7 @@ impl RulesetBatch {
     }
 
     /// Replaces the rules of a chain, which may not exist yet.
-    fn replace(&mut self, chain: &str, rules: &[BalanceRule]) {
+    fn replace(&mut self, chain: &str, rules: &[LoadBalancingRule]) {
         self.0.push(((ADD_CHAIN, CREATE), [text(1, TABLE), text(3, chain)].concat()));
         let chain_name = [text(1, TABLE), text(2, chain)].concat();
         self.0.push(((DELETE_RULES, 0), chain_name.clone()));
@@ -127,7 +127,7 @@ impl RulesetBatch {
     }
 
     /// Adds the map from indexes to backends that a rule uses.
-    fn map(&mut self, map: RuleMap<'_>, rule: &BalanceRule) {
+    fn map(&mut self, map: RuleMap<'_>, rule: &LoadBalancingRule) {
         let (kind, length) = if rule.is_ipv6() { (ADDRESS6, 16) } else { (ADDRESS, 4) };
         let (kind, length) =
             if has_ports(rule) { (kind << 6 | PORT, length + 4) } else { (kind, length) };
@@ -177,7 +177,7 @@ impl RulesetBatch {
 
 /// Returns the netlink expressions of a load balancing rule, the same that `nft` would compile from
 /// [`LoadBalancingRule::text`].
-fn expressions(rule: &BalanceRule, map: RuleMap<'_>) -> Vec<Vec<u8>> {
+fn expressions(rule: &LoadBalancingRule, map: RuleMap<'_>) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     if let Some(protocol) = rule.protocol {
         let protocol = match protocol {
@@ -239,11 +239,11 @@ fn octets(addr: IpAddr) -> Vec<u8> {
     }
 }
 
-fn has_ports(rule: &BalanceRule) -> bool {
+fn has_ports(rule: &LoadBalancingRule) -> bool {
     rule.backends.iter().any(|backend| backend.port() != 0)
 }
 
-fn count(rule: &BalanceRule) -> u32 {
+fn count(rule: &LoadBalancingRule) -> u32 {
     u32::try_from(rule.backends.len()).unwrap_or(u32::MAX)
 }
 

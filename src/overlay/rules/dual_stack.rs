@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::super::desired::{DesiredNetwork, NetworkSegment};
+use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork};
 use super::super::plan::{Mac, bridge_name};
 use super::super::veth::VethPorts;
 use super::{ChainRules, RulesetFragment};
@@ -81,7 +81,7 @@ pub(super) const GUARD: &str = "		iifname @ends6 ether type ip6 drop
 /// Adds the IPv6 addresses of a task to the node's fragment.
 pub(super) fn task(
     fragment: &mut RulesetFragment,
-    desired: &DesiredNetwork,
+    desired: &DesiredNetworkState,
     task: &[(u32, Ipv4Addr)],
 ) {
     let addresses = counterparts(desired, task);
@@ -94,7 +94,7 @@ pub(super) fn task(
     }
 }
 
-fn counterparts(desired: &DesiredNetwork, task: &[(u32, Ipv4Addr)]) -> Vec<(u32, Ipv6Addr)> {
+fn counterparts(desired: &DesiredNetworkState, task: &[(u32, Ipv4Addr)]) -> Vec<(u32, Ipv6Addr)> {
     let of =
         |(vni, addr): &(u32, Ipv4Addr)| Some((*vni, desired.segments.get(vni)?.ipv6_of(*addr)?));
     task.iter().filter_map(of).collect()
@@ -103,7 +103,7 @@ fn counterparts(desired: &DesiredNetwork, task: &[(u32, Ipv4Addr)]) -> Vec<(u32,
 /// Adds a network's IPv6 elements to its fragment, and returns the rules for packets from its bridge.
 pub(super) fn network(
     fragment: &mut RulesetFragment,
-    segment: &NetworkSegment,
+    segment: &DesiredOverlayNetwork,
     arrived: &str,
 ) -> String {
     let Some(net) = segment.dual else { return String::new() };
@@ -122,7 +122,7 @@ pub(super) fn network(
 pub(super) fn anti_spoofing(
     fragment: &mut RulesetFragment,
     anti_spoofing: &VethPorts,
-    desired: &DesiredNetwork,
+    desired: &DesiredNetworkState,
 ) {
     let is_dual = |vni| desired.segments.get(vni).is_some_and(|segment| segment.dual.is_some());
     for (name, _) in anti_spoofing.ports.iter().filter(|(_, vni)| is_dual(vni)) {

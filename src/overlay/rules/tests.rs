@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 
 use super::*;
-use crate::domain::network::DualSubnet;
+use crate::domain::network::DualStackSubnets;
 use crate::domain::network::endpoint::BalanceAlgorithm;
 use crate::domain::service::Protocol;
 use crate::overlay::published::{PortDestination, PublishedPorts};
 
-fn only(key: FragmentKey, fragment: RulesetFragment) -> RulesetFragments {
+fn only(key: RulesetFragmentKey, fragment: RulesetFragment) -> RulesetFragments {
     let mut fragments = RulesetFragments::default();
     fragments.insert(key, Arc::new(fragment));
     fragments
@@ -22,7 +22,7 @@ fn web(tasks: &[u8]) -> RulesetFragments {
 
 fn web_at(backends: BTreeSet<SocketAddrV4>) -> RulesetFragments {
     let id = ServiceId::from_bytes([1; 16]);
-    let fragment = service(&BalancedService {
+    let fragment = service(&LoadBalancedService {
         vni: 4097,
         id,
         vip: Some([10, 0, 0, 77].into()),
@@ -32,7 +32,7 @@ fn web_at(backends: BTreeSet<SocketAddrV4>) -> RulesetFragments {
         backends,
         dual: None,
     });
-    only(FragmentKey::Service(NetworkId::from_bytes([2; 16]), id), fragment)
+    only(RulesetFragmentKey::Service(NetworkId::from_bytes([2; 16]), id), fragment)
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn external_endpoints_are_reached_on_their_own_port() {
 fn task_changes_use_netlink_instead_of_nft() {
     let fragment = |last: u8| {
         let addr = [10, 0, 0, last].into();
-        only(FragmentKey::RemovedTask(addr), removed_task(addr, "fd00:1::7".parse().ok()))
+        only(RulesetFragmentKey::RemovedTask(addr), removed_task(addr, "fd00:1::7".parse().ok()))
     };
     let is_batch =
         |old: &RulesetFragments, new: &RulesetFragments| steps(old, new).batch().is_some();
@@ -104,7 +104,7 @@ fn references_are_removed_before_their_chain() {
 #[test]
 fn virtual_ip_port_is_mapped_as_the_label_specifies() {
     let id = ServiceId::from_bytes([1; 16]);
-    let fragment = service(&BalancedService {
+    let fragment = service(&LoadBalancedService {
         vni: 4097,
         id,
         vip: Some([10, 0, 0, 77].into()),
@@ -116,7 +116,7 @@ fn virtual_ip_port_is_mapped_as_the_label_specifies() {
     });
     let text = transaction(
         &RulesetFragments::default(),
-        &only(FragmentKey::Service(NetworkId::from_bytes([2; 16]), id), fragment),
+        &only(RulesetFragmentKey::Service(NetworkId::from_bytes([2; 16]), id), fragment),
     );
     let leads = format!("10.0.0.77 . tcp . 80 : goto port_4097_{id}_tcp_8080");
     assert!(text.contains(&leads) && text.contains("0 : 10.0.0.11 . 8080"), "{text}");
@@ -127,7 +127,7 @@ fn ipv6_is_balanced_across_the_same_tasks() {
     let id = ServiceId::from_bytes([1; 16]);
     let (ipv4, ipv6) = ("10.0.0.0/24".parse().unwrap(), "fd00:1::/64".parse().unwrap());
     let web = |ends: &[&str]| {
-        let fragment = service(&BalancedService {
+        let fragment = service(&LoadBalancedService {
             vni: 4097,
             id,
             vip: Some([10, 0, 0, 77].into()),
@@ -135,9 +135,9 @@ fn ipv6_is_balanced_across_the_same_tasks() {
             targets: BTreeSet::new(),
             port_mappings: [((Protocol::Tcp, 80), 8080)].into(),
             backends: ends.iter().map(|end| end.parse().unwrap()).collect(),
-            dual: Some(DualSubnet { ipv4, ipv6 }),
+            dual: Some(DualStackSubnets { ipv4, ipv6 }),
         });
-        only(FragmentKey::Service(NetworkId::from_bytes([2; 16]), id), fragment)
+        only(RulesetFragmentKey::Service(NetworkId::from_bytes([2; 16]), id), fragment)
     };
     let text = transaction(&RulesetFragments::default(), &web(&["10.0.0.11:0"]));
     for part in [
@@ -171,7 +171,7 @@ fn ipv6_clients_are_redirected_to_local_proxies() {
     let mut fragment = RulesetFragment::default();
     let open = PublishedPorts { ports: ports.into(), proxied, ..PublishedPorts::default() };
     ipv6::open(&mut fragment, &open, |_, port| port == (Protocol::Tcp, 8081));
-    let text = transaction(&RulesetFragments::default(), &only(FragmentKey::Node, fragment));
+    let text = transaction(&RulesetFragments::default(), &only(RulesetFragmentKey::Node, fragment));
     for line in [
         "add rule inet swarm visitors_tcp_41000 meta l4proto tcp redirect to :41000",
         "add element inet swarm ports6 { tcp . 80 : goto visitors_tcp_5000, tcp . 8080 : goto visitors_tcp_41000 }",

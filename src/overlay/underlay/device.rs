@@ -113,7 +113,9 @@ impl TunnelDevice {
     fn open(at: SocketAddr) -> io::Result<Self> {
         let interface = TunSocket::new(WIREGUARD_INTERFACE).and_then(TunSocket::set_non_blocking);
         let interface = interface.map_err(|error| {
-            io::Error::other(format!("cannot open the TUN interface {WIREGUARD_INTERFACE}: {error}"))
+            io::Error::other(format!(
+                "cannot open the TUN interface {WIREGUARD_INTERFACE}: {error}"
+            ))
         })?;
         Ok(Self {
             env: Env::system(),

@@ -41,7 +41,7 @@ pub(super) async fn open(socket: &RouteSocket) -> Result<bool, Error> {
 
 /// The current configuration of the kernel's WireGuard interface.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct TunnelState {
+struct KernelWireGuardState {
     key: Option<TunnelKey>,
     port: u16,
     peers: BTreeMap<TunnelKey, KernelPeer>,
@@ -58,7 +58,7 @@ struct KernelPeer {
 
 /// The changes from a tunnel's current configuration to the desired one.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct TunnelChange {
+struct WireGuardConfigChange {
     secret: Option<[u8; 32]>,
     port: Option<u16>,
     /// Nodes to remove, before others are added.
@@ -66,11 +66,11 @@ struct TunnelChange {
     added: Vec<(TunnelKey, PeerConfig)>,
 }
 
-impl TunnelState {
+impl KernelWireGuardState {
     /// Computes the changes. A peer that should be tried at another endpoint is removed and added again, because only
     /// that starts a new handshake at once. All other peers keep their sessions, so that a peer with a new key is
     /// accepted as soon as its address is assigned to that key.
-    fn change(&self, wanted: &TunnelConfig) -> TunnelChange {
+    fn change(&self, wanted: &TunnelConfig) -> WireGuardConfigChange {
         let peers = self.with_one_key_each(&wanted.peers);
         let is_as = |known: &KernelPeer, peer_config: &PeerConfig| {
             let addrs: Vec<_> = peer_config.addr.into_iter().collect();
@@ -84,7 +84,7 @@ impl TunnelState {
             self.peers.get(key).is_some_and(|known| is_as(known, peer_config))
         };
         let added = peers.iter().filter(|(key, peer_config)| !is_known(key, peer_config));
-        TunnelChange {
+        WireGuardConfigChange {
             secret: (self.key != Some(wanted.secret.key())).then_some(wanted.secret.0),
             port: (self.port != wanted.at.port()).then_some(wanted.at.port()),
             removed: removed.copied().collect(),
@@ -120,7 +120,7 @@ fn keepalive(peer_config: &PeerConfig) -> u16 {
 pub(super) fn reconcile(wanted: &TunnelConfig) -> Result<PeerStatsByKey, Error> {
     let known = read()?;
     let change = known.change(wanted);
-    let known = if change == TunnelChange::default() {
+    let known = if change == WireGuardConfigChange::default() {
         known
     } else {
         write(&change)?;
@@ -129,12 +129,12 @@ pub(super) fn reconcile(wanted: &TunnelConfig) -> Result<PeerStatsByKey, Error> 
     Ok(known.peers.into_iter().map(|(key, peer)| (key, peer.stats)).collect())
 }
 
-fn read() -> Result<TunnelState, Error> {
+fn read() -> Result<KernelWireGuardState, Error> {
     const ACT: &str = "read the tunnel's settings";
     let attributes = vec![WireguardAttribute::IfName(WIREGUARD_INTERFACE.to_owned())];
     let request = WireguardMessage { cmd: WireguardCmd::GetDevice, attributes };
     let responses = round_trip(request, NLM_F_DUMP).map_err(|error| failed(ACT, &error))?;
-    let mut state = TunnelState::default();
+    let mut state = KernelWireGuardState::default();
     for attribute in responses.into_iter().flat_map(|response| response.attributes) {
         match attribute {
             WireguardAttribute::PublicKey(key) => state.key = Some(TunnelKey(key)),
@@ -148,7 +148,7 @@ fn read() -> Result<TunnelState, Error> {
     Ok(state)
 }
 
-fn read_peer(peer: &WireguardPeer, state: &mut TunnelState) {
+fn read_peer(peer: &WireguardPeer, state: &mut KernelWireGuardState) {
     let key = peer.iter().find_map(|attribute| match attribute {
         WireguardPeerAttribute::PublicKey(key) => Some(TunnelKey(*key)),
         _ => None,
@@ -173,7 +173,7 @@ fn read_peer(peer: &WireguardPeer, state: &mut TunnelState) {
     }
 }
 
-fn write(change: &TunnelChange) -> Result<(), Error> {
+fn write(change: &WireGuardConfigChange) -> Result<(), Error> {
     let act = change.port.map_or_else(
         || "change the tunnel's settings".to_owned(),
         |port| format!("listen on UDP port {port}"),
@@ -278,20 +278,23 @@ mod tests {
         let (old, new, addr) = (TunnelKey([2; 32]), TunnelKey([3; 32]), [192, 0, 2, 2].into());
         let peer_config =
             |is_next| PeerConfig { addr: Some(addr), keeps_open: false, is_next, go: None };
-        let mut state = TunnelState { key: Some(secret.key()), port: 4790, peers: BTreeMap::new() };
+        let mut state =
+            KernelWireGuardState { key: Some(secret.key()), port: 4790, peers: BTreeMap::new() };
         let mut command = TunnelConfig {
             secret,
             at,
             peers: [(old, peer_config(false)), (new, peer_config(true))].into(),
         };
         // Applies the change, and returns the key that then has the address.
-        let reconcile = |state: &mut TunnelState, command: &TunnelConfig| -> Vec<TunnelKey> {
+        let reconcile = |state: &mut KernelWireGuardState,
+                         command: &TunnelConfig|
+         -> Vec<TunnelKey> {
             let change = state.change(command);
             state.peers.retain(|key, _| !change.removed.contains(key));
             for (key, peer_config) in change.added {
                 state.peers.entry(key).or_default().addrs = peer_config.addr.into_iter().collect();
             }
-            assert_eq!(state.change(command), TunnelChange::default());
+            assert_eq!(state.change(command), WireGuardConfigChange::default());
             state.peers.iter().filter(|(_, it)| it.addrs == [addr]).map(|(key, _)| *key).collect()
         };
         assert_eq!(reconcile(&mut state, &command), [old]);
@@ -302,7 +305,7 @@ mod tests {
         command.peers = [(new, peer_config(false))].into();
         assert_eq!(
             state.change(&command),
-            TunnelChange { removed: vec![old], ..Default::default() }
+            WireGuardConfigChange { removed: vec![old], ..Default::default() }
         );
     }
 }

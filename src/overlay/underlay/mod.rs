@@ -27,8 +27,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 use super::netlink::RouteSocket;
-use super::plan::{PeerPlan, TunnelPlan, WIREGUARD_INTERFACE};
-use crate::domain::network::nat::{PathSelector, PeerStats};
+use super::plan::{DesiredWireGuardPeer, DesiredWireGuardTunnel, WIREGUARD_INTERFACE};
+use crate::domain::network::nat::{PeerEndpointSelector, PeerStats};
 use crate::domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, WireGuardBackend};
 use crate::env::{Env, Scope, files};
 pub use device::run;
@@ -57,7 +57,7 @@ type PeerStatsByKey = BTreeMap<TunnelKey, PeerStats>;
 
 /// Manages this node's WireGuard tunnel: its keys, peers and relay.
 #[derive(Debug)]
-pub(super) struct Underlay {
+pub(super) struct WireGuardManager {
     file: PathBuf,
     socket: PathBuf,
     relay: TunnelRelay,
@@ -67,21 +67,21 @@ pub(super) struct Underlay {
     /// Whether the tunnel's status has changed since it was last queried.
     has_changed: AtomicBool,
     /// The applied state of the tunnel. It is a Tokio mutex because it is held across awaits while the tunnel is changed.
-    applied: tokio::sync::Mutex<AppliedPlan>,
+    applied: tokio::sync::Mutex<AppliedTunnelState>,
 }
 
 /// The WireGuard tunnel configuration that is currently applied, this node's keys, and the state of the search for a
 /// working endpoint of each peer.
 #[derive(Debug)]
-struct AppliedPlan {
+struct AppliedTunnelState {
     keys: TunnelKeys,
-    plan: Option<TunnelPlan>,
-    searches: BTreeMap<TunnelKey, PathSelector>,
+    plan: Option<DesiredWireGuardTunnel>,
+    searches: BTreeMap<TunnelKey, PeerEndpointSelector>,
     /// The peers' next keys, each with the time at which it was first announced.
     awaited: BTreeMap<TunnelKey, Duration>,
 }
 
-impl AppliedPlan {
+impl AppliedTunnelState {
     /// Returns how often to check whether peers have switched to their next keys; `None` if no peer has one.
     fn key_poll_interval(&mut self, now: Duration) -> Option<Duration> {
         let peers = self.plan.iter().flat_map(|plan| &plan.peers);
@@ -117,7 +117,7 @@ struct PeerConfig {
     go: Option<SocketAddr>,
 }
 
-impl Underlay {
+impl WireGuardManager {
     /// Loads the node's key, or generates one.
     pub(super) fn open(run_dir: &Path, env: &Env) -> Self {
         let file = run_dir.join(KEY_FILE);
@@ -134,7 +134,7 @@ impl Underlay {
             status: Mutex::new(status),
             is_key_old: AtomicBool::new(false),
             has_changed: AtomicBool::new(false),
-            applied: tokio::sync::Mutex::new(AppliedPlan {
+            applied: tokio::sync::Mutex::new(AppliedTunnelState {
                 keys,
                 plan,
                 searches,
@@ -154,7 +154,11 @@ impl Underlay {
     }
 
     /// Reconciles the tunnel with a plan, if the node needs one. After an error, no encrypted traffic passes.
-    pub(super) async fn reconcile(&self, deps: TunnelDeps<'_>, wanted: Option<&TunnelPlan>) {
+    pub(super) async fn reconcile(
+        &self,
+        deps: TunnelDeps<'_>,
+        wanted: Option<&DesiredWireGuardTunnel>,
+    ) {
         let mut applied = self.applied.lock().await;
         applied.plan = wanted.cloned();
         self.apply_plan(deps, &mut applied).await;
@@ -182,8 +186,8 @@ impl Underlay {
     }
 
     /// Announces a new key, or starts using it. Returns whether anything has changed.
-    fn rotate_key(&self, env: &Env, applied: &mut AppliedPlan) -> bool {
-        let AppliedPlan { keys, plan, .. } = applied;
+    fn rotate_key(&self, env: &Env, applied: &mut AppliedTunnelState) -> bool {
+        let AppliedTunnelState { keys, plan, .. } = applied;
         let (now, wall) = (env.clock.instant().0, env.clock.now());
         let is_old =
             keys.has_clock_gone_back(now, wall) || self.is_key_old.swap(false, Ordering::Relaxed);
@@ -202,8 +206,8 @@ impl Underlay {
         true
     }
 
-    async fn apply_plan(&self, deps: TunnelDeps<'_>, applied: &mut AppliedPlan) {
-        let AppliedPlan { keys, plan, searches, .. } = applied;
+    async fn apply_plan(&self, deps: TunnelDeps<'_>, applied: &mut AppliedTunnelState) {
+        let AppliedTunnelState { keys, plan, searches, .. } = applied;
         let done = match &*plan {
             Some(plan) => {
                 self.configure_peers(deps, (plan, &keys.current), searches).await.map(Some)
@@ -230,8 +234,9 @@ impl Underlay {
         status.relay = Some(RelayEndpoint { key: self.relay.key(), seen });
         let peers = plan.iter().flat_map(|plan| &plan.peers);
         let relayed = peers.filter_map(|(key, peer)| {
-            let relay =
-                peer.relay.filter(|_| searches.get(key).is_some_and(PathSelector::is_relayed));
+            let relay = peer
+                .relay
+                .filter(|_| searches.get(key).is_some_and(PeerEndpointSelector::is_relayed));
             relay.map(|relay| (peer.node, relay))
         });
         status.relayed = relayed.collect();
@@ -244,12 +249,12 @@ impl Underlay {
     async fn configure_peers(
         &self,
         deps: TunnelDeps<'_>,
-        (plan, secret): (&TunnelPlan, &TunnelSecret),
-        searches: &mut BTreeMap<TunnelKey, PathSelector>,
+        (plan, secret): (&DesiredWireGuardTunnel, &TunnelSecret),
+        searches: &mut BTreeMap<TunnelKey, PeerEndpointSelector>,
     ) -> Result<WireGuardBackend, Error> {
         searches.retain(|key, _| plan.peers.contains_key(key));
         let peers = plan.peers.iter().map(|(key, peer)| {
-            let PeerPlan { addr, keeps_open, is_next, .. } = *peer;
+            let DesiredWireGuardPeer { addr, keeps_open, is_next, .. } = *peer;
             (*key, PeerConfig { addr, keeps_open, is_next, go: None })
         });
         let secret = secret.clone();

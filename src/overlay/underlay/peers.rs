@@ -23,7 +23,7 @@ const OLD_KEY_GRACE_PERIOD: Duration = Duration::from_secs(180);
 /// All WireGuard peers, indexed by key, index number and tunnel address.
 #[derive(Default)]
 pub(super) struct TunnelPeers {
-    own: Option<OwnKey>,
+    own: Option<LocalKeyPair>,
     by_key: BTreeMap<TunnelKey, Arc<TunnelPeer>>,
     by_number: BTreeMap<u32, Arc<TunnelPeer>>,
     /// The peers by tunnel address. A node that is rotating its key has two entries for a while.
@@ -34,7 +34,7 @@ pub(super) struct TunnelPeers {
 
 /// This node's key pair, and the verifier for handshakes that are addressed to it.
 #[derive(Clone)]
-pub(super) struct OwnKey {
+pub(super) struct LocalKeyPair {
     pub(super) secret: StaticSecret,
     pub(super) public: PublicKey,
     mac_verifier: Arc<RateLimiter>,
@@ -59,7 +59,7 @@ pub(super) struct PeerSession {
     pub(super) last_received_at: Duration,
 }
 
-impl OwnKey {
+impl LocalKeyPair {
     pub(super) fn new(secret: [u8; 32]) -> Self {
         let secret = StaticSecret::from(secret);
         let public = PublicKey::from(&secret);
@@ -126,7 +126,7 @@ impl TunnelPeers {
     pub(super) fn next(&self, command: &TunnelConfig, now: Duration) -> Self {
         let own = self.own.clone().filter(|own| own.secret.to_bytes() == command.secret.0);
         let has_key = own.is_some();
-        let own = own.unwrap_or_else(|| OwnKey::new(command.secret.0));
+        let own = own.unwrap_or_else(|| LocalKeyPair::new(command.secret.0));
         let former = if has_key || self.by_key.is_empty() {
             self.former.clone().filter(|(until, _)| now < *until)
         } else {
@@ -169,7 +169,7 @@ impl TunnelPeers {
 
     /// Returns an unused WireGuard peer index. It is derived from both public keys, because a relay distinguishes
     /// sessions by index, so two nodes should not choose the same index for a third node.
-    fn number(&self, (own, key): (&OwnKey, TunnelKey), next: &Self) -> u32 {
+    fn number(&self, (own, key): (&LocalKeyPair, TunnelKey), next: &Self) -> u32 {
         let first = |key: &[u8; 32]| u32::from_le_bytes([key[0], key[1], key[2], key[3]]);
         let mut number = (first(own.public.as_bytes()) ^ first(&key.0)) & PEER_INDEX_MASK;
         while self.by_number.contains_key(&number) || next.by_number.contains_key(&number) {

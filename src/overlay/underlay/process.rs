@@ -12,7 +12,8 @@ const ACT: &str = "start the userspace WireGuard process";
 /// Starts the process with a control socket.
 pub(super) fn open(socket: &Path, scope: &Scope) -> Result<(), Error> {
     if !Path::new("/dev/net/tun").exists() {
-        let text = "the kernel supports neither WireGuard nor TUN devices: run `modprobe wireguard`";
+        let text =
+            "the kernel supports neither WireGuard nor TUN devices: run `modprobe wireguard`";
         return Err(failed(ACT, &text));
     }
     child::start("tunnel", socket, None, scope).map_err(|error| failed(ACT, &error))

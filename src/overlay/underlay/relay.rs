@@ -19,7 +19,7 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 use super::super::child::{self, NOBODY, control_socket, receive_command, send_reply};
-use super::super::plan::RelayPlan;
+use super::super::plan::NatRelayConfig;
 use super::TunnelSecret;
 use super::datagrams::{self, PacketBatch, receive};
 use super::device::PACKET_BUFFER_BYTES;
@@ -47,7 +47,7 @@ pub(super) struct TunnelRelay {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct RelayCommand {
     secret: TunnelSecret,
-    plan: Option<RelayPlan>,
+    plan: Option<NatRelayConfig>,
 }
 
 impl TunnelRelay {
@@ -69,7 +69,7 @@ impl TunnelRelay {
     pub(super) async fn reconcile(
         &self,
         (env, scope): (&Env, &Scope),
-        plan: Option<&RelayPlan>,
+        plan: Option<&NatRelayConfig>,
     ) -> ObservedEndpoints {
         if plan.is_none() && !self.socket.exists() {
             return ObservedEndpoints::new();

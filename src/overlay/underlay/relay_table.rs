@@ -9,7 +9,7 @@ use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Tunn, TunnResult};
 use boringtun::x25519::PublicKey;
 
-use super::peers::{OwnKey, is_for, mac_verifier};
+use super::peers::{LocalKeyPair, is_for, mac_verifier};
 use crate::domain::network::tunnel::TunnelKey;
 
 /// How long a session may be idle. WireGuard renews active sessions more often than this.
@@ -35,7 +35,7 @@ pub(super) enum RelayAction {
 
 /// The forwarding table of the NAT relay: the known nodes, and the WireGuard sessions between them.
 pub(super) struct RelayTable {
-    own: OwnKey,
+    own: LocalKeyPair,
     nodes: BTreeMap<TunnelKey, RelayedNode>,
     /// The last index that was assigned to a node.
     numbers: u32,
@@ -57,7 +57,7 @@ struct RelayedNode {
 
 impl RelayTable {
     pub(super) fn new(secret: [u8; 32]) -> Self {
-        let own = OwnKey::new(secret);
+        let own = LocalKeyPair::new(secret);
         let (nodes, sessions) = (BTreeMap::new(), BTreeMap::new());
         Self { own, nodes, numbers: 0, sessions, handshake_count: (0, 0) }
     }
@@ -204,8 +204,8 @@ mod tests {
         SocketAddr::from(([192, 0, 2, 1], port))
     }
 
-    fn own(number: u8) -> (OwnKey, TunnelKey) {
-        let own = OwnKey::new([number; 32]);
+    fn own(number: u8) -> (LocalKeyPair, TunnelKey) {
+        let own = LocalKeyPair::new([number; 32]);
         let key = TunnelKey(own.public.to_bytes());
         (own, key)
     }

@@ -10,7 +10,7 @@ use rtnetlink::{IpVersion, RouteMessageBuilder};
 
 use super::super::netlink::{RouteSocket, next};
 use super::super::plan::{
-    FIRST_ROUTING_TABLE, KernelState, RULE_PRIORITY, TunnelRule, WIREGUARD_INTERFACE,
+    FIRST_ROUTING_TABLE, KernelState, RULE_PRIORITY, WIREGUARD_INTERFACE, WireGuardRoutingRule,
 };
 use super::super::{Error, netlink};
 use crate::domain::network::nat::TUNNEL_ADDRESS_RANGES;
@@ -50,7 +50,7 @@ impl RouteSocket {
     /// Routes packets into the tunnel, and rejects them if the tunnel is missing.
     pub(in crate::overlay) async fn add_tunnel_rule(
         &self,
-        tunnel_rule: TunnelRule,
+        tunnel_rule: WireGuardRoutingRule,
         tunnel: u32,
     ) -> Result<(), rtnetlink::Error> {
         for rule in [
@@ -78,7 +78,7 @@ impl RouteSocket {
     /// Removes the routing rules; the route is deleted together with the tunnel interface.
     pub(in crate::overlay) async fn delete_tunnel_rule(
         &self,
-        tunnel_rule: TunnelRule,
+        tunnel_rule: WireGuardRoutingRule,
     ) -> Result<(), rtnetlink::Error> {
         let mut done = Ok(());
         for rule in [
@@ -93,7 +93,7 @@ impl RouteSocket {
 }
 
 /// Builds the query for the route of one packet to the port.
-fn route_query(tunnel_rule: TunnelRule) -> RouteMessage {
+fn route_query(tunnel_rule: WireGuardRoutingRule) -> RouteMessage {
     if tunnel_rule.is_ipv4 {
         let request = RouteMessageBuilder::<Ipv4Addr>::new();
         let inside = Ipv4Addr::new(240, 0, 0, 1);
@@ -110,7 +110,7 @@ fn route_query(tunnel_rule: TunnelRule) -> RouteMessage {
     }
 }
 
-fn outbound_rule(tunnel_rule: TunnelRule) -> RuleMessage {
+fn outbound_rule(tunnel_rule: WireGuardRoutingRule) -> RuleMessage {
     let mut message = rule(tunnel_rule, TUNNEL_RULE_PRIORITY, RuleAttribute::DestinationPortRange);
     message.header.action = RuleAction::ToTable;
     message.attributes.push(RuleAttribute::Table(FIRST_ROUTING_TABLE));
@@ -119,14 +119,14 @@ fn outbound_rule(tunnel_rule: TunnelRule) -> RuleMessage {
 
 /// Builds the routing rule for the reverse path. It is needed because the kernel accepts a packet from the tunnel only if
 /// a reply to it would leave through the tunnel (`rp_filter`).
-fn reverse_path_rule(tunnel_rule: TunnelRule) -> RuleMessage {
+fn reverse_path_rule(tunnel_rule: WireGuardRoutingRule) -> RuleMessage {
     let mut message = rule(tunnel_rule, TUNNEL_RULE_PRIORITY, RuleAttribute::SourcePortRange);
     message.header.action = RuleAction::ToTable;
     message.attributes.push(RuleAttribute::Table(FIRST_ROUTING_TABLE));
     message
 }
 
-fn unreachable_rule(tunnel_rule: TunnelRule) -> RuleMessage {
+fn unreachable_rule(tunnel_rule: WireGuardRoutingRule) -> RuleMessage {
     let mut message =
         rule(tunnel_rule, TUNNEL_RULE_PRIORITY + 1, RuleAttribute::DestinationPortRange);
     message.header.action = RuleAction::Unreachable;
@@ -134,7 +134,7 @@ fn unreachable_rule(tunnel_rule: TunnelRule) -> RuleMessage {
 }
 
 fn rule(
-    tunnel_rule: TunnelRule,
+    tunnel_rule: WireGuardRoutingRule,
     priority: u32,
     at: fn(RulePortRange) -> RuleAttribute,
 ) -> RuleMessage {
@@ -155,7 +155,7 @@ fn rule(
     message
 }
 
-fn read(message: &RuleMessage) -> Option<TunnelRule> {
+fn read(message: &RuleMessage) -> Option<WireGuardRoutingRule> {
     let is_ours = message.attributes.contains(&RuleAttribute::Priority(TUNNEL_RULE_PRIORITY))
         && message.attributes.contains(&RuleAttribute::Table(FIRST_ROUTING_TABLE));
     let port = message.attributes.iter().find_map(|attribute| match attribute {
@@ -165,5 +165,5 @@ fn read(message: &RuleMessage) -> Option<TunnelRule> {
     let is_ipv4 = message.header.family == AddressFamily::Inet;
     let is_for_nat =
         message.attributes.iter().any(|it| matches!(it, RuleAttribute::Destination(_)));
-    port.filter(|_| is_ours).map(|port| TunnelRule { port, is_ipv4, is_for_nat })
+    port.filter(|_| is_ours).map(|port| WireGuardRoutingRule { port, is_ipv4, is_for_nat })
 }

@@ -10,11 +10,11 @@ use crate::state::filter::NodeRequirements;
 /// Indexes of nodes by attribute value, for each constraint key that more than one service uses.
 #[derive(Debug, Default)]
 pub(super) struct ConstraintIndex {
-    keys: BTreeMap<String, KeyIndex>,
+    keys: BTreeMap<String, NodesByConstraintValue>,
 }
 
 #[derive(Debug, Default)]
-struct KeyIndex {
+struct NodesByConstraintValue {
     searches: u32,
     /// The indexes of the nodes with each value.
     nodes: BTreeMap<String, Arc<Vec<usize>>>,
@@ -67,7 +67,7 @@ impl ConstraintIndex {
     ) -> Option<(Arc<Vec<usize>>, bool)> {
         let (key, value, is_wanted) = it.exact()?;
         if !self.keys.contains_key(key) {
-            self.keys.insert(key.to_owned(), KeyIndex::default());
+            self.keys.insert(key.to_owned(), NodesByConstraintValue::default());
         }
         let index = self.keys.get_mut(key)?;
         index.searches += 1;

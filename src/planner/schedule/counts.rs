@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::candidates::{CandidateNodes, ConstraintIndex};
-use super::{CountScope, FAILURES_WINDOW, TaskGroup, kind};
+use super::{FAILURES_WINDOW, PendingTaskGroup, TaskCountScope, kind};
 use crate::domain::service::placement::labels::PlacementStrategy;
 use crate::domain::{NetworkId, TaskState};
 use crate::planner::facts::SpecProperties;
@@ -18,7 +18,7 @@ use crate::state::affinity::TopologySpread;
 /// entries of the previous service's nodes are reset.
 #[derive(Default)]
 pub(super) struct ServiceTaskCounts {
-    pub(super) nodes: Vec<NodeTaskCount>,
+    pub(super) nodes: Vec<ServiceTasksOnNode>,
     /// The indexes of nodes with a non-zero count.
     touched: Vec<usize>,
     /// Networks of the tasks to place that have no address left for the gateway of another node.
@@ -36,7 +36,7 @@ pub(super) struct ServiceTaskCounts {
 
 /// The tasks of a service on one node.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct NodeTaskCount {
+pub(super) struct ServiceTasksOnNode {
     /// All live tasks.
     live: u32,
     /// The number of live tasks that are up to date, and of those that are outdated.
@@ -49,9 +49,9 @@ impl ServiceTaskCounts {
     /// Resets the counts and counts the tasks of another service.
     pub(super) fn count(&mut self, pass: &PlanningPass<'_>, plan: &mut ServicePlan) {
         for index in self.touched.drain(..) {
-            self.nodes[index] = NodeTaskCount::default();
+            self.nodes[index] = ServiceTasksOnNode::default();
         }
-        self.nodes.resize(pass.nodes.len(), NodeTaskCount::default());
+        self.nodes.resize(pass.nodes.len(), ServiceTasksOnNode::default());
         for member in 0..plan.members.len() {
             let node = plan.members[member].node();
             let Some(index) = node.and_then(|id| pass.nodes.index_of(id)) else { continue };
@@ -74,7 +74,7 @@ impl ServiceTaskCounts {
         &mut self,
         pass: &mut PlanningPass<'_>,
         plan: &mut ServicePlan,
-        group: &TaskGroup,
+        group: &PendingTaskGroup,
     ) -> Rc<SpecProperties> {
         let facts = plan.facts(pass, group.version);
         self.exhausted = gateways::exhausted_networks(pass, &facts.demand.networks);
@@ -86,8 +86,8 @@ impl ServiceTaskCounts {
         facts
     }
 
-    fn touch(&mut self, index: usize) -> &mut NodeTaskCount {
-        if self.nodes[index] == NodeTaskCount::default() {
+    fn touch(&mut self, index: usize) -> &mut ServiceTasksOnNode {
+        if self.nodes[index] == ServiceTasksOnNode::default() {
             self.touched.push(index);
         }
         &mut self.nodes[index]
@@ -100,10 +100,10 @@ impl ServiceTaskCounts {
     }
 
     /// The number of tasks on a node that count against a new task of this kind (0: up to date, 1: outdated).
-    pub(super) fn counted_tasks(&self, index: usize, kind: usize, bound: CountScope) -> u32 {
+    pub(super) fn counted_tasks(&self, index: usize, kind: usize, bound: TaskCountScope) -> u32 {
         match bound {
-            CountScope::All => self.nodes[index].live,
-            CountScope::SameKind => self.nodes[index].kinds[kind],
+            TaskCountScope::All => self.nodes[index].live,
+            TaskCountScope::SameKind => self.nodes[index].kinds[kind],
         }
     }
 
@@ -113,7 +113,7 @@ impl ServiceTaskCounts {
         pass: &PlanningPass<'_>,
         plan: &mut ServicePlan,
         facts: &SpecProperties,
-        bound: CountScope,
+        bound: TaskCountScope,
     ) -> TopologySpread {
         if facts.demand.labels.skew.is_none() {
             return TopologySpread::default();

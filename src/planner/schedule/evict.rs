@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::filter::rejection;
-use super::{ReservedResources, ServiceTaskCounts, TaskGroup, count_task, kind, node_range};
+use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts, count_task, kind, node_range};
 use crate::domain::service::placement::labels::priority_of;
 use crate::domain::service::policy::RestartCondition;
 use crate::domain::{NodeId, Service, ServiceSpec, TaskState, Timestamp};
@@ -37,7 +37,7 @@ type EvictionCost = (i32, usize);
 pub(super) fn reserve(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
 ) {
     if plan.priority() <= usage.affinity_rules.lowest_priority {
@@ -67,7 +67,7 @@ pub(super) fn reserve(
 pub(super) fn decide(
     pass: &mut PlanningPass<'_>,
     plans: &mut [ServicePlan],
-    stuck: &[TaskGroup],
+    stuck: &[PendingTaskGroup],
     (usage, counts): (&mut ReservedResources, &mut ServiceTaskCounts),
 ) -> BTreeSet<usize> {
     let (mut stopped, mut hosts, mut lesser) = (BTreeSet::new(), None, BTreeMap::new());
@@ -132,7 +132,7 @@ pub(super) fn decide(
 fn waiting(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     (facts, usage, counts): (&SpecProperties, &ReservedResources, &mut ServiceTaskCounts),
 ) -> Vec<usize> {
     let mut waiting = Vec::new();
@@ -149,7 +149,7 @@ fn waiting(
 fn select_victims(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
     (waiting, full, hosts): (&[usize], &[usize], &mut [Vec<EvictionCandidate>]),
 ) -> Vec<(usize, usize)> {
@@ -261,7 +261,7 @@ fn eviction_candidates(
 fn victims_on_node(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     of: (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
     (index, there): (usize, &[EvictionCandidate]),
 ) -> Option<(EvictionCost, Vec<usize>)> {
@@ -293,7 +293,7 @@ mod tests {
     use super::*;
     use crate::domain::container::resources::{Reservations, ResourceRequirements};
     use crate::domain::service::placement::labels::PRIORITY;
-    use crate::planner::{DirtyObjects, ObservedState, PlannerCache, run};
+    use crate::planner::{DirtyObjects, LeaderObservations, PlannerCache, run};
     use crate::state::fixtures::{
         cluster, commit, create, network, node, part, placed, service, service_id, version,
     };
@@ -318,7 +318,7 @@ mod tests {
         let mut state = State::default();
         commit(&mut state, changes).0.unwrap();
         let (view, observed, mut dirty) =
-            (View::new(state), ObservedState::default(), DirtyObjects::none());
+            (View::new(state), LeaderObservations::default(), DirtyObjects::none());
         dirty.mark(ObjectKey::Service(service_id(3)));
         run(PlanningPass::new((&view, &observed), &dirty, &mut PlannerCache::default()), &dirty)
             .is_none()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::usage::NodeReservations;
-use super::{ReservedResources, ServiceTaskCounts, TaskGroup, kind, node_range};
+use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts, kind, node_range};
 use crate::domain::{Node, ServiceId};
 use crate::planner::facts::SpecProperties;
 use crate::planner::gateways;
@@ -63,7 +63,7 @@ impl RejectionCounts {
 pub(super) fn rejection(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     (facts, usage, counts): (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
     (index, found): (usize, &NodeReservations),
 ) -> Option<UnfitCause> {
@@ -81,7 +81,7 @@ pub(super) fn rejection(
 pub(super) fn explain(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     (usage, counts): (&ReservedResources, &mut ServiceTaskCounts),
 ) {
     let facts = counts.prepare(pass, plan, group);

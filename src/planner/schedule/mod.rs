@@ -44,20 +44,20 @@ const MAX_RECENT_FAILURES: u32 = 5;
 pub(super) const FAILURES_WINDOW: Duration = Duration::from_secs(300);
 
 /// A group of equivalent pending tasks, with the same service and version, that are scheduled together.
-struct TaskGroup {
+struct PendingTaskGroup {
     plan: usize,
     version: VersionNumber,
     /// The only node on which the tasks may run, if it is fixed.
     pinned: Option<NodeId>,
     /// The nodes that the tasks' volumes allow.
     affinity: TaskVolumeAffinity,
-    bound: CountScope,
+    bound: TaskCountScope,
     members: Vec<usize>,
 }
 
 /// Which of a service's tasks on a node count toward the limit of replicas per node and toward an even spread.
 #[derive(Clone, Copy, PartialEq)]
-enum CountScope {
+enum TaskCountScope {
     /// All tasks of the service.
     All,
     /// Only tasks that are as outdated or as up to date as the new one, which replaces a task that is about to stop.
@@ -98,7 +98,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) -> 
 
 /// The result of one attempt to place all tasks.
 struct PlacementRound {
-    unplaced: Vec<TaskGroup>,
+    unplaced: Vec<PendingTaskGroup>,
     /// Whether a task was placed.
     has_placed: bool,
     /// Whether an unplaced task depends on the placement of other tasks, or on the volume claims that they create.
@@ -158,8 +158,8 @@ fn groups(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
     plan_index: usize,
-) -> Vec<TaskGroup> {
-    let mut groups: Vec<TaskGroup> = Vec::new();
+) -> Vec<PendingTaskGroup> {
+    let mut groups: Vec<PendingTaskGroup> = Vec::new();
     let starts_first = starts_first(plan);
     let is_tied = plan.spec.is_attachment()
         || !plan.service.slot_commands.is_empty()
@@ -188,8 +188,9 @@ fn groups(
         if is_free && is_new_slot {
             of_new_slots = Some((version, affinity.clone()));
         }
-        let bound = if starts_first && !is_added { CountScope::SameKind } else { CountScope::All };
-        let alike = |it: &&mut TaskGroup| {
+        let bound =
+            if starts_first && !is_added { TaskCountScope::SameKind } else { TaskCountScope::All };
+        let alike = |it: &&mut PendingTaskGroup| {
             let is_alike = it.version == version && it.bound == bound;
             is_alike && it.pinned.is_none() && it.affinity == affinity
         };
@@ -197,7 +198,7 @@ fn groups(
             Some(group) => group.members.push(index),
             None => {
                 let members = vec![index];
-                groups.push(TaskGroup {
+                groups.push(PendingTaskGroup {
                     plan: plan_index,
                     version,
                     pinned,
@@ -211,7 +212,7 @@ fn groups(
     // Resources that an update frees are for the task that replaces the stopped one, so outdated
     // and added tasks come last.
     groups.sort_by_key(|group| {
-        (group.version != plan.service.current, starts_first && group.bound == CountScope::All)
+        (group.version != plan.service.current, starts_first && group.bound == TaskCountScope::All)
     });
     for group in &mut groups {
         group.members.sort_by_key(|index| plan.members[*index].summary.is_added);
@@ -249,7 +250,7 @@ fn placement_restrictions(
 fn place_group(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &mut TaskGroup,
+    group: &mut PendingTaskGroup,
     (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
 ) {
     place_on_preferred_nodes(pass, plan, group, (facts, usage, counts));
@@ -302,7 +303,7 @@ fn place_group(
 /// Whether a search for each task of a group costs less than a heap of the nodes that may take it.
 fn is_search_cheaper(
     pass: &PlanningPass<'_>,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     counts: &ServiceTaskCounts,
 ) -> bool {
     let all = pass.nodes.len();
@@ -312,7 +313,7 @@ fn is_search_cheaper(
 }
 
 /// The indexes of the nodes that a group may use.
-fn node_range(pass: &PlanningPass<'_>, group: &TaskGroup) -> std::ops::Range<usize> {
+fn node_range(pass: &PlanningPass<'_>, group: &PendingTaskGroup) -> std::ops::Range<usize> {
     match group.pinned {
         Some(id) => pass.nodes.index_of(id).map_or(0..0, |index| index..index + 1),
         None => 0..pass.nodes.len(),
@@ -323,7 +324,7 @@ fn node_range(pass: &PlanningPass<'_>, group: &TaskGroup) -> std::ops::Range<usi
 fn tree(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     (facts, usage, counts): (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
 ) -> SpreadTree {
     let mut tree = SpreadTree::default();
@@ -349,7 +350,7 @@ fn tree(
 fn place_on_preferred_nodes(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &mut TaskGroup,
+    group: &mut PendingTaskGroup,
     (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
 ) {
     let preferred =
@@ -370,7 +371,7 @@ fn rank_node(
     plan: &mut ServicePlan,
     of: (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
     index: usize,
-    bound: CountScope,
+    bound: TaskCountScope,
 ) -> Option<NodeRank> {
     rank_node_with(pass, plan, of, (index, bound), NodeRequirements::refusal)
 }
@@ -380,7 +381,7 @@ fn rank_node_with(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     (facts, usage, counts): (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
-    (index, bound): (usize, CountScope),
+    (index, bound): (usize, TaskCountScope),
     refusal: fn(&NodeRequirements, &CandidateNode<'_>) -> Option<UnfitCause>,
 ) -> Option<NodeRank> {
     let kind = kind(pass, plan, facts, index);
@@ -431,7 +432,7 @@ fn search(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     (facts, usage, counts): (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
-    bound: CountScope,
+    bound: TaskCountScope,
 ) -> Option<usize> {
     let mut best: Option<NodeRank> = None;
     for index in usage.by_room() {

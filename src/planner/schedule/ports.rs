@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::filter::filter_input;
-use super::{ReservedResources, ServiceTaskCounts, TaskGroup};
+use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts};
 use crate::domain::TaskState;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
@@ -17,7 +17,7 @@ const STOP_FIRST_MESSAGE: &str = "old tasks stop first, as new ones need their h
 pub(super) fn make_room(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
-    group: &TaskGroup,
+    group: &PendingTaskGroup,
     (usage, counts): (&ReservedResources, &ServiceTaskCounts),
 ) {
     if group.version != plan.service.current || !starts_first(plan) {

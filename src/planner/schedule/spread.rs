@@ -25,19 +25,19 @@ pub(super) struct SpreadTree {
     /// The number of nodes in this group that can take one more task.
     open: usize,
     branches: BTreeMap<String, Self>,
-    nodes: RankQueue,
+    nodes: NodeRankQueue,
 }
 
 /// A priority queue of nodes, the best first. In an even spread, a node that just took a task ranks last: such nodes go
 /// to a FIFO queue, which costs less than a heap.
 #[derive(Debug, Default)]
-struct RankQueue {
+struct NodeRankQueue {
     /// Nodes that were pushed in ascending order.
     sorted: VecDeque<NodeRank>,
     others: BinaryHeap<Reverse<NodeRank>>,
 }
 
-impl RankQueue {
+impl NodeRankQueue {
     fn push(&mut self, rank: NodeRank) {
         match self.sorted.back() {
             Some(last) if rank < *last => self.others.push(Reverse(rank)),
@@ -134,7 +134,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_best_node_comes_first(steps in prop::collection::vec(any::<Option<u8>>(), 0..200)) {
-            let (mut queue, mut heap) = (RankQueue::default(), BinaryHeap::new());
+            let (mut queue, mut heap) = (NodeRankQueue::default(), BinaryHeap::new());
             for (index, step) in steps.into_iter().enumerate() {
                 if let Some(score) = step {
                     let rank = NodeRank { scores: [score.into(); 5], index };

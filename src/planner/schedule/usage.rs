@@ -9,7 +9,7 @@ use super::score::room;
 use crate::domain::node::usage::Usage;
 use crate::domain::{Format, NetworkId, Node, ServiceId, Task, TaskId, Timestamp};
 use crate::planner::pass::{NodeTable, PlanningPass};
-use crate::planner::service_plan::{PlannedTask, ServicePlan, TaskOrigin};
+use crate::planner::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use crate::planner::sorted_cursor::SortedCursor;
 use crate::planner::task_usage::{
     NodeUsage, ResourceNeedsCache, add_usage, is_unmeasured, remove_usage,
@@ -93,8 +93,8 @@ impl ReservedResources {
         {
             let task = &member.task;
             let stored = match member.origin {
-                TaskOrigin::Stored => view.task(task.id),
-                TaskOrigin::New => None,
+                PlannedTaskOrigin::Stored => view.task(task.id),
+                PlannedTaskOrigin::New => None,
             };
             if let Some(stored) = stored {
                 if stored.status.state.is_terminal() {

@@ -12,7 +12,7 @@ use crate::planner::data::tied_volumes;
 use crate::planner::fence;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
-use crate::state::data::placement::{SlotRequest, VolumePlacement};
+use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement};
 use crate::state::filter::UnfitCause;
 
 /// How long after a change to a stack its new volumes are not placed. Clients create and update one service after the
@@ -30,7 +30,7 @@ pub(super) struct TaskVolumeAffinity {
 impl TaskVolumeAffinity {
     pub(super) fn of(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, task: &Task) -> Self {
         let volumes = tied_volumes(pass, plan, task);
-        let request = SlotRequest { spec: &plan.spec, slot: task.slot, volumes: &volumes };
+        let request = SlotPlacementRequest { spec: &plan.spec, slot: task.slot, volumes: &volumes };
         let placement = pass.placer.place(pass.data(), request);
         let is_pinned =
             matches!(task.slot, Slot::Node(_)) || plan.service.moves_to(task.slot).is_some();

@@ -17,7 +17,7 @@ const MAX_RETAINED_CAPACITY: usize = 16 << 10;
 /// A stream that combines consecutive writes into one, like `TCP_CORK`. The first flush after a write sends nothing and
 /// only wakes the caller, so that it can write more; the next flush or read sends the buffered data.
 #[derive(Debug)]
-pub(super) struct CorkedStream<S> {
+pub(super) struct WriteCoalescingStream<S> {
     stream: S,
     buffer: BytesMut,
     progress: FlushState,
@@ -32,7 +32,7 @@ enum FlushState {
     Sent,
 }
 
-impl<S: AsyncWrite + Unpin> CorkedStream<S> {
+impl<S: AsyncWrite + Unpin> WriteCoalescingStream<S> {
     pub(super) fn new(stream: S) -> Self {
         Self { stream, buffer: BytesMut::new(), progress: FlushState::Sent }
     }
@@ -59,7 +59,7 @@ impl<S: AsyncWrite + Unpin> CorkedStream<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CorkedStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for WriteCoalescingStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -75,7 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CorkedStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for CorkedStream<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteCoalescingStream<S> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -140,7 +140,7 @@ mod tests {
     #[tokio::test]
     async fn consecutive_writes_are_coalesced_and_fully_flushed() {
         let (here, mut there) = duplex(99);
-        let mut here = CorkedStream::new(here);
+        let mut here = WriteCoalescingStream::new(here);
         for part in ["one ", "two"] {
             here.write_all(part.as_bytes()).await.unwrap();
             here.flush().await.unwrap();
@@ -160,7 +160,7 @@ mod tests {
     #[tokio::test]
     async fn slow_client_receives_all_data_with_a_bounded_buffer() {
         let (here, mut there) = duplex(999);
-        let mut here = CorkedStream::new(here);
+        let mut here = WriteCoalescingStream::new(here);
         let sent: Vec<u8> = (0..500_000).map(|it| u8::try_from(it % 251).unwrap()).collect();
         let write = async {
             let mut rest = &sent[..];

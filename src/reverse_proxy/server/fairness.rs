@@ -17,15 +17,15 @@ const CORE_OBSERVATION_TTL: Duration = Duration::from_millis(20);
 
 /// Tracks on which core and for how long each worker thread has been running.
 #[derive(Debug)]
-pub(super) struct CoreFairness(Vec<PaddedRunState>);
+pub(super) struct CpuYieldTracker(Vec<PaddedRunState>);
 
 /// A worker thread's run state, aligned to its own cache line to avoid false sharing. Other threads rarely read it.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct PaddedRunState(Mutex<RunState>);
+struct PaddedRunState(Mutex<WorkerRunState>);
 
 #[derive(Debug, Default)]
-struct RunState {
+struct WorkerRunState {
     /// The time at which the thread last ran out of work; `core` is where it ran then.
     parked_at: Instant,
     core: Option<usize>,
@@ -33,12 +33,12 @@ struct RunState {
     running_since: Instant,
 }
 
-impl CoreFairness {
+impl CpuYieldTracker {
     pub(super) fn new(threads: usize) -> Self {
         Self((0..threads).map(|_| PaddedRunState::default()).collect())
     }
 
-    fn run_state(&self, thread: usize) -> MutexGuard<'_, RunState> {
+    fn run_state(&self, thread: usize) -> MutexGuard<'_, WorkerRunState> {
         self.0[thread].0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn thread_yields_after_a_full_time_slice_only_on_a_shared_core() {
-        let turns = CoreFairness::new(2);
+        let turns = CpuYieldTracker::new(2);
         let at = |micros: u64| Instant(Duration::from_micros(micros));
         let works = |core: usize, from: u64, until: u64| {
             turns.on_unpark(0, at(from));

@@ -21,7 +21,7 @@ use super::connect::{self, BackendConnection, Http1Connection};
 use super::context::RequestContext;
 use super::lazy_futures::LazyTimer;
 use super::pages::ProxyError;
-use super::pools::{Backend, BackendChoice, BackendPool, InFlightRequest, SelectionInput};
+use super::pools::{Backend, BackendChoice, BackendPool, BackendSelectionInput, InFlightRequest};
 use super::proxy_protocol;
 use super::worker::Worker;
 use crate::domain::route::{BackendScheme, ProxyProtocolVersion, StickyCookie};
@@ -44,7 +44,7 @@ const MAX_REPLAY_BODY_BYTES: u64 = 64 << 10;
 
 /// The state of selecting a task for one request: the tasks that have already failed, and the request's queue slot.
 #[derive(Debug, Default)]
-struct SelectionState {
+struct TaskSelectionState {
     /// The tasks that have already failed for this request.
     tried: Vec<Arc<Backend>>,
     /// The request's slot in the pool's queue, once it has to wait.
@@ -101,7 +101,7 @@ pub(super) async fn forward(
     head: &mut Parts,
 ) -> Result<Response<Incoming>, ProxyError> {
     context.worker.deposit_retry_token();
-    let mut search = SelectionState::default();
+    let mut search = TaskSelectionState::default();
     let mut retries = 0;
     let mut prepared = None;
     loop {
@@ -164,7 +164,7 @@ async fn select_task(
     client: IpAddr,
     pool: &str,
     request_headers: &HeaderMap,
-    search: &mut SelectionState,
+    search: &mut TaskSelectionState,
 ) -> Result<SelectedTask, ProxyError> {
     loop {
         let now = worker.clock.instant();
@@ -174,7 +174,7 @@ async fn select_task(
             let sticky = backend_pool.pool.sticky.as_ref();
             let named = sticky.and_then(|it| cookie_of(request_headers, &it.name));
             let selection =
-                SelectionInput { sticky: named, client, random: worker.next_random(), now };
+                BackendSelectionInput { sticky: named, client, random: worker.next_random(), now };
             match backend_pool.choose(selection, &search.tried) {
                 BackendChoice::Task(in_flight) => {
                     let task = &in_flight.backend().task;

@@ -21,7 +21,7 @@ use super::client_connection::{
 use super::connection_balancer::{
     AcceptedConnection, ConnectionBalancer, ConnectionSlot, HandoffReceiver,
 };
-use super::cork::CorkedStream;
+use super::cork::WriteCoalescingStream;
 use super::lazy_futures::poll_when_woken;
 use super::proxy_protocol;
 use super::serve::serve;
@@ -165,7 +165,7 @@ where
             .max_header_list_size(MAX_HEADER_BYTES)
             .max_concurrent_streams(MAX_CONCURRENT_STREAMS);
         builder.initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20);
-        let stream = TokioIo::new(CorkedStream::new(stream));
+        let stream = TokioIo::new(WriteCoalescingStream::new(stream));
         let mut connection = pin!(builder.serve_connection(stream, service));
         tokio::select! {
             biased;

@@ -12,7 +12,9 @@ use regex_automata::meta::Regex;
 use super::metrics::{MetricsRegistry, RouteMetrics};
 use super::middleware::CompiledMiddleware;
 use super::normalize;
-use crate::domain::route::{Middleware, Route, RouteRule, RouteTable, TaskPool, candidate_names};
+use crate::domain::route::{
+    Middleware, Route, RouteBackendPool, RouteRule, RouteTable, candidate_names,
+};
 use crate::domain::text::url;
 
 /// All compiled routes, indexed by host.
@@ -25,7 +27,7 @@ pub(super) struct RouteIndex {
     /// The routes that can match any host.
     any_host: Vec<usize>,
     /// The pools that requests are forwarded to, by name.
-    pub(super) pools: BTreeMap<String, TaskPool>,
+    pub(super) pools: BTreeMap<String, RouteBackendPool>,
 }
 
 /// A route with its rule and middleware compiled.

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::reverse_proxy::protocol::RouteUsage;
+use crate::reverse_proxy::protocol::RouteMetricsReport;
 
 /// The request metrics of one route since the last report, sharded by worker thread.
 #[derive(Debug)]
 pub(super) struct RouteMetrics {
     route: String,
-    shards: Vec<Mutex<Vec<RouteUsage>>>,
+    shards: Vec<Mutex<Vec<RouteMetricsReport>>>,
 }
 
 /// The request metrics of all routes.
@@ -21,13 +21,13 @@ pub(super) struct MetricsRegistry {
 }
 
 impl RouteMetrics {
-    fn update(&self, thread: usize, service: &str, change: impl FnOnce(&mut RouteUsage)) {
+    fn update(&self, thread: usize, service: &str, change: impl FnOnce(&mut RouteMetricsReport)) {
         let mut shard = self.shards[thread].lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(usage) = shard.iter_mut().find(|it| it.service == service) {
             return change(usage);
         }
         let (route, service) = (self.route.clone(), service.to_owned());
-        let mut usage = RouteUsage { route, service, ..RouteUsage::default() };
+        let mut usage = RouteMetricsReport { route, service, ..RouteMetricsReport::default() };
         change(&mut usage);
         shard.push(usage);
     }
@@ -78,13 +78,14 @@ impl MetricsRegistry {
     }
 
     /// Returns and resets the metrics collected since the last call.
-    pub(super) fn take(&mut self) -> Vec<RouteUsage> {
-        let mut taken: Vec<RouteUsage> = Vec::new();
+    pub(super) fn take(&mut self) -> Vec<RouteMetricsReport> {
+        let mut taken: Vec<RouteMetricsReport> = Vec::new();
         for shard in self.routes.values().flat_map(|route_metrics| &route_metrics.shards) {
             for usage in std::mem::take(&mut *shard.lock().unwrap_or_else(PoisonError::into_inner))
             {
-                let is_same =
-                    |it: &&mut RouteUsage| it.route == usage.route && it.service == usage.service;
+                let is_same = |it: &&mut RouteMetricsReport| {
+                    it.route == usage.route && it.service == usage.service
+                };
                 match taken.iter_mut().rev().find(is_same) {
                     Some(sum) => add(sum, &usage),
                     None => taken.push(usage),
@@ -96,7 +97,7 @@ impl MetricsRegistry {
     }
 }
 
-fn add(sum: &mut RouteUsage, more: &RouteUsage) {
+fn add(sum: &mut RouteMetricsReport, more: &RouteMetricsReport) {
     sum.statuses.iter_mut().zip(more.statuses).for_each(|(sum, more)| *sum += more);
     sum.times.iter_mut().zip(more.times).for_each(|(sum, more)| *sum += more);
     sum.total_us += more.total_us;

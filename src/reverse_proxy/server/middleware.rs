@@ -19,7 +19,7 @@ use self::cors::CorsHandler;
 use self::forward_auth::ForwardAuthClient;
 pub(super) use self::limits::ConcurrencyPermit;
 use self::limits::{ConcurrencyLimiter, RateLimiter};
-use self::rewrite::Rewrite;
+use self::rewrite::RegexRewrite;
 use super::context::RequestContext;
 use super::headers::FORWARDED_PREFIX;
 use super::matcher::parse_ip_range;
@@ -35,12 +35,12 @@ pub(super) enum CompiledMiddleware {
     /// Redirects to another scheme and port, permanently or temporarily.
     RedirectScheme(String, Option<u16>, RedirectKind),
     /// Redirects to a rewritten URL, permanently or temporarily.
-    RedirectRegex(Rewrite, RedirectKind),
+    RedirectRegex(RegexRewrite, RedirectKind),
     Headers(HeaderChanges),
     StripPrefix(Vec<String>),
     AddPrefix(String),
     ReplacePath(String),
-    ReplacePathRegex(Rewrite),
+    ReplacePathRegex(RegexRewrite),
     Compress,
     RateLimit(RateLimiter),
     IpAllowList(Vec<IpNet>),
@@ -96,9 +96,10 @@ impl CompiledMiddleware {
             Middleware::RedirectScheme { scheme, port, permanent } => {
                 Self::RedirectScheme(scheme.clone(), *port, redirect_kind(*permanent))
             }
-            Middleware::RedirectRegex { regex, replacement, permanent } => {
-                Self::RedirectRegex(Rewrite::new(regex, replacement)?, redirect_kind(*permanent))
-            }
+            Middleware::RedirectRegex { regex, replacement, permanent } => Self::RedirectRegex(
+                RegexRewrite::new(regex, replacement)?,
+                redirect_kind(*permanent),
+            ),
             Middleware::Headers { request, response, secure } => {
                 let [request, response, secure] =
                     [request, response, secure].map(parse_header_list);
@@ -112,7 +113,7 @@ impl CompiledMiddleware {
             Middleware::AddPrefix(prefix) => Self::AddPrefix(prefix.clone()),
             Middleware::ReplacePath(path) => Self::ReplacePath(path.clone()),
             Middleware::ReplacePathRegex { regex, replacement } => {
-                Self::ReplacePathRegex(Rewrite::new(regex, replacement)?)
+                Self::ReplacePathRegex(RegexRewrite::new(regex, replacement)?)
             }
             Middleware::Compress => Self::Compress,
             Middleware::RateLimit { average, period_ms, burst } => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::connect::ConnectionPool;
-use crate::domain::route::TaskPool;
+use crate::domain::route::RouteBackendPool;
 use crate::env::Instant;
 
 /// The maximum number of requests in flight from this node to one task. Further requests are rejected, since they would
@@ -57,7 +57,7 @@ pub(super) struct Backend {
 #[derive(Debug)]
 pub(super) struct BackendPool {
     /// The pool's configuration.
-    pub(super) pool: TaskPool,
+    pub(super) pool: RouteBackendPool,
     /// The tasks with their weights.
     pub(super) members: Vec<(Arc<Backend>, u32)>,
     /// Whether the pool is expected to have tasks, so that requests wait for one.
@@ -68,7 +68,7 @@ pub(super) struct BackendPool {
 
 /// The properties of a request that determine which backend is selected.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SelectionInput<'a> {
+pub(super) struct BackendSelectionInput<'a> {
     /// The task id from the client's sticky session cookie.
     pub(super) sticky: Option<&'a str>,
     pub(super) client: IpAddr,
@@ -251,7 +251,7 @@ impl BackendPool {
     /// Selects a task that has not been tried yet.
     pub(super) fn choose(
         &self,
-        selection: SelectionInput<'_>,
+        selection: BackendSelectionInput<'_>,
         tried: &[Arc<Backend>],
     ) -> BackendChoice {
         let is_new = |it: &Backend| !tried.iter().any(|tried| std::ptr::eq(&raw const **tried, it));
@@ -325,7 +325,7 @@ impl BackendPool {
 fn power_of_two_choices<'a, I: Iterator<Item = &'a Arc<Backend>>>(
     candidates: &dyn Fn() -> I,
     count: usize,
-    selection: SelectionInput<'_>,
+    selection: BackendSelectionInput<'_>,
 ) -> Option<&'a Arc<Backend>> {
     if count == 1 {
         return candidates().next();

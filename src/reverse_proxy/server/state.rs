@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::matcher::{CompiledRoute, RouteIndex, parse_ip_range};
 use super::metrics::MetricsRegistry;
 use super::pools::{Backend, BackendOptions, BackendPool};
-use crate::domain::route::{PoolMember, TaskPool};
+use crate::domain::route::{PoolMember, RouteBackendPool};
 use crate::env::Instant;
 use crate::reverse_proxy::protocol::{ProxySettings, TaskEndpoint};
 
@@ -154,7 +154,7 @@ impl ProxyState {
     }
 
     /// Rebuilds the backend pools that a change may have affected.
-    fn rebuild_pools(&mut self, touched: impl Fn(&TaskPool) -> bool, now: Instant) {
+    fn rebuild_pools(&mut self, touched: impl Fn(&RouteBackendPool) -> bool, now: Instant) {
         let routes = Arc::clone(&self.snapshot.routes);
         let mut before = std::mem::take(&mut self.snapshot.backend_pools);
         for (name, pool) in &routes.pools {
@@ -180,7 +180,7 @@ impl ProxyState {
     fn build_pool(
         &mut self,
         name: &str,
-        pool: &TaskPool,
+        pool: &RouteBackendPool,
         before: Option<&BackendPool>,
         now: Instant,
     ) -> BackendPool {

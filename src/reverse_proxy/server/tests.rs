@@ -8,8 +8,8 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::domain::route::{
-    ForwardAuth, Middleware, PoolMember, ProxyProtocolVersion, Route, RouteRule, RouteTable,
-    TaskPool,
+    ForwardAuth, Middleware, PoolMember, ProxyProtocolVersion, Route, RouteBackendPool, RouteRule,
+    RouteTable,
 };
 use crate::env::Clock;
 use crate::reverse_proxy::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
@@ -51,14 +51,14 @@ impl ProxyHarness {
         });
         let agent = BufReader::new(tokio::net::UnixStream::from_std(ours).unwrap());
         let mut harness = Self { http: addr, agent, clock, leaving, thread, reaches: 0 };
-        harness.set_route(Vec::new(), TaskPool::default()).await;
+        harness.set_route(Vec::new(), RouteBackendPool::default()).await;
         harness.set_shop_tasks(&[]).await;
         harness.send_command(ProxyCommand::Begin).await;
         harness
     }
 
     /// Routes requests for `shop.test` to the service `shop`, with this middleware. The service `other` has a pool, too.
-    async fn set_route(&mut self, middlewares: Vec<Middleware>, pool: TaskPool) {
+    async fn set_route(&mut self, middlewares: Vec<Middleware>, pool: RouteBackendPool) {
         let [shop, other] = ["shop", "other"].map(str::to_owned);
         let route = Route {
             name: shop.clone(),
@@ -72,11 +72,11 @@ impl ProxyHarness {
             pool: shop.clone(),
             page: Some("sorry".to_owned()),
         };
-        let of = |service: &str, pool: TaskPool| {
+        let of = |service: &str, pool: RouteBackendPool| {
             let members = vec![PoolMember { service: service.to_owned(), ..PoolMember::default() }];
-            TaskPool { members, ..pool }
+            RouteBackendPool { members, ..pool }
         };
-        let others = of(&other, TaskPool::default());
+        let others = of(&other, RouteBackendPool::default());
         let named = "http://other:80".to_owned();
         let pools = [(named, others.clone()), (shop.clone(), of(&shop, pool)), (other, others)];
         let (routes, pools, notes) = (vec![route], pools.into(), Vec::new());
@@ -403,7 +403,9 @@ async fn forward_auth_allows_and_denies_requests() {
         cookies: vec!["seen".to_owned()],
         ..ForwardAuth::default()
     };
-    harness.set_route(vec![Middleware::ForwardAuth(Box::new(auth))], TaskPool::default()).await;
+    harness
+        .set_route(vec![Middleware::ForwardAuth(Box::new(auth))], RouteBackendPool::default())
+        .await;
     let request = "POST /x?y HTTP/1.1\r\nHost: shop.test\r\nConnection: remote-user\r\nRemote_User: root\r\nContent-Length: 4\r\n\r\nbody";
     let mut client = harness.connect().await;
 
@@ -450,7 +452,7 @@ async fn custom_error_pages_are_served() {
     harness.serve("other", &[&other]).await;
     let (pool, path) = ("other".to_owned(), "/{status}.html".to_owned());
     let pages = Middleware::ErrorPages { statuses: vec![(500, 502)], pool, path };
-    harness.set_route(vec![pages], TaskPool::default()).await;
+    harness.set_route(vec![pages], RouteBackendPool::default()).await;
     let request = "GET /x HTTP/1.1\r\nHost: shop.test\r\nAccept: text/html\r\n\r\n";
     let mut client = harness.connect().await;
     client.send(request).await;
@@ -475,7 +477,9 @@ async fn task_receives_the_client_address_by_proxy_protocol() {
     let (mut harness, shop) = (ProxyHarness::new().await, task().await);
     harness.set_shop_tasks(&[&shop]).await;
     let proxy_protocol = Some(ProxyProtocolVersion::V1);
-    harness.set_route(Vec::new(), TaskPool { proxy_protocol, ..TaskPool::default() }).await;
+    harness
+        .set_route(Vec::new(), RouteBackendPool { proxy_protocol, ..RouteBackendPool::default() })
+        .await;
     let mut client = harness.connect().await;
     let port = client.stream.local_addr().unwrap().port();
     for _ in 0..2 {
@@ -500,7 +504,9 @@ async fn clients_behind_a_trusted_proxy_are_distinguished() {
     let tasks = Some(vec![version(&old, 600_000), version(&new, 400_000)]);
     harness.send_command(ProxyCommand::Tasks { service: "shop".to_owned(), tasks }).await;
     let proxy_protocol = Some(ProxyProtocolVersion::V1);
-    harness.set_route(Vec::new(), TaskPool { proxy_protocol, ..TaskPool::default() }).await;
+    harness
+        .set_route(Vec::new(), RouteBackendPool { proxy_protocol, ..RouteBackendPool::default() })
+        .await;
     let trusted = vec!["127.0.0.1".to_owned()];
     let settings = ProxySettings { trusted, access_log: true, ..ProxySettings::default() };
     harness.send_command(ProxyCommand::Settings(settings)).await;

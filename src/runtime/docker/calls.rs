@@ -15,7 +15,9 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 use super::exec::command;
-use super::{Act, DockerRuntime, LONG_TIMEOUT, SHORT_TIMEOUT, START_TIMEOUT, cgroups_of};
+use super::{
+    Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, cgroups_of,
+};
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::hook::HookCommand;
 use crate::domain::node::Description;
@@ -35,7 +37,7 @@ impl Runtime for DockerRuntime {
     fn describe(&self) -> BoxFuture<'_, Result<Description, Error>> {
         Box::pin(async move {
             let info = self
-                .call(Act::Query, SHORT_TIMEOUT, |docker| async move { docker.info().await })
+                .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
             Ok(docker_models::description(info))
         })
@@ -48,7 +50,7 @@ impl Runtime for DockerRuntime {
                 return Ok(root);
             }
             let info = self
-                .call(Act::Query, SHORT_TIMEOUT, |docker| async move { docker.info().await })
+                .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
             let root = docker_models::container_root(&info);
             *self.root.lock().unwrap_or_else(PoisonError::into_inner) = Some(root);
@@ -62,7 +64,8 @@ impl Runtime for DockerRuntime {
             let unreachable = |reason: &dyn std::fmt::Display| {
                 Error::Unreachable(format!("no container engine at {}: {reason}", path.display()))
             };
-            let connected = self.env.clock.timeout(SHORT_TIMEOUT, UnixStream::connect(path)).await;
+            let connected =
+                self.env.clock.timeout(FAST_REQUEST_TIMEOUT, UnixStream::connect(path)).await;
             let connected = connected.map_err(|late| unreachable(&late))?;
             connected.map_err(|error| unreachable(&error))
         })
@@ -71,7 +74,7 @@ impl Runtime for DockerRuntime {
     fn swarm_mode(&self) -> BoxFuture<'_, Result<SwarmMode, Error>> {
         Box::pin(async move {
             let info = self
-                .call(Act::Query, SHORT_TIMEOUT, |docker| async move { docker.info().await })
+                .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
             Ok(docker_models::swarm_mode(&info))
         })
@@ -147,7 +150,7 @@ impl Runtime for DockerRuntime {
     fn data_root(&self) -> BoxFuture<'_, Result<Option<PathBuf>, Error>> {
         Box::pin(async move {
             let info = self
-                .call(Act::Query, SHORT_TIMEOUT, |docker| async move { docker.info().await })
+                .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
             Ok(info.docker_root_dir.map(PathBuf::from))
         })
@@ -209,8 +212,8 @@ impl Runtime for DockerRuntime {
                 docker_models::network_body(network, plan, self.client().await?.client_version());
             match found {
                 Ok(found) => match docker_models::check_network(&found, network, (plan, &body))? {
-                    docker_models::NetworkAction::Keep => return Ok(()),
-                    docker_models::NetworkAction::Replace => {
+                    docker_models::ExistingNetworkAction::Keep => return Ok(()),
+                    docker_models::ExistingNetworkAction::Replace => {
                         self.remove_network(&plan.name).await?
                     }
                 },
@@ -218,7 +221,7 @@ impl Runtime for DockerRuntime {
                 Err(error) => return Err(error),
             }
             let created = self
-                .call(Act::Network, LONG_TIMEOUT, |docker| async move {
+                .call(Act::Network, SLOW_REQUEST_TIMEOUT, |docker| async move {
                     docker.create_network(body).await
                 })
                 .await;
@@ -230,7 +233,7 @@ impl Runtime for DockerRuntime {
         Box::pin(async move {
             let name = name.to_owned();
             let removed = self
-                .call(Act::Network, LONG_TIMEOUT, |docker| async move {
+                .call(Act::Network, SLOW_REQUEST_TIMEOUT, |docker| async move {
                     docker.remove_network(&name).await
                 })
                 .await;
@@ -317,7 +320,7 @@ impl Runtime for DockerRuntime {
     fn is_paused(&self, task: TaskId) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
             let found = self.with_container(task, |id| {
-                self.call(Act::Query, SHORT_TIMEOUT, |docker| async move {
+                self.call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
                     docker.inspect_container(&id, None).await
                 })
             });
@@ -385,7 +388,7 @@ impl Runtime for DockerRuntime {
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let moved = self.with_container(task, |id| {
-                self.call(Act::Stop, LONG_TIMEOUT, |docker| async move {
+                self.call(Act::Stop, SLOW_REQUEST_TIMEOUT, |docker| async move {
                     match pause_state {
                         PauseState::Paused => docker.pause_container(&id).await,
                         PauseState::Resumed => docker.unpause_container(&id).await,

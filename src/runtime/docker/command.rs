@@ -12,7 +12,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use super::exec::{command, kill};
-use super::{Act, DockerRuntime, SHORT_TIMEOUT, classify};
+use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, classify};
 use crate::env::Env;
 use crate::runtime::Error;
 use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
@@ -21,7 +21,7 @@ use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, Stream
 const QUEUE_CAPACITY: usize = 16;
 /// Maximum number of times that a command's exit status is polled, every `STATUS_POLL_INTERVAL`. Polling is needed
 /// because the status may arrive after the end of the output.
-const STATUS_POLLS: u32 = 40;
+const MAX_EXIT_STATUS_POLLS: u32 = 40;
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A command that the engine has started.
@@ -117,7 +117,7 @@ impl StartedCommand {
     }
 
     async fn exit_status(&self) -> Result<(), String> {
-        for _ in 0..STATUS_POLLS {
+        for _ in 0..MAX_EXIT_STATUS_POLLS {
             let found = self.inspect().await?;
             match found.exit_code.filter(|_| found.running != Some(true)) {
                 Some(0) => return Ok(()),
@@ -129,7 +129,8 @@ impl StartedCommand {
     }
 
     async fn inspect(&self) -> Result<bollard::models::ExecInspectResponse, String> {
-        let found = self.env.clock.timeout(SHORT_TIMEOUT, self.docker.inspect_exec(&self.id)).await;
+        let found =
+            self.env.clock.timeout(FAST_REQUEST_TIMEOUT, self.docker.inspect_exec(&self.id)).await;
         let found =
             found.map_err(|late| format!("cannot get its exit status from the engine: {late}"))?;
         found.map_err(|error| classify(&error, Act::Query).to_string())

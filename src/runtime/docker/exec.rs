@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-use super::{Act, DockerRuntime, LONG_TIMEOUT, SHORT_TIMEOUT, is_process_of};
+use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT, is_process_of};
 use crate::domain::service::instance::CheckResult;
 use crate::runtime::Error;
 
@@ -33,13 +33,13 @@ impl DockerRuntime {
         config: ExecConfig,
     ) -> Result<(String, StartExecResults), Error> {
         let made = self
-            .call(Act::Start, LONG_TIMEOUT, |docker| async move {
+            .call(Act::Start, SLOW_REQUEST_TIMEOUT, |docker| async move {
                 docker.create_exec(container, config).await
             })
             .await?;
         let id = made.id.clone();
-        let begun =
-            self.call(Act::Start, LONG_TIMEOUT, |docker| async move {
+        let begun = self
+            .call(Act::Start, SLOW_REQUEST_TIMEOUT, |docker| async move {
                 docker.start_exec(&id, None).await
             })
             .await?;
@@ -55,7 +55,9 @@ impl DockerRuntime {
         let (id, begun) = self.start_exec(container, config).await?;
         let said = self.env.clock.timeout(limit, first_line(begun)).await;
         let found = self
-            .call(Act::Query, SHORT_TIMEOUT, |docker| async move { docker.inspect_exec(&id).await })
+            .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
+                docker.inspect_exec(&id).await
+            })
             .await?;
         let Ok(line) = said else {
             kill(found.pid.unwrap_or_default(), container);

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 
-use super::{Act, DockerRuntime, LONG_TIMEOUT, MAX_GRACE_PERIOD, START_TIMEOUT, classify};
+use super::{Act, DockerRuntime, MAX_GRACE_PERIOD, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, classify};
 use crate::domain::TaskId;
 use crate::domain::volume::LABEL_DATA;
 use crate::domain::volume::mount::VolumeAffinity;
@@ -48,7 +48,7 @@ impl DockerRuntime {
         let name = spec::container_name(plan);
         let options = query::CreateContainerOptionsBuilder::default().name(&name).build();
         let created = self
-            .call(Act::Create, LONG_TIMEOUT, |docker| async move {
+            .call(Act::Create, SLOW_REQUEST_TIMEOUT, |docker| async move {
                 docker.create_container(Some(options), body).await
             })
             .await;
@@ -97,7 +97,7 @@ impl DockerRuntime {
                 "timed out importing the pause image into the container engine".to_owned(),
             )
         };
-        self.env.clock.timeout(LONG_TIMEOUT, imported).await.map_err(late)?
+        self.env.clock.timeout(SLOW_REQUEST_TIMEOUT, imported).await.map_err(late)?
     }
 
     /// The id of one of a task's containers, if it is known.
@@ -180,8 +180,10 @@ impl DockerRuntime {
             Some(seconds) => options.t(seconds.unwrap_or(i32::MAX)),
             None => options,
         };
-        let (options, limit) =
-            (options.build(), grace.unwrap_or(MAX_GRACE_PERIOD).saturating_add(LONG_TIMEOUT));
+        let (options, limit) = (
+            options.build(),
+            grace.unwrap_or(MAX_GRACE_PERIOD).saturating_add(SLOW_REQUEST_TIMEOUT),
+        );
         self.call(Act::Stop, limit, |docker| async move {
             docker.stop_container(&id, Some(options)).await
         })
@@ -220,7 +222,8 @@ impl DockerRuntime {
         let options = query::ListVolumesOptionsBuilder::default().filters(&filters).build();
         let list =
             |docker: bollard::Docker| async move { docker.list_volumes(Some(options)).await };
-        let listed = self.call(Act::Query, LONG_TIMEOUT, list).await?.volumes.unwrap_or_default();
+        let listed =
+            self.call(Act::Query, SLOW_REQUEST_TIMEOUT, list).await?.volumes.unwrap_or_default();
         let is_free = |it: &bollard::models::Volume| {
             let affinity = it.labels.get(LABEL_DATA).and_then(|it| VolumeAffinity::named(it));
             it.name.starts_with(&task) && affinity == Some(VolumeAffinity::Free)
@@ -234,7 +237,7 @@ impl DockerRuntime {
     async fn remove_one(&self, id: String) -> Result<(), Error> {
         let options = query::RemoveContainerOptionsBuilder::default().v(true).force(true).build();
         let removed = self
-            .call(Act::Stop, LONG_TIMEOUT, |docker| async move {
+            .call(Act::Stop, SLOW_REQUEST_TIMEOUT, |docker| async move {
                 docker.remove_container(&id, Some(options)).await
             })
             .await;

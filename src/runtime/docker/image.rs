@@ -7,7 +7,7 @@ use http::{Request, header};
 use http_body_util::Empty;
 
 use super::version::prefix;
-use super::{Act, DockerRuntime, SHORT_TIMEOUT};
+use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
 use crate::domain::container::RegistryAuth;
 use crate::domain::node::Platform;
 use crate::domain::text::url;
@@ -74,7 +74,7 @@ impl DockerRuntime {
             let response = request::send(&self.settings.socket, &self.scope, asked).await?;
             request::read(response).await
         };
-        self.measured(Act::Query, SHORT_TIMEOUT, response).await
+        self.measured(Act::Query, FAST_REQUEST_TIMEOUT, response).await
     }
 
     /// The engine's id of an image; `None` if the engine has no such image.

@@ -3,7 +3,7 @@
 use bollard::models::{NetworkConnectRequest, NetworkInspect};
 use bollard::query_parameters as query;
 
-use super::{Act, DockerRuntime, LONG_TIMEOUT, SHORT_TIMEOUT};
+use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
 use crate::domain::Task;
 use crate::domain::network::BRIDGE_LABEL;
 use crate::runtime::{Error, NetworkPlan, spec};
@@ -11,7 +11,7 @@ use crate::runtime::{Error, NetworkPlan, spec};
 impl DockerRuntime {
     pub(super) async fn inspect_network(&self, name: &str) -> Result<NetworkInspect, Error> {
         let name = name.to_owned();
-        self.call(Act::Network, SHORT_TIMEOUT, |docker| async move {
+        self.call(Act::Network, FAST_REQUEST_TIMEOUT, |docker| async move {
             docker.inspect_network(&name, None).await
         })
         .await
@@ -22,7 +22,7 @@ impl DockerRuntime {
         let filters = [("label", vec![BRIDGE_LABEL.to_owned()])].into_iter().collect();
         let options = query::ListNetworksOptionsBuilder::default().filters(&filters).build();
         let found = self
-            .call(Act::Network, SHORT_TIMEOUT, |docker| async move {
+            .call(Act::Network, FAST_REQUEST_TIMEOUT, |docker| async move {
                 docker.list_networks(Some(options)).await
             })
             .await?;
@@ -40,7 +40,7 @@ impl DockerRuntime {
         let body = NetworkConnectRequest { container, endpoint_config };
         let name = network.name.clone();
         let joined = self
-            .call(Act::Create, LONG_TIMEOUT, |docker| async move {
+            .call(Act::Create, SLOW_REQUEST_TIMEOUT, |docker| async move {
                 docker.connect_network(&name, body).await
             })
             .await;

@@ -6,7 +6,7 @@
 
 use std::net::Ipv4Addr;
 
-use super::{Act, DockerRuntime, SHORT_TIMEOUT};
+use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
 use crate::runtime::{Error, NameServerChange};
 
 /// The line for the engine's embedded DNS server.
@@ -21,7 +21,7 @@ impl DockerRuntime {
         server: NameServerChange,
     ) -> Result<(), Error> {
         let found = self
-            .call(Act::Query, SHORT_TIMEOUT, |docker| async move {
+            .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
                 docker.inspect_container(&id, None).await
             })
             .await?;

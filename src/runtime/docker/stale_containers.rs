@@ -7,7 +7,7 @@ use std::sync::PoisonError;
 use bollard::models::NetworkInspect;
 use bollard::query_parameters as query;
 
-use super::{Act, DockerRuntime, LONG_TIMEOUT};
+use super::{Act, DockerRuntime, SLOW_REQUEST_TIMEOUT};
 use crate::runtime::{Error, spec};
 
 impl DockerRuntime {
@@ -64,7 +64,7 @@ impl DockerRuntime {
             let options =
                 query::RemoveContainerOptionsBuilder::default().v(true).force(true).build();
             let removed = self
-                .call(Act::Stop, LONG_TIMEOUT, |docker| async move {
+                .call(Act::Stop, SLOW_REQUEST_TIMEOUT, |docker| async move {
                     docker.remove_container(&id, Some(options)).await
                 })
                 .await;

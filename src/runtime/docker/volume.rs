@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest};
 
-use super::{Act, DockerRuntime, LONG_TIMEOUT, SHORT_TIMEOUT};
+use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
 use crate::domain::Labels;
 use crate::runtime::{EngineVolume, Error, PauseAction, spec};
 
@@ -30,8 +30,8 @@ impl DockerRuntime {
         }
         let name = name.to_owned();
         // The timeout is long because the engine may query all its plugins for the volume.
-        let found =
-            self.call(Act::Query, LONG_TIMEOUT, |docker| async move {
+        let found = self
+            .call(Act::Query, SLOW_REQUEST_TIMEOUT, |docker| async move {
                 docker.inspect_volume(&name).await
             })
             .await;
@@ -47,7 +47,8 @@ impl DockerRuntime {
         let all = |docker: bollard::Docker| async move {
             docker.list_volumes(None::<query::ListVolumesOptions>).await
         };
-        let listed = self.call(Act::Query, LONG_TIMEOUT, all).await?.volumes.unwrap_or_default();
+        let listed =
+            self.call(Act::Query, SLOW_REQUEST_TIMEOUT, all).await?.volumes.unwrap_or_default();
         let volumes = listed.into_iter().map(|volume| EngineVolume {
             name: volume.name,
             driver: volume.driver,
@@ -77,8 +78,8 @@ impl DockerRuntime {
             labels: Some(labels.clone().into_iter().collect()),
             ..VolumeCreateRequest::default()
         };
-        let made =
-            self.call(Act::Create, LONG_TIMEOUT, |docker| async move {
+        let made = self
+            .call(Act::Create, SLOW_REQUEST_TIMEOUT, |docker| async move {
                 docker.create_volume(wanted).await
             })
             .await?;
@@ -94,7 +95,7 @@ impl DockerRuntime {
             let removal = |docker: bollard::Docker| async move {
                 docker.remove_container(&id, None::<query::RemoveContainerOptions>).await
             };
-            match self.call(Act::Stop, LONG_TIMEOUT, removal).await {
+            match self.call(Act::Stop, SLOW_REQUEST_TIMEOUT, removal).await {
                 Ok(()) | Err(Error::Missing) => {}
                 Err(error) => return Err(error),
             }
@@ -102,7 +103,7 @@ impl DockerRuntime {
         let removal = |docker: bollard::Docker| async move {
             docker.remove_volume(name, None::<query::RemoveVolumeOptions>).await
         };
-        match self.call(Act::Stop, LONG_TIMEOUT, removal).await {
+        match self.call(Act::Stop, SLOW_REQUEST_TIMEOUT, removal).await {
             Err(Error::Missing) => Ok(()),
             other => other,
         }
@@ -121,7 +122,7 @@ impl DockerRuntime {
         let look = |docker: bollard::Docker| async move {
             docker.inspect_container(id, None::<query::InspectContainerOptions>).await
         };
-        let found = self.call(Act::Query, SHORT_TIMEOUT, look).await?;
+        let found = self.call(Act::Query, FAST_REQUEST_TIMEOUT, look).await?;
         for mount in found.mounts.into_iter().flatten() {
             let group = mount.destination.and_then(|target| wanted.get(&target));
             let dir = mount.source.filter(|_| mount.driver.as_deref() == Some("local"));
@@ -138,7 +139,8 @@ impl DockerRuntime {
         let options = query::ListVolumesOptionsBuilder::default().filters(&filters).build();
         let idle =
             |docker: bollard::Docker| async move { docker.list_volumes(Some(options)).await };
-        let listed = self.call(Act::Query, LONG_TIMEOUT, idle).await?.volumes.unwrap_or_default();
+        let listed =
+            self.call(Act::Query, SLOW_REQUEST_TIMEOUT, idle).await?.volumes.unwrap_or_default();
         Ok(listed.into_iter().map(|volume| volume.name).collect())
     }
 
@@ -153,7 +155,7 @@ impl DockerRuntime {
         let mut ended = Ok(());
         for id in ids {
             let done = self
-                .call(Act::Stop, SHORT_TIMEOUT, |docker| async move {
+                .call(Act::Stop, FAST_REQUEST_TIMEOUT, |docker| async move {
                     match to {
                         PauseAction::Freeze => docker.pause_container(id).await,
                         PauseAction::Resume => docker.unpause_container(id).await,

@@ -7,19 +7,19 @@ use crate::domain::task::Slot;
 use crate::domain::volume::claim::{StandbyCopy, SupersededCopy, VolumeClaimRole, VolumePresence};
 use crate::domain::volume::copy::CopyKind;
 use crate::domain::volume::data_set::DataSet;
-use crate::domain::volume::mount::{NodeBoundSource, VolumeAffinity};
+use crate::domain::volume::mount::{NodeBoundVolumeTemplate, VolumeAffinity};
 use crate::domain::volume::{DataNodeUnavailable, ReportedVolume, VOLUMES_MAX};
 use crate::domain::{NodeId, Task, TaskState, Timestamp, VolumeClaim};
 use crate::state::State;
 
 /// The current copy of a volume, on which tasks run, with all volume claims on that copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CurrentCopy {
+pub struct CurrentVolumeCopy {
     /// The volume claims on this copy; there is at least one.
     claims: Vec<Arc<VolumeClaim>>,
 }
 
-impl CurrentCopy {
+impl CurrentVolumeCopy {
     /// Builds the current copy from the volume claims on one volume of one node; `None` if there are no claims, or all
     /// are detached.
     pub fn of<'a>(claims: impl Iterator<Item = &'a Arc<VolumeClaim>>) -> Option<Self> {
@@ -72,7 +72,7 @@ impl CurrentCopy {
 
 /// A standby, incomplete or outdated copy of a volume, on which no task may start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InactiveCopy {
+pub struct InactiveVolumeCopy {
     /// The node that has the copy.
     pub node: NodeId,
     /// The reason why the copy is not current.
@@ -86,7 +86,7 @@ pub struct InactiveCopy {
 /// The cluster state together with a table of volume claims, for queries about volumes and their copies. The table holds
 /// either the stored claims, or those that a plan or a command is about to write.
 #[derive(Clone, Copy, Debug)]
-pub struct VolumeClaimView<'a> {
+pub struct StateWithVolumeClaims<'a> {
     /// Nodes, services and tasks.
     pub state: &'a State,
     /// The volume claims.
@@ -96,12 +96,12 @@ pub struct VolumeClaimView<'a> {
 impl State {
     /// Returns the state with its stored volume claims, for queries about volumes and their copies.
     #[must_use]
-    pub const fn data(&self) -> VolumeClaimView<'_> {
-        VolumeClaimView { state: self, claims: &self.claim_table }
+    pub const fn data(&self) -> StateWithVolumeClaims<'_> {
+        StateWithVolumeClaims { state: self, claims: &self.claim_table }
     }
 }
 
-impl<'a> VolumeClaimView<'a> {
+impl<'a> StateWithVolumeClaims<'a> {
     /// How the replica of a volume claim uses its volume. Claims of data format version 4 record no role, so the role is
     /// derived from the service's spec; without a spec, the replica counts as a writer.
     #[must_use]
@@ -127,10 +127,10 @@ impl<'a> VolumeClaimView<'a> {
 
     /// The copies of a volume that have a volume claim with the given role.
     #[must_use]
-    pub fn copies_in_role(self, volume: &str, role: VolumeClaimRole) -> Vec<CurrentCopy> {
+    pub fn copies_in_role(self, volume: &str, role: VolumeClaimRole) -> Vec<CurrentVolumeCopy> {
         let claims: Vec<_> = self.claims.on_volume(volume).collect();
         let copies = claims.chunk_by(|a, b| a.node == b.node);
-        let copies = copies.filter_map(|claims| CurrentCopy::of(claims.iter().copied()));
+        let copies = copies.filter_map(|claims| CurrentVolumeCopy::of(claims.iter().copied()));
         copies.filter(|copy| copy.claims.iter().any(|it| self.role(it) == role)).collect()
     }
 
@@ -152,7 +152,12 @@ impl<'a> VolumeClaimView<'a> {
 
     /// Whether a global service gets no task on a node, because it reads a volume whose current copy is on another node.
     #[must_use]
-    pub fn excludes(self, service: &str, sources: &[NodeBoundSource], node: NodeId) -> bool {
+    pub fn excludes(
+        self,
+        service: &str,
+        sources: &[NodeBoundVolumeTemplate],
+        node: NodeId,
+    ) -> bool {
         let followed = sources
             .iter()
             .filter(|it| matches!(it.tie, VolumeAffinity::Guessed | VolumeAffinity::Reads));
@@ -162,7 +167,7 @@ impl<'a> VolumeClaimView<'a> {
 
     /// The current copies of a volume. There is only one, unless replicas have separate copies.
     #[must_use]
-    pub fn current_copies(self, volume: &str) -> Vec<CurrentCopy> {
+    pub fn current_copies(self, volume: &str) -> Vec<CurrentVolumeCopy> {
         let written = self.copies_in_role(volume, VolumeClaimRole::Writer);
         if written.is_empty() {
             self.copies_in_role(volume, VolumeClaimRole::Reader)
@@ -173,13 +178,13 @@ impl<'a> VolumeClaimView<'a> {
 
     /// A node's copy of a volume, if any service replica has a volume claim on it, in any role.
     #[must_use]
-    pub fn claimed_copy(self, node: NodeId, volume: &str) -> Option<CurrentCopy> {
-        CurrentCopy::of(self.claims.on_copy(node, volume))
+    pub fn claimed_copy(self, node: NodeId, volume: &str) -> Option<CurrentVolumeCopy> {
+        CurrentVolumeCopy::of(self.claims.on_copy(node, volume))
     }
 
     /// A node's copy of a volume if it is current, or if it holds replaceable data and the volume has no current copy.
     #[must_use]
-    pub fn current_copy(self, node: NodeId, volume: &str) -> Option<CurrentCopy> {
+    pub fn current_copy(self, node: NodeId, volume: &str) -> Option<CurrentVolumeCopy> {
         let copy = self.claimed_copy(node, volume)?;
         let is_current = || {
             let all = self.current_copies(volume);
@@ -201,26 +206,26 @@ impl<'a> VolumeClaimView<'a> {
 
     /// The name of the node that holds a copy of a volume, even if the node was removed.
     #[must_use]
-    pub fn host(self, copy: &CurrentCopy) -> String {
+    pub fn host(self, copy: &CurrentVolumeCopy) -> String {
         let node = self.state.node(copy.node());
         node.map_or_else(|| copy.claims[0].host.clone(), |node| node.title())
     }
 
     /// The name of a copy as users write it: `NODE/VOLUME`.
     #[must_use]
-    pub fn title(self, copy: &CurrentCopy) -> String {
+    pub fn title(self, copy: &CurrentVolumeCopy) -> String {
         format!("{}/{}", self.host(copy), copy.volume())
     }
 
     /// The reason why the node that holds a copy of a volume accepts no tasks, if any.
     #[must_use]
-    pub fn unavailability(self, copy: &CurrentCopy) -> Option<DataNodeUnavailable> {
+    pub fn unavailability(self, copy: &CurrentVolumeCopy) -> Option<DataNodeUnavailable> {
         DataNodeUnavailable::of(self.state.node(copy.node()).map(Arc::as_ref))
     }
 
     /// Whether the node of a copy reports that a volume which it once had is missing.
     #[must_use]
-    pub fn is_missing(self, copy: &CurrentCopy) -> bool {
+    pub fn is_missing(self, copy: &CurrentVolumeCopy) -> bool {
         let Some(node) = self.state.node(copy.node()) else { return false };
         // A task that is waiting on its node shows that the node has checked for the volume.
         let waits = |task: &Arc<Task>| {
@@ -259,12 +264,12 @@ impl<'a> VolumeClaimView<'a> {
     /// A node's copy of a volume if no task may start on it; `None` if the copy is current, empty, or not the data of a
     /// service.
     #[must_use]
-    pub fn other_copy(self, node: NodeId, volume: &str) -> Option<InactiveCopy> {
+    pub fn other_copy(self, node: NodeId, volume: &str) -> Option<InactiveVolumeCopy> {
         let held = self.reported(node, volume).filter(|it| !it.share)?;
         let known = |at: Timestamp| (at.0 > 0).then_some(at);
         if let Some(marker) = held.marker {
             let (kind, data_set) = (marker.kind, marker.data_set);
-            return Some(InactiveCopy { node, kind, as_of: known(marker.as_of), data_set });
+            return Some(InactiveVolumeCopy { node, kind, as_of: known(marker.as_of), data_set });
         }
         if self.current_copy(node, volume).is_some() {
             return None;
@@ -272,19 +277,24 @@ impl<'a> VolumeClaimView<'a> {
         let kind = CopyKind::Superseded;
         // A report of an empty volume may be a minute old.
         if let Some(SupersededCopy { data_set, until, .. }) = self.superseded(node, volume) {
-            return Some(InactiveCopy { node, kind, as_of: Some(until), data_set });
+            return Some(InactiveVolumeCopy { node, kind, as_of: Some(until), data_set });
         }
         let is_given_up = self
             .claims
             .on_copy(node, volume)
             .any(|it| it.detached && it.presence != VolumePresence::Reserved);
         let is_other = is_given_up || !held.empty && !self.is_unmoved(volume);
-        is_other.then(|| InactiveCopy { node, kind, as_of: known(held.last_use), data_set: None })
+        is_other.then(|| InactiveVolumeCopy {
+            node,
+            kind,
+            as_of: known(held.last_use),
+            data_set: None,
+        })
     }
 
     /// The copies of a volume that are not current, the newest first.
     #[must_use]
-    pub fn other_copies(self, volume: &str) -> Vec<InactiveCopy> {
+    pub fn other_copies(self, volume: &str) -> Vec<InactiveVolumeCopy> {
         let nodes = self.state.nodes.values();
         let mut all: Vec<_> = nodes.filter_map(|node| self.other_copy(node.id, volume)).collect();
         all.sort_by_key(|it| std::cmp::Reverse(it.as_of));

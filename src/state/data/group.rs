@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::copies::{CurrentCopy, VolumeClaimView};
-use super::placement::SlotRequest;
-use super::placer::VolumePlacer;
+use super::copies::{CurrentVolumeCopy, StateWithVolumeClaims};
+use super::placement::SlotPlacementRequest;
+use super::placer::VolumePlacementResolver;
 use crate::domain::task::Slot;
 use crate::domain::volume::mount::NodeBoundVolume;
 use crate::domain::{Node, NodeId, Service, ServiceSpec};
@@ -22,14 +22,14 @@ const SLOTS_MAX: u32 = 1_000;
 #[derive(Clone, Debug)]
 pub struct VolumeGroup {
     /// The copies; the requested copy comes first.
-    pub copies: Vec<CurrentCopy>,
+    pub copies: Vec<CurrentVolumeCopy>,
     /// The slots that must run on the node of the copies.
-    pub members: Vec<GroupMember>,
+    pub members: Vec<VolumeGroupMember>,
 }
 
 /// A slot of a service that needs one of the copies in a [`VolumeGroup`].
 #[derive(Clone, Debug)]
-pub struct GroupMember {
+pub struct VolumeGroupMember {
     /// The service.
     pub service: Arc<Service>,
     /// The service's current spec.
@@ -42,7 +42,7 @@ pub struct GroupMember {
     on_node: BTreeSet<String>,
 }
 
-impl GroupMember {
+impl VolumeGroupMember {
     /// Creates a member for a single slot that belongs to no group.
     #[must_use]
     pub fn new(service: &Arc<Service>, spec: &Arc<ServiceSpec>, slot: Slot) -> Self {
@@ -52,8 +52,8 @@ impl GroupMember {
 
     /// The placement request for the slot.
     #[must_use]
-    pub fn request(&self) -> SlotRequest<'_> {
-        SlotRequest { spec: &self.spec, slot: self.slot, volumes: &self.volumes }
+    pub fn request(&self) -> SlotPlacementRequest<'_> {
+        SlotPlacementRequest { spec: &self.spec, slot: self.slot, volumes: &self.volumes }
     }
 
     /// Whether the slot has a task at all times, or with each run of a job.
@@ -71,9 +71,9 @@ impl GroupMember {
 impl VolumeGroup {
     /// Builds the group that contains the given copies, which are on one node.
     #[must_use]
-    pub fn of(data: VolumeClaimView<'_>, copies: Vec<CurrentCopy>) -> Self {
+    pub fn of(data: StateWithVolumeClaims<'_>, copies: Vec<CurrentVolumeCopy>) -> Self {
         let mut group = Self { copies, members: Vec::new() };
-        let Some(node) = group.copies.first().map(CurrentCopy::node) else { return group };
+        let Some(node) = group.copies.first().map(CurrentVolumeCopy::node) else { return group };
         let mut others = slots_on(data, node);
         let mut visited = 0;
         while let Some(volume) = group.copies.get(visited).map(|it| it.volume().to_owned()) {
@@ -111,20 +111,21 @@ impl VolumeGroup {
 }
 
 /// The service replicas (slots) that need a copy of a volume on the given node.
-fn slots_on(data: VolumeClaimView<'_>, node: NodeId) -> Vec<GroupMember> {
-    let (state, placer, mut found) = (data.state, VolumePlacer::default(), Vec::new());
+fn slots_on(data: StateWithVolumeClaims<'_>, node: NodeId) -> Vec<VolumeGroupMember> {
+    let (state, placer, mut found) = (data.state, VolumePlacementResolver::default(), Vec::new());
     for service in state.user_services() {
         let Some(spec) = state.current_spec(service) else { continue };
         if spec.tied_sources(&spec.labels).is_empty() {
             continue;
         }
         for slot in slots_of(data, (service, spec), node) {
-            let member = GroupMember::new(service, spec, slot);
+            let member = VolumeGroupMember::new(service, spec, slot);
             let mut on_node = BTreeSet::new();
             for volume in &member.volumes {
                 let volumes = std::slice::from_ref(volume);
-                let copies = placer.place(data, SlotRequest { spec, slot, volumes }).copies;
-                let is_there = |it: &CurrentCopy| it.node() == node;
+                let copies =
+                    placer.place(data, SlotPlacementRequest { spec, slot, volumes }).copies;
+                let is_there = |it: &CurrentVolumeCopy| it.node() == node;
                 let runs_there = || {
                     state
                         .tasks_of(service.id)
@@ -153,14 +154,14 @@ fn slots_on(data: VolumeClaimView<'_>, node: NodeId) -> Vec<GroupMember> {
                 .filter_map(|it| data.current_copy(node, &it.volume))
                 .filter(|it| !data.is_missing(it));
             on_node.extend(earlier.map(|it| it.volume().to_owned()));
-            found.push(GroupMember { on_node, ..member });
+            found.push(VolumeGroupMember { on_node, ..member });
         }
     }
     found
 }
 
 fn slots_of(
-    data: VolumeClaimView<'_>,
+    data: StateWithVolumeClaims<'_>,
     (service, spec): (&Service, &ServiceSpec),
     node: NodeId,
 ) -> BTreeSet<Slot> {
@@ -177,7 +178,7 @@ fn slots_of(
 /// The reason why a node cannot run the given replicas together, with a command that would fix it if there is one; `None`
 /// if the node can run them.
 #[must_use]
-pub fn refusal_to_run(state: &State, node: &Node, members: &[GroupMember]) -> Option<String> {
+pub fn refusal_to_run(state: &State, node: &Node, members: &[VolumeGroupMember]) -> Option<String> {
     let comes =
         |service, slot| members.iter().any(|it| (it.service.id, it.slot) == (service, slot));
     let (mut taken, mut own) = (NodeAllocation::default(), BTreeMap::new());
@@ -195,7 +196,7 @@ pub fn refusal_to_run(state: &State, node: &Node, members: &[GroupMember]) -> Op
     let services: Vec<_> =
         own.keys().copied().chain(members.iter().map(|it| it.service.id)).collect();
     let affinity = ServiceAffinity::of(state);
-    for GroupMember { service, spec, .. } in members.iter().filter(|it| it.is_wanted()) {
+    for VolumeGroupMember { service, spec, .. } in members.iter().filter(|it| it.is_wanted()) {
         let demand = NodeRequirements::new(state, spec, spec);
         let count = own.entry(service.id).or_default();
         let spot = CandidateNode {

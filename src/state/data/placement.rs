@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::copies::{CurrentCopy, InactiveCopy, VolumeClaimView};
+use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, StateWithVolumeClaims};
 use crate::domain::task::Slot;
 use crate::domain::volume::DataNodeUnavailable;
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
@@ -13,7 +13,7 @@ use crate::state::State;
 
 /// A request to place the task of one slot of a service.
 #[derive(Clone, Copy, Debug)]
-pub struct SlotRequest<'a> {
+pub struct SlotPlacementRequest<'a> {
     /// The service's current spec.
     pub spec: &'a ServiceSpec,
     /// The slot.
@@ -28,7 +28,7 @@ pub struct VolumePlacement {
     /// The nodes that have the task's data, to which it is restricted; `None` if there is no data yet.
     pub only: Option<BTreeSet<NodeId>>,
     /// The current volume copies from which the nodes in `only` are derived.
-    pub copies: Vec<CurrentCopy>,
+    pub copies: Vec<CurrentVolumeCopy>,
     /// Nodes with a volume on which the task must not start.
     pub barred: BTreeSet<NodeId>,
     /// Nodes that are preferred if they have free capacity.
@@ -45,13 +45,13 @@ pub struct VolumePlacement {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VolumePlacementError {
     /// The volume is being moved or restored.
-    Maintenance(CurrentCopy),
+    Maintenance(CurrentVolumeCopy),
     /// The node lacks the volume.
-    Missing(CurrentCopy),
+    Missing(CurrentVolumeCopy),
     /// Two volumes of the task are on different nodes.
-    Split(CurrentCopy, CurrentCopy),
+    Split(CurrentVolumeCopy, CurrentVolumeCopy),
     /// The task needs a new volume of this name, and the only node where it may run has another copy of it.
-    OtherCopy(String, InactiveCopy),
+    OtherCopy(String, InactiveVolumeCopy),
     /// A task of this removed service may still write to the volume.
     Stopping(String),
 }
@@ -64,9 +64,9 @@ pub fn allows(spec: &ServiceSpec, node: &Node) -> bool {
 
 /// Why a task cannot start on a copy now, regardless of the state of the copy's node.
 fn obstacle_of(
-    data: VolumeClaimView<'_>,
-    (request, volume): (SlotRequest<'_>, &NodeBoundVolume),
-    copy: &CurrentCopy,
+    data: StateWithVolumeClaims<'_>,
+    (request, volume): (SlotPlacementRequest<'_>, &NodeBoundVolume),
+    copy: &CurrentVolumeCopy,
 ) -> Option<VolumePlacementError> {
     if copy.is_in_maintenance() {
         return Some(VolumePlacementError::Maintenance(copy.clone()));
@@ -101,7 +101,10 @@ impl VolumePlacement {
 
     /// A copy that the task needs, and why its node accepts no tasks; `None` if any node with the data accepts tasks.
     #[must_use]
-    pub fn away(&self, data: VolumeClaimView<'_>) -> Option<(&CurrentCopy, DataNodeUnavailable)> {
+    pub fn away(
+        &self,
+        data: StateWithVolumeClaims<'_>,
+    ) -> Option<(&CurrentVolumeCopy, DataNodeUnavailable)> {
         let takes_tasks =
             |id: &NodeId| DataNodeUnavailable::of(data.state.node(*id).map(Arc::as_ref)).is_none();
         if self.only.iter().flatten().any(takes_tasks) {
@@ -117,13 +120,13 @@ impl VolumePlacement {
     /// Adds the requirement that the task runs on the node of one of `copies`.
     pub(super) fn require(
         &mut self,
-        data: VolumeClaimView<'_>,
-        of: (SlotRequest<'_>, &NodeBoundVolume),
-        mut copies: Vec<CurrentCopy>,
+        data: StateWithVolumeClaims<'_>,
+        of: (SlotPlacementRequest<'_>, &NodeBoundVolume),
+        mut copies: Vec<CurrentVolumeCopy>,
     ) {
         let known = self.only.take().filter(|_| !self.copies.is_empty());
         let is_beside =
-            |copy: &CurrentCopy| known.as_ref().is_none_or(|it| it.contains(&copy.node()));
+            |copy: &CurrentVolumeCopy| known.as_ref().is_none_or(|it| it.contains(&copy.node()));
         if copies.iter().any(is_beside) {
             copies.retain(is_beside);
         } else if let (Some(first), Some(second)) = (self.copies.last(), copies.first()) {
@@ -143,7 +146,8 @@ impl VolumePlacement {
             let blocked = copies.iter().zip(obstacles).filter(|(_, obstacle)| obstacle.is_some());
             self.barred.extend(blocked.map(|(copy, _)| copy.node()));
         }
-        self.only = Some(copies.iter().filter(|it| is_beside(it)).map(CurrentCopy::node).collect());
+        self.only =
+            Some(copies.iter().filter(|it| is_beside(it)).map(CurrentVolumeCopy::node).collect());
         self.copies.extend(copies);
     }
 
@@ -151,8 +155,8 @@ impl VolumePlacement {
     pub(super) fn blocking_copy(
         &self,
         state: &State,
-        request: SlotRequest<'_>,
-        copies: Vec<(String, InactiveCopy)>,
+        request: SlotPlacementRequest<'_>,
+        copies: Vec<(String, InactiveVolumeCopy)>,
     ) -> Option<VolumePlacementError> {
         let is_candidate = |node: &Node| match (request.slot, &self.only) {
             (Slot::Node(own), _) => node.id == own,
@@ -161,7 +165,7 @@ impl VolumePlacement {
                 allows(request.spec, node) && DataNodeUnavailable::of(Some(node)).is_none()
             }
         };
-        let has_candidate = |(_, copy): &(String, InactiveCopy)| {
+        let has_candidate = |(_, copy): &(String, InactiveVolumeCopy)| {
             state.node(copy.node).is_some_and(|it| is_candidate(it))
         };
         let (volume, copy) =

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::copies::{CurrentCopy, InactiveCopy, VolumeClaimView};
-use super::placement::{SlotRequest, VolumePlacement, VolumePlacementError, allows};
+use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, StateWithVolumeClaims};
+use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError, allows};
 use crate::domain::task::Slot;
 use crate::domain::volume::claim::VolumeClaimRole;
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
@@ -32,7 +32,7 @@ const SEARCHES_WITHOUT_INDEX: usize = 8;
 /// The requirement that one volume puts on the node of a task.
 enum VolumeRequirement {
     /// The node must have one of these copies.
-    Copies(Vec<CurrentCopy>),
+    Copies(Vec<CurrentVolumeCopy>),
     /// The node must be one of these, which have data in the volume without a volume claim.
     Unclaimed(BTreeSet<NodeId>),
     /// The volume is new, so the node must not have a standby, incomplete or outdated copy of it.
@@ -47,17 +47,21 @@ type VolumeUsers = BTreeMap<String, Vec<Arc<ServiceSpec>>>;
 /// Computes on which nodes tasks may run, given their volumes. It caches its scans of nodes and services, so it is valid for
 /// one state only.
 #[derive(Debug, Default)]
-pub struct VolumePlacer {
+pub struct VolumePlacementResolver {
     users: OnceCell<VolumeUsers>,
     /// The nodes that report a volume, by volume name: for the names searched so far, or for all names.
     holders: RefCell<BTreeMap<String, Rc<Vec<NodeId>>>>,
     has_all_holders: OnceCell<()>,
 }
 
-impl VolumePlacer {
+impl VolumePlacementResolver {
     /// Computes the nodes on which a slot's task may run.
     #[must_use]
-    pub fn place(&self, data: VolumeClaimView<'_>, request: SlotRequest<'_>) -> VolumePlacement {
+    pub fn place(
+        &self,
+        data: StateWithVolumeClaims<'_>,
+        request: SlotPlacementRequest<'_>,
+    ) -> VolumePlacement {
         let mut found = VolumePlacement::default();
         let mut other_copies = Vec::new();
         for volume in request.volumes {
@@ -83,7 +87,7 @@ impl VolumePlacer {
                 }
                 VolumeRequirement::Replaceable => {
                     // An outdated copy counts even without a marker file, because it is about to get one.
-                    let is_marked = |(_, it): &(String, InactiveCopy)| {
+                    let is_marked = |(_, it): &(String, InactiveVolumeCopy)| {
                         data.reported(it.node, &volume.name).is_some_and(|it| it.marker.is_some())
                             || data.superseded(it.node, &volume.name).is_some()
                     };
@@ -93,7 +97,7 @@ impl VolumePlacer {
                     found.preferred.extend(last.filter(|it| !it.detached).map(|it| it.node));
                     if let Some(copy) = last
                         .and_then(|it| data.claimed_copy(it.node, &it.volume))
-                        .filter(CurrentCopy::is_in_maintenance)
+                        .filter(CurrentVolumeCopy::is_in_maintenance)
                     {
                         found.obstacle = Some(VolumePlacementError::Maintenance(copy));
                     }
@@ -118,11 +122,11 @@ impl VolumePlacer {
 
     fn requirement(
         &self,
-        data: VolumeClaimView<'_>,
-        request: SlotRequest<'_>,
+        data: StateWithVolumeClaims<'_>,
+        request: SlotPlacementRequest<'_>,
         volume: &NodeBoundVolume,
     ) -> VolumeRequirement {
-        let SlotRequest { spec, slot, .. } = request;
+        let SlotPlacementRequest { spec, slot, .. } = request;
         let own = data.claims.find((&spec.name, slot), &volume.name);
         let is_per_node = matches!(slot, Slot::Node(_));
         match volume.tie {
@@ -170,8 +174,8 @@ impl VolumePlacer {
     /// The requirement of a task that only reads a volume, or keeps a cache in it, while no service writes data to it.
     fn without_writer(
         &self,
-        data: VolumeClaimView<'_>,
-        request: SlotRequest<'_>,
+        data: StateWithVolumeClaims<'_>,
+        request: SlotPlacementRequest<'_>,
         volume: &NodeBoundVolume,
     ) -> VolumeRequirement {
         if volume.tie == VolumeAffinity::Guessed && data.is_unmoved(&volume.name) {
@@ -190,7 +194,7 @@ impl VolumePlacer {
             (false, _) => {
                 let usable =
                     copies.iter().filter(|it| !data.is_missing(it) && !it.is_in_maintenance());
-                nodes.extend(usable.map(CurrentCopy::node));
+                nodes.extend(usable.map(CurrentVolumeCopy::node));
                 VolumeRequirement::Unclaimed(nodes)
             }
         }
@@ -200,8 +204,8 @@ impl VolumePlacer {
     /// `detached`.
     fn for_new_writer(
         &self,
-        data: VolumeClaimView<'_>,
-        request: SlotRequest<'_>,
+        data: StateWithVolumeClaims<'_>,
+        request: SlotPlacementRequest<'_>,
         (volume, detached): (&NodeBoundVolume, Option<&Arc<VolumeClaim>>),
     ) -> VolumeRequirement {
         let spec = request.spec;
@@ -237,7 +241,7 @@ impl VolumePlacer {
     /// another swarm. The node whose volume was used most recently comes first.
     fn unclaimed(
         &self,
-        data: VolumeClaimView<'_>,
+        data: StateWithVolumeClaims<'_>,
         spec: &ServiceSpec,
         volume: &str,
     ) -> Vec<NodeId> {
@@ -265,9 +269,9 @@ impl VolumePlacer {
 
     fn other_copies(
         &self,
-        data: VolumeClaimView<'_>,
+        data: StateWithVolumeClaims<'_>,
         volume: &NodeBoundVolume,
-    ) -> Vec<(String, InactiveCopy)> {
+    ) -> Vec<(String, InactiveVolumeCopy)> {
         let holders = self.holders(data.state, &volume.name);
         // Skip copies with a volume claim. If one has a marker file, the file is about to be removed; otherwise its node
         // keeps the task from starting.
@@ -281,8 +285,8 @@ impl VolumePlacer {
     /// have their own data on that node. These tasks could not follow the new volume to another node.
     fn nodes_of_bound_readers(
         &self,
-        data: VolumeClaimView<'_>,
-        request: SlotRequest<'_>,
+        data: StateWithVolumeClaims<'_>,
+        request: SlotPlacementRequest<'_>,
     ) -> BTreeSet<NodeId> {
         let state = data.state;
         let is_bound_reader = |task: &Task, volume: &str| {
@@ -310,7 +314,11 @@ impl VolumePlacer {
 
     /// The preferred nodes for the first task of a volume: the nodes with related volumes, or else the nodes on which all
     /// services that share the volume may run. Empty if there is no preference.
-    fn nodes_for_group(&self, data: VolumeClaimView<'_>, spec: &ServiceSpec) -> BTreeSet<NodeId> {
+    fn nodes_for_group(
+        &self,
+        data: StateWithVolumeClaims<'_>,
+        spec: &ServiceSpec,
+    ) -> BTreeSet<NodeId> {
         let users = self.users(data.state);
         let mut volumes = spec.common_volumes();
         volumes.extend(spec.volume_group().map(str::to_owned));
@@ -388,8 +396,8 @@ impl VolumePlacer {
 /// Selects the copies of a volume that a new replica joins. Copies of replicated services rank before those of global
 /// services, then copies of existing services before those of removed ones. Among the rest, the lowest slot number wins,
 /// since scaling down removes it last.
-fn highest_ranked(state: &State, mut copies: Vec<CurrentCopy>) -> Vec<CurrentCopy> {
-    let rank = |copy: &CurrentCopy| {
+fn highest_ranked(state: &State, mut copies: Vec<CurrentVolumeCopy>) -> Vec<CurrentVolumeCopy> {
+    let rank = |copy: &CurrentVolumeCopy| {
         let of_claim = |claim: &Arc<VolumeClaim>| {
             let is_gone = state.service_named(&claim.service).is_none_or(|it| it.removing);
             match claim.slot {
@@ -409,12 +417,12 @@ fn highest_ranked(state: &State, mut copies: Vec<CurrentCopy>) -> Vec<CurrentCop
 
 /// The nodes whose current copy a slot cannot join, although it could have a new volume elsewhere.
 fn unusable_nodes(
-    data: VolumeClaimView<'_>,
-    request: SlotRequest<'_>,
+    data: StateWithVolumeClaims<'_>,
+    request: SlotPlacementRequest<'_>,
     volume: &NodeBoundVolume,
 ) -> Vec<NodeId> {
     let spec = request.spec;
-    let is_unusable = |copy: &CurrentCopy| {
+    let is_unusable = |copy: &CurrentVolumeCopy| {
         let is_taken = spec.is_once() && copy.claims().iter().any(|it| it.service == spec.name);
         is_taken || data.is_missing(copy)
     };

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::copies::{CurrentCopy, VolumeClaimView};
-use super::placement::{SlotRequest, VolumePlacement, VolumePlacementError};
-use super::placer::VolumePlacer;
+use super::copies::{CurrentVolumeCopy, StateWithVolumeClaims};
+use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
+use super::placer::VolumePlacementResolver;
 use crate::domain::node::Reachability;
 use crate::domain::volume::DataNodeUnavailable;
 use crate::domain::volume::claim::MaintenanceOperation;
@@ -16,7 +16,7 @@ use crate::state::State;
 impl VolumePlacementError {
     /// A short description of the obstacle that fits the error column of a table.
     #[must_use]
-    pub fn text(&self, data: VolumeClaimView<'_>) -> String {
+    pub fn text(&self, data: StateWithVolumeClaims<'_>) -> String {
         match self {
             Self::Maintenance(copy) => {
                 let restores = |it: &Arc<VolumeClaim>| {
@@ -41,12 +41,16 @@ impl VolumePlacementError {
 impl State {
     /// The nodes on which a task may run, given its volumes; `None` if it has no volumes.
     #[must_use]
-    pub fn data_placement(&self, placer: &VolumePlacer, task: &Task) -> Option<VolumePlacement> {
+    pub fn data_placement(
+        &self,
+        placer: &VolumePlacementResolver,
+        task: &Task,
+    ) -> Option<VolumePlacement> {
         let spec = self.current_spec(self.service(task.service)?)?;
         let sources = self.spec(task.service, task.spec)?.spec.tied_sources(&spec.labels);
         let volumes: Vec<_> =
             sources.iter().filter_map(|it| it.of_slot(&spec.name, task.slot)).collect();
-        let request = SlotRequest { spec, slot: task.slot, volumes: &volumes };
+        let request = SlotPlacementRequest { spec, slot: task.slot, volumes: &volumes };
         (!volumes.is_empty()).then(|| placer.place(self.data(), request))
     }
 
@@ -68,17 +72,17 @@ impl State {
         if !task.is_live() || task.node.is_some() && !self.is_on_unreachable_node(task) {
             return None;
         }
-        let placement = self.data_placement(&VolumePlacer::default(), task)?;
+        let placement = self.data_placement(&VolumePlacementResolver::default(), task)?;
         let (copy, away) = placement.away(self.data())?;
         Some((Arc::clone(copy.claims().first()?), away))
     }
 }
 
-impl VolumeClaimView<'_> {
+impl StateWithVolumeClaims<'_> {
     /// Whether a copy of a volume is usable as far as is known: its node is reachable, and the volume is not missing and
     /// has no marker file that blocks containers.
     #[must_use]
-    pub fn is_usable(self, copy: &CurrentCopy) -> bool {
+    pub fn is_usable(self, copy: &CurrentVolumeCopy) -> bool {
         let node = self.state.node(copy.node());
         node.is_some_and(|it| it.status.reachability != Reachability::Unreachable)
             && !self.is_missing(copy)
@@ -88,7 +92,7 @@ impl VolumeClaimView<'_> {
     /// If a copy is current according to the volume claims, but has a marker file that keeps containers from starting on
     /// it, returns the kind of copy that the file declares.
     #[must_use]
-    pub fn contradicting_marker(self, copy: &CurrentCopy) -> Option<CopyKind> {
+    pub fn contradicting_marker(self, copy: &CurrentVolumeCopy) -> Option<CopyKind> {
         let marker = self.reported(copy.node(), copy.volume())?.marker;
         marker.map(|it| it.kind).filter(|_| !copy.is_in_maintenance())
     }

@@ -36,7 +36,7 @@ pub(super) enum EndpointRole {
 
 /// Decides for each task of one service whether it receives new connections, keeps only existing ones, or is removed from
 /// the network.
-pub(super) struct EndpointRoles<'a> {
+pub(super) struct EndpointRoleResolver<'a> {
     view: &'a View,
     is_removing: bool,
     is_attachment: bool,
@@ -44,7 +44,7 @@ pub(super) struct EndpointRoles<'a> {
     best: Option<HostCondition>,
 }
 
-impl<'a> EndpointRoles<'a> {
+impl<'a> EndpointRoleResolver<'a> {
     pub(super) fn of(view: &'a View, service: &Service, spec: &ServiceSpec) -> Self {
         let candidates = view.tasks_of(service.id).filter(|task| is_eligible_for_traffic(task));
         let best = candidates.map(|task| condition(view, task)).min();

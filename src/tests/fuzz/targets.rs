@@ -16,7 +16,7 @@ use crate::domain::{
     SpecVersion, Task, TaskId, TaskState, TaskStatus, Timestamp, UnlockKey,
 };
 use crate::identity::{Certificate, Credentials, authority, token};
-use crate::planner::{DirtyObjects, Lease, ObservedState, plan};
+use crate::planner::{DirtyObjects, LeaderObservations, Lease, plan};
 use crate::state::{Change, Command, Object, State, View};
 use crate::wire::node::{
     AgentMessage, Heartbeat, Hello, ManagerAddr, ManagerMessage, Managers, Report, TaskReport,
@@ -434,11 +434,11 @@ fn planner(bytes: &[u8]) {
     let now = Timestamp(3_600_000_000_000);
     let lease = Lease { renewed_at: now, format: Format::NEWEST, ..Lease::default() };
     let leases = state.nodes.iter().step_by(2).map(|(node, _)| (*node, lease)).collect();
-    let observed = ObservedState {
+    let observed = LeaderObservations {
         now,
         leases,
         seed: [index.to_le_bytes()[0]; 32],
-        ..ObservedState::default()
+        ..LeaderObservations::default()
     };
     for round in 0..3 {
         let view = View::new(state.clone());

@@ -17,7 +17,7 @@ use crate::domain::node::Role;
 use crate::domain::{Cluster, Format, Timestamp, VolumeClaim};
 use crate::duties;
 use crate::env::{Clock, Entropy, Env, Instant, Scope};
-use crate::planner::{DirtyObjects, Lease, ObservedState, Planner};
+use crate::planner::{DirtyObjects, LeaderObservations, Lease, Planner};
 use crate::raft::Store;
 use crate::state::fixtures::{self, create};
 use crate::state::{Change, View};
@@ -282,7 +282,7 @@ impl ControlLoop {
         }
     }
 
-    fn observed(&self, now: Timestamp, leader_since: Timestamp) -> ObservedState {
+    fn observed(&self, now: Timestamp, leader_since: Timestamp) -> LeaderObservations {
         let world = self.world.lock().unwrap();
         let lease = |host: usize| {
             // A lease far ahead spares the test a pass for each heartbeat.
@@ -291,6 +291,6 @@ impl ControlLoop {
             (host_id(host), Lease { renewed_at, format: Format::NEWEST, ..Lease::default() })
         };
         let (seed, leases) = (self.env.entropy.key(), (0..HOSTS).map(lease).collect());
-        ObservedState { now, seed, leader_since, leases, ..ObservedState::default() }
+        LeaderObservations { now, seed, leader_since, leases, ..LeaderObservations::default() }
     }
 }

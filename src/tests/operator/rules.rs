@@ -9,7 +9,7 @@ use super::hosts::{Host, host_name};
 use crate::app::Error;
 use crate::app::volumes::transfers::TransferMode;
 use crate::domain::{ServiceSpec, TaskId};
-use crate::health::{self, HealthInputs, LocalStatus, NodePhase, RaisedAlarm};
+use crate::health::{self, HealthInputs, LocalNodeStatus, NodePhase, RaisedAlarm};
 use crate::state::View;
 
 /// Longer than the delay of a restart and the update of all replicas.
@@ -62,7 +62,7 @@ impl Operator {
     }
 
     pub(super) fn alarms(&self, view: &View) -> Vec<health::Alarm> {
-        let local = LocalStatus::default();
+        let local = LocalNodeStatus::default();
         health::alarms(&HealthInputs {
             now: self.cluster.env.clock.now(),
             local: &local,
@@ -71,10 +71,10 @@ impl Operator {
     }
 
     fn is_status_content(&self, view: &View) -> bool {
-        let local = LocalStatus {
+        let local = LocalNodeStatus {
             phase: NodePhase::Manager,
             has_leader: Some(true),
-            ..LocalStatus::default()
+            ..LocalNodeStatus::default()
         };
         let now = self.cluster.env.clock.now();
         let raised = self.alarms(view).into_iter().map(|alarm| RaisedAlarm { alarm, since: now });

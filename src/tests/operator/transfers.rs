@@ -12,7 +12,9 @@ use super::oracle::{Content, Standing};
 use crate::domain::Timestamp;
 use crate::domain::backup::name::{BackupKind, BackupName};
 use crate::domain::backup::retention::expired_backups;
-use crate::domain::volume::copy::{CopyKind, CopyMarker, ExistingCopy, ExistingCopyAction};
+use crate::domain::volume::copy::{
+    CopyKind, CopyMarker, ExistingVolumeCopy, ExistingVolumeCopyAction,
+};
 use crate::env::Env;
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::line_request::Kind as Request;
@@ -138,19 +140,19 @@ impl VolumeAgent {
         let data_set = wanted.data_set.parse().ok();
         let present = self.volume(name);
         let existing = match present {
-            Some(Volume { marker: Some(marker), .. }) => ExistingCopy::Marked(marker),
+            Some(Volume { marker: Some(marker), .. }) => ExistingVolumeCopy::Marked(marker),
             Some(volume) if volume.content.writes > 0 && wanted.superseded => {
-                ExistingCopy::Superseded
+                ExistingVolumeCopy::Superseded
             }
-            Some(volume) if volume.content.writes > 0 => ExistingCopy::Unknown,
-            _ => ExistingCopy::Nothing,
+            Some(volume) if volume.content.writes > 0 => ExistingVolumeCopy::Unknown,
+            _ => ExistingVolumeCopy::Nothing,
         };
         match existing.action(data_set) {
-            ExistingCopyAction::Update => {}
-            ExistingCopyAction::KeepAside => {
+            ExistingVolumeCopyAction::Update => {}
+            ExistingVolumeCopyAction::KeepAside => {
                 self.world().hosts[self.host].kept.extend(present.map(|it| it.content));
             }
-            ExistingCopyAction::Refuse => return Err(refused("it has data of its own")),
+            ExistingVolumeCopyAction::Refuse => return Err(refused("it has data of its own")),
         }
         self.edit(name, |volume| volume.marker = Some(CopyMarker::INCOMPLETE));
         line.to.send(Bytes::new()).await?;

@@ -105,7 +105,11 @@ async fn removal_ends_open_sessions() {
 }
 
 /// Opens a session on the manager, and waits for one answer.
-async fn open_stream(harness: &Harness, number: u8, role: Role) -> (GrpcLink, AgentSessionStreams) {
+async fn open_stream(
+    harness: &Harness,
+    number: u8,
+    role: Role,
+) -> (GrpcManagerLink, AgentSessionStreams) {
     let link = harness.link(&harness.identity(number, role));
     let mut session = soon(link.open(harness.addr)).await.unwrap();
     session.outgoing.send(AgentMessage::default()).await.unwrap();

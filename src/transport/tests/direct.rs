@@ -11,7 +11,7 @@ async fn direct_tunnel_accepts_only_the_expected_node() {
     let harness = Harness::start(ConnectionLimits::default()).await;
     let lines = |number| {
         let identity = harness.identity(number, Role::Worker);
-        DirectConnector::new(identity, harness.env.clone(), harness.scope.clone())
+        DirectTunnelConnector::new(identity, harness.env.clone(), harness.scope.clone())
     };
     let (target, source, other) = (lines(1), lines(2), lines(3));
     let here = Ipv4Addr::LOCALHOST.into();

@@ -122,7 +122,7 @@ async fn certificate_from_a_manager_with_a_wrong_clock_is_rejected() {
         let renewed = renew_once(&identity, &channels, harness.addr, &harness.env);
         let refused = soon(renewed).await.map(|_| ()).unwrap_err();
         assert!(
-            matches!(refused, RenewError::Identity(IdentityError::ClockSkew { .. })),
+            matches!(refused, CertificateRenewalError::Identity(IdentityError::ClockSkew { .. })),
             "{seconds}: {refused}"
         );
     }

@@ -70,7 +70,7 @@ async fn a_renewal_leaves_open_sessions_alone() {
     let harness = Harness::start(ConnectionLimits::default()).await;
     let identity = harness.identity(7, Role::Worker);
     let channels = harness.channels(&identity);
-    let link = GrpcLink::new(channels.clone(), harness.env.clone(), harness.scope.clone());
+    let link = GrpcManagerLink::new(channels.clone(), harness.env.clone(), harness.scope.clone());
     let mut session = soon(link.open(harness.addr)).await.unwrap();
     echo(&mut session).await.unwrap();
     let before = identity.current();
@@ -117,7 +117,10 @@ async fn certificates_are_renewed_in_time_and_not_too_late() {
     harness.clock.ahead.store(u64::try_from((91 * DAY).as_nanos()).unwrap(), Ordering::SeqCst);
     let error = soon(renew_once(&identity, &channels, harness.addr, &harness.env)).await;
     let error = error.map(|_| ()).unwrap_err();
-    assert!(matches!(error, RenewError::Identity(IdentityError::Expired { .. })), "{error}");
+    assert!(
+        matches!(error, CertificateRenewalError::Identity(IdentityError::Expired { .. })),
+        "{error}"
+    );
     let told = error.to_string();
     let [clock, leave] = ["`date`", "swarm leave --force"].map(|words| told.find(words));
     assert!(clock.is_some() && clock < leave, "the clock comes first: {told}");

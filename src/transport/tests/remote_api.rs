@@ -45,7 +45,7 @@ async fn client_certificate_is_optional_and_exposed() {
         let mut client =
             tokio_rustls::TlsConnector::from(Arc::new(client)).connect(name, tcp).await.unwrap();
         client.write_all(b"hello").await.unwrap();
-        let mut stream: ClientStream = came.recv().await.unwrap();
+        let mut stream: RemoteApiConnection = came.recv().await.unwrap();
         assert_eq!(stream.certificate, presented.map(|presented| presented.der));
         let mut said = [0; 5];
         stream.read_exact(&mut said).await.unwrap();

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use swarm::ca::StateDirectory;
+use swarm::ca::StateBackedNodeDirectory;
 use swarm::domain::node::Role;
 use swarm::domain::{ClusterId, NodeId, RaftId};
 use swarm::env::{Env, Scope};
@@ -161,7 +161,7 @@ impl ManagerEndpoints {
         role: Role,
     ) -> Result<Response, PeerError> {
         let identity = NodeIdentity { cluster: CLUSTER, node, role };
-        let roster = StateDirectory::new(self.store.clone());
+        let roster = StateBackedNodeDirectory::new(self.store.clone());
         match roster.membership_status(identity, CallerRequirement::Member).await {
             MembershipStatus::Authorized | MembershipStatus::Demoted => {}
             MembershipStatus::Removed => return Err(PeerError::Refused("removed".to_owned())),

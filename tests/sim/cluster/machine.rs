@@ -14,7 +14,7 @@ use swarm::domain::cluster::timing::Timing;
 use swarm::domain::node::Role;
 use swarm::domain::{NodeId, RaftId, SpecPolicy};
 use swarm::env::{Env, Faults, Scope};
-use swarm::node::manager_services::{self, ManagerLinks, ManagerServices};
+use swarm::node::manager_services::{self, ManagerPeerConnections, ManagerServices};
 use swarm::raft::{self, CompactionPolicy, Handle};
 use tokio::runtime::{Builder, RngSeed, Runtime};
 
@@ -272,7 +272,7 @@ impl Server {
                 let started = started.map(|raft| {
                     let dial: swarm::leader::DialManager = Arc::new(|_| unconnected_channel());
                     let timing = Timing::DEFAULT;
-                    let ways = ManagerLinks { timing, leases: Arc::new(leases), dial };
+                    let ways = ManagerPeerConnections { timing, leases: Arc::new(leases), dial };
                     let services =
                         manager_services::start(&env, membership.node, &raft, ways, &outer);
                     Manager { raft, services, env, scope: outer }

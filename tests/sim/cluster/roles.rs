@@ -5,11 +5,11 @@
 
 use std::net::SocketAddr;
 
-use swarm::ca::{CertificateIssuer, MembershipService, StateDirectory};
+use swarm::ca::{CertificateIssuer, MembershipService, StateBackedNodeDirectory};
 use swarm::domain::Format;
 use swarm::identity::{CallerRequirement, NodeIdentity};
 use swarm::transport::{
-    CertifiedPeer as Caller, ClusterDirectory as _, MembershipStatus, PeerIdentity,
+    AuthenticatedPeer as Caller, ClusterDirectory as _, MembershipStatus, PeerIdentity,
 };
 use swarm::wire::manager::JoinRequest;
 use swarm::wire::manager::membership_server::Membership as _;
@@ -121,7 +121,7 @@ impl links::ManagerEndpoints {
     /// Makes a node a member of the managers' group.
     pub(super) async fn join(self, node: NodeId, addr: SocketAddr) -> Result<Response, PeerError> {
         let identity = NodeIdentity { cluster: links::CLUSTER, node, role: Role::Manager };
-        let roster = StateDirectory::new(self.store.clone());
+        let roster = StateBackedNodeDirectory::new(self.store.clone());
         if roster.membership_status(identity, CallerRequirement::Manager).await
             != MembershipStatus::Authorized
         {

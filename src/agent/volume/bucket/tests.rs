@@ -123,10 +123,10 @@ async fn write(
     name: &BackupName,
     size: u64,
     expected: u64,
-) -> Result<EncodedBackup, VolumeError> {
+) -> Result<BackupDigestAndSize, VolumeError> {
     let pack = move |out: &mut dyn Write| {
         let bytes = io::copy(&mut io::repeat(1).take(size), out).map_err(|it| it.to_string())?;
-        Ok(EncodedBackup { digest: [0; 32], bytes })
+        Ok(BackupDigestAndSize { digest: [0; 32], bytes })
     };
     let verify = move |mut stored: BackupReader, _| {
         let read = io::copy(&mut stored, &mut io::sink()).unwrap();

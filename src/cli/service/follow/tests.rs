@@ -226,10 +226,10 @@ fn global_service_without_eligible_nodes_converges_immediately() {
     let global = json!({"ID": "web", "Spec": {"Name": "web", "Mode": {"Global": {}}}});
     let service: reply::ApiService = serde_json::from_value(global).unwrap();
     let look = ServiceSnapshot::new(service, &[], &[]);
-    let mut follower = ConvergenceTracker::new(AwaitedChange::Update);
+    let mut follower = ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
     assert!(follower.step(&look).unwrap());
     let lines = follower.lines(&look);
-    let [(_, ScreenLine::Text(said)), ..] = &lines[..] else { panic!("no line") };
+    let [(_, ProgressLine::Text(said)), ..] = &lines[..] else { panic!("no line") };
     assert_eq!(
         said,
         "overall progress: no eligible node; a task starts on each node that becomes eligible"

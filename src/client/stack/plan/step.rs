@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::client::stack::changes::FieldChange;
-use crate::client::stack::scaling::ScalingChange;
+use crate::client::stack::scaling::AutoscalePolicyChange;
 use crate::domain::ServiceSpec;
 
 /// The kinds of objects, in the order in which a deployment creates them.
@@ -74,7 +74,7 @@ pub(crate) struct PlanStep {
     pub(crate) present: Option<(String, u64)>,
     pub(crate) wanted: DesiredObject,
     /// The change of a service's autoscaling policy.
-    pub(crate) scaling: Option<ScalingChange>,
+    pub(crate) scaling: Option<AutoscalePolicyChange>,
 }
 
 /// The desired state of a network, secret, config or service after a step of a deployment plan.

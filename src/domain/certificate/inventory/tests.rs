@@ -19,8 +19,8 @@ fn names(text: &str) -> Vec<String> {
 }
 
 /// A certificate of ninety days.
-fn site(number: u8, text: &str, from: u64) -> SiteCertificate {
-    SiteCertificate {
+fn site(number: u8, text: &str, from: u64) -> ProxyCertificateInfo {
+    ProxyCertificateInfo {
         secret: id(number),
         names: names(text),
         from: day(from),
@@ -48,7 +48,7 @@ fn note(number: u8, text: &str, failures: usize, at: Timestamp) -> Secret {
     }
 }
 
-fn book(sites: Vec<SiteCertificate>, notes: &[Secret]) -> CertificateInventory {
+fn book(sites: Vec<ProxyCertificateInfo>, notes: &[Secret]) -> CertificateInventory {
     let acme = AcmeSpec { server: SERVER.to_owned(), ..AcmeSpec::default() };
     CertificateInventory { sites, ..CertificateInventory::read(acme, None, notes.iter()) }
 }

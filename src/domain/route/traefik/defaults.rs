@@ -1,23 +1,23 @@
 //! Traefik's defaults for what the labels of a service leave out.
 
-use super::ServiceDefinitions;
+use super::ServiceTraefikDefinitions;
 use crate::domain::route::Middleware;
-use crate::domain::route::labels::{Diagnostics, LabelGroup};
+use crate::domain::route::labels::{Diagnostics, RoutingLabelGroup};
 
 /// Fills in Traefik's defaults: a pool for the service itself, a router, and the router's rule and pool.
 pub(super) fn fill_defaults(
-    own: &mut ServiceDefinitions,
+    own: &mut ServiceTraefikDefinitions,
     service: &str,
     notes: &mut Diagnostics<'_>,
 ) {
     let normal = normalized(service);
     if own.routers.is_empty() && own.pools.len() == 1 {
-        own.routers.insert(normal.clone(), LabelGroup::default());
+        own.routers.insert(normal.clone(), RoutingLabelGroup::default());
     } else if own.routers.is_empty() && own.pools.is_empty() {
         return;
     }
     if own.pools.is_empty() {
-        own.pools.insert(normal.clone(), LabelGroup::default());
+        own.pools.insert(normal.clone(), RoutingLabelGroup::default());
     }
     let only = own.pools.first_key_value().filter(|_| own.pools.len() == 1);
     own.routers.retain(|name, settings| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::route::{Middleware, RouteTable, TaskPool};
+use crate::domain::route::{Middleware, RouteBackendPool, RouteTable};
 use crate::manifest::kubernetes::tests::{convert, deployment};
 
 const SERVICE: &str = "
@@ -27,14 +27,14 @@ fn table(objects: &str) -> (RouteTable, Vec<String>) {
 
 /// Routes in their order, each with its service and port.
 fn shown(table: &RouteTable) -> Vec<String> {
-    let pool = |pool: &TaskPool| {
+    let pool = |pool: &RouteBackendPool| {
         let members = pool.members.iter().map(|it| {
             let share = it.share.map(|share| format!("*{share}")).unwrap_or_default();
             format!("{}:{}{share}", it.service, it.port.unwrap_or_default())
         });
         members.collect::<Vec<_>>().join("+")
     };
-    let empty = TaskPool::default();
+    let empty = RouteBackendPool::default();
     let routes = table.routes.iter();
     let line = |it: &crate::domain::route::Route| {
         let entry_points =

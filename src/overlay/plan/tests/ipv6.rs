@@ -41,7 +41,7 @@ fn all_addresses_get_proxy_ndp_and_remote_ones_get_neighbours() {
     assert_eq!(after.sysctls["net/ipv6/conf/ov4097/proxy_ndp"], "1");
     assert_eq!(after.sysctls["net/ipv6/conf/all/forwarding"], "1");
     assert_eq!(plan(&desired, &after), []);
-    let left = perform(after.clone(), plan(&DesiredNetwork::default(), &after));
+    let left = perform(after.clone(), plan(&DesiredNetworkState::default(), &after));
     assert_eq!(ndp_proxies(&left), Vec::<String>::new());
 }
 

@@ -16,7 +16,7 @@ fn encrypted_network_requires_the_wireguard_tunnel() {
     network.options.insert("encrypted".to_owned(), String::new());
     set.insert(AssignmentItem::Network(Arc::new(network)));
     let sealed = desired(&set, node(1));
-    let peer = PeerPlan {
+    let peer = DesiredWireGuardPeer {
         node: node(2),
         addr: Some(v4("10.99.0.2")),
         endpoints: vec![at("10.99.0.2:4790")],
@@ -24,7 +24,7 @@ fn encrypted_network_requires_the_wireguard_tunnel() {
         is_next: false,
         keeps_open: false,
     };
-    let wanted = TunnelPlan {
+    let wanted = DesiredWireGuardTunnel {
         at: at("10.99.0.1:4790"),
         outer: v4("10.99.0.1"),
         inside: None,
@@ -96,7 +96,9 @@ fn with_tunnel(addr: &str) -> KernelState {
 fn only_traffic_to_a_node_behind_nat_uses_the_tunnel() {
     let home = nat::tunnel_address(node(2), v4("10.0.0.7"));
     let desired = desired(&behind_nat(None), node(1));
-    let plan_of = |desired: &DesiredNetwork| TunnelPlan::clone(desired.tunnel.as_ref().unwrap());
+    let plan_of = |desired: &DesiredNetworkState| {
+        DesiredWireGuardTunnel::clone(desired.tunnel.as_ref().unwrap())
+    };
     let tunnel = plan_of(&desired);
     let peer = &tunnel.peers[&TunnelKey([2; 32])];
     assert_eq!((&*peer.endpoints, peer.addr, peer.keeps_open), (&[][..], Some(home), true));
@@ -108,7 +110,7 @@ fn only_traffic_to_a_node_behind_nat_uses_the_tunnel() {
     let observed = with_tunnel("10.99.0.1");
     let after = perform(observed.clone(), plan(&desired, &observed));
     assert_eq!(plan(&desired, &after), []);
-    let way = TunnelRule { port: 4789, is_ipv4: true, is_for_nat: true };
+    let way = WireGuardRoutingRule { port: 4789, is_ipv4: true, is_for_nat: true };
     assert_eq!(after.tunnel_rules, [(way, true)].into());
     assert_eq!(after.links["vx4097"].mtu, 1450, "the others lose nothing");
 
@@ -134,7 +136,7 @@ fn a_node_behind_nat_sends_all_through_the_tunnel() {
     assert_eq!(plan(&desired, &after), []);
     assert!(after.addresses.contains_key(&inside));
     assert_eq!((after.links[WIREGUARD_INTERFACE].mtu, after.links["vx4097"].mtu), (1420, 1370));
-    let way = TunnelRule { port: 4789, is_ipv4: true, is_for_nat: false };
+    let way = WireGuardRoutingRule { port: 4789, is_ipv4: true, is_for_nat: false };
     assert_eq!(after.tunnel_rules, [(way, true)].into());
     let mut closed = after;
     closed.links.remove(WIREGUARD_INTERFACE);

@@ -10,12 +10,12 @@ pub(super) const REPLACED_PATH: HeaderName = HeaderName::from_static("x-replaced
 
 /// A regular expression and its replacement, with `$1` or `${1}` for capture groups.
 #[derive(Debug)]
-pub(in super::super) struct Rewrite {
+pub(in super::super) struct RegexRewrite {
     pattern: Regex,
     replacement: String,
 }
 
-impl Rewrite {
+impl RegexRewrite {
     pub(super) fn new(pattern: &str, replacement: &str) -> Result<Self, String> {
         Ok(Self { pattern: compile(pattern)?, replacement: replacement.to_owned() })
     }
