@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::engine::RESPONSE_BYTES_MAX;
 use super::error::Error;
-use crate::domain::task::LABEL_SECRET_VARIABLES;
+use crate::domain::task::{LABEL_SECRET_VARIABLES, parse_secret_variables};
 
 /// The placeholder for a secret's value.
 const MASK: &str = "(secret)";
@@ -44,7 +44,8 @@ fn mask_secret_variables(inspected: &mut Value) -> bool {
     let lines = config.get_mut("Env").and_then(Value::as_array_mut);
     for line in lines.into_iter().flatten() {
         let name = line.as_str().and_then(|line| line.split_once('=')).map(|(name, _)| name);
-        if let Some(name) = name.filter(|name| names.split(' ').any(|it| it == *name)) {
+        if let Some(name) = name.filter(|name| parse_secret_variables(&names).any(|it| it == *name))
+        {
             *line = format!("{name}={MASK}").into();
         }
     }

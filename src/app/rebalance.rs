@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::error::Error;
 use super::{App, Read, Requester, admit};
-use crate::domain::service::placement::labels::REBALANCE;
 use crate::domain::{Format, Service, ServiceId};
 use crate::state::rebalance::TaskMove;
 use crate::state::{Change, Object, Precondition};
@@ -51,8 +50,7 @@ pub(crate) async fn run(app: App) {
         let store = app.store.borrow().clone();
         let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
         let (view, now) = (store.view(), clock.now());
-        let labels = view.cluster.as_ref().map(|it| &it.spec.labels);
-        let is_wanted = labels.and_then(|it| it.get(REBALANCE)).is_some_and(|it| it == "true");
+        let is_wanted = view.cluster.as_ref().is_some_and(|it| it.spec.rebalances());
         let has_pending_move =
             |it: &Arc<Service>| it.slot_commands.iter().any(|order| order.to.is_some());
         if !is_wanted

@@ -157,8 +157,8 @@ pub unsafe extern "C" fn containerv_create_load_balancer(
             return Err(null_argument("lb"));
         }
         let rule = match algorithm {
-            ROUND_ROBIN => "round-robin",
-            IP_HASH => "source",
+            ROUND_ROBIN => BalanceAlgorithm::RoundRobin,
+            IP_HASH => BalanceAlgorithm::SourceAddress,
             LEAST_CONNECTIONS => {
                 let words = "least-connections balancing is not supported: use \
                      CONTAINERV_LB_ROUND_ROBIN or CONTAINERV_LB_IP_HASH";
@@ -171,7 +171,7 @@ pub unsafe extern "C" fn containerv_create_load_balancer(
         let (client, name) = (client()?, service.clone());
         run(async move {
             let set = |spec: &mut crate::domain::ServiceSpec| {
-                spec.labels.insert(BalanceAlgorithm::LABEL.to_owned(), rule.to_owned());
+                rule.write(&mut spec.labels);
             };
             match client.update(&name, set).await {
                 // The service is created when its first backend is added.
@@ -201,7 +201,7 @@ pub unsafe extern "C" fn containerv_add_backend(
             allocations::with(lb.cast_const(), |it| (it.service.clone(), it.rule))?;
         // SAFETY: guaranteed by this function's safety contract.
         let mut instance = unsafe { registration(&service, endpoint) }?;
-        instance.labels.insert(BalanceAlgorithm::LABEL.to_owned(), rule.to_owned());
+        rule.write(&mut instance.labels);
         let client = client()?;
         run(async move { client.register(&instance).await })
     })

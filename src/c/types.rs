@@ -4,6 +4,8 @@
 
 use std::ffi::{c_char, c_int, c_void};
 
+use crate::domain::network::endpoint::BalanceAlgorithm;
+
 /// The result of a function: 0 for success, or a negative error code. `containerv_last_error` returns the error message.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,6 +219,6 @@ pub struct containerv_service_endpoint {
 #[derive(Debug)]
 pub struct containerv_load_balancer {
     pub(super) service: String,
-    pub(super) rule: &'static str,
+    pub(super) rule: BalanceAlgorithm,
     pub(super) turn: usize,
 }

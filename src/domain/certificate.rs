@@ -21,6 +21,8 @@ use super::Secret;
 pub const CERTIFICATE: &str = super::labels::CERTIFICATE;
 /// The value of [`CERTIFICATE`] for certificates that the cluster ordered through ACME.
 pub const BY_ACME: &str = "acme";
+/// The value of [`CERTIFICATE`] for certificates that a user supplied.
+pub const BY_USER: &str = "own";
 /// The label of secrets in which the leader stores ACME state. Its value is an [`AcmeStateKind`].
 pub const ACME: &str = super::labels::ACME;
 

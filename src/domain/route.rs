@@ -20,6 +20,7 @@ mod table;
 mod traefik;
 mod traefik_v1;
 mod validate;
+pub(crate) mod writer;
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ use serde::{Deserialize, Serialize};
 pub use address::RouteAddress;
 pub use forward_auth::unrouted_auth_services;
 pub use front_spec::ProxySpec;
-pub use native::{ROUTE, ROUTE_PAGE, ROUTE_PORT, addresses};
+pub use native::{ROUTE, ROUTE_PAGE, ROUTE_PORT};
 pub use owner::TraefikLabelOwner;
 pub use short_names::candidate_names;
 pub use table::has_routing_labels;

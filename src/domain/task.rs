@@ -26,6 +26,17 @@ pub const LABEL_SERVICE_NAME: &str = "com.docker.swarm.service.name";
 /// The label with the space-separated names of a container's environment variables that hold secrets.
 pub const LABEL_SECRET_VARIABLES: &str = super::labels::SECRET_VARIABLES;
 
+/// Formats the names of variables as a value of [`LABEL_SECRET_VARIABLES`].
+#[must_use]
+pub fn format_secret_variables(names: &[&str]) -> String {
+    names.join(" ")
+}
+
+/// The names of variables in a value of [`LABEL_SECRET_VARIABLES`].
+pub fn parse_secret_variables(text: &str) -> impl Iterator<Item = &str> {
+    text.split(' ')
+}
+
 /// One attempt to run one container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Task {

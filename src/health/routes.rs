@@ -3,7 +3,7 @@
 use super::{Alarm, AlarmName};
 use crate::domain::Timestamp;
 use crate::domain::certificate::{AcmeStateKind, CertificateProgress, CertificateState};
-use crate::domain::route::canary::{CANARY, Canary};
+use crate::domain::route::canary::Canary;
 use crate::domain::route::{ROUTE_PAGE, Route, RouteDiagnostic, candidate_names};
 use crate::state::State;
 
@@ -63,7 +63,7 @@ pub fn routes(state: &State, now: Timestamp) -> (Vec<RouteStatus>, Vec<RouteDiag
 fn member(state: &State, name: &str) -> Option<RouteBackend> {
     let service = state.service_named(name)?;
     let labels = &state.current_spec(service)?.labels;
-    let canary: Option<Canary> = labels.get(CANARY).and_then(|text| text.parse().ok());
+    let canary = Canary::from_labels(labels);
     Some(RouteBackend {
         service: name.to_owned(),
         tasks: state.tasks_of(service.id).filter(|task| task.status.serves()).count(),

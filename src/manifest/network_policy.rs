@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::StackService;
 use super::fields::Fields;
 use crate::domain::labels::extensions;
-use crate::domain::network::rule::{LABEL_RULES, NetworkRule};
+use crate::domain::network::rule::{NetworkRule, add_rules_to_labels};
 use crate::domain::text::spelling::is_misspelling;
 
 /// The top-level keys that hold network policy rules, each with its verdict.
@@ -45,19 +45,12 @@ pub(super) fn declare(
     services: &mut BTreeMap<String, StackService>,
     rules: impl IntoIterator<Item = NetworkRule>,
 ) {
-    let mut rules_by_owner: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut rules_by_owner: BTreeMap<String, Vec<NetworkRule>> = BTreeMap::new();
     for rule in rules {
-        let (owner_rules, text) =
-            (rules_by_owner.entry(rule.owning_service().to_owned()).or_default(), rule.to_string());
-        // Several files may contain the same rule.
-        if !owner_rules.contains(&text) {
-            owner_rules.push(text);
-        }
+        rules_by_owner.entry(rule.owning_service().to_owned()).or_default().push(rule);
     }
     for service in services.values_mut() {
-        let Some(mut rules) = rules_by_owner.remove(&service.spec.name) else { continue };
-        let known = service.spec.labels.remove(LABEL_RULES);
-        rules.extend(known.filter(|known| !known.is_empty()));
-        service.spec.labels.insert(LABEL_RULES.to_owned(), rules.join(", "));
+        let Some(rules) = rules_by_owner.remove(&service.spec.name) else { continue };
+        add_rules_to_labels(&mut service.spec.labels, &rules);
     }
 }

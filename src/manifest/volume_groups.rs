@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::StackService;
-use crate::domain::volume::mount::LABEL_DATA_GROUP;
 
-/// Adds the label [`LABEL_DATA_GROUP`] to services whose initial placement depends on the volumes of other services.
+/// Adds the label `swarm.data.group` to services whose initial placement depends on the volumes of other services.
 pub(super) fn label(services: &mut BTreeMap<String, StackService>) {
     if !services.values().flat_map(|it| it.depends_on.values()).any(|it| it.is_awaited()) {
         return;
@@ -22,8 +21,7 @@ pub(super) fn label(services: &mut BTreeMap<String, StackService>) {
         let Some(spec) = services.get_mut(name).map(|it| &mut it.spec) else { continue };
         let has_several_slots = spec.mode.slots().is_some_and(|count| count > 1);
         if !of_others.is_empty() && (has_several_slots || !of_others.is_subset(own)) {
-            let names: Vec<_> = of_others.into_iter().collect();
-            spec.labels.entry(LABEL_DATA_GROUP.to_owned()).or_insert_with(|| names.join(","));
+            spec.set_default_volume_group(&of_others);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
 use crate::domain::certificate::{AcmeStateKind, CERTIFICATE};
 use crate::domain::network::endpoint::EndpointSet;
-use crate::domain::route::canary::{CANARY, Canary, weights};
+use crate::domain::route::canary::{Canary, weights};
 use crate::domain::route::{ProxySpec, RouteTable, candidate_names};
 use crate::domain::service::Protocol;
 use crate::domain::{AssignmentSet, Config, NetworkId, NodeId, TaskId};
@@ -91,7 +91,7 @@ impl ProxyConfig {
     /// Sets task weights so that traffic is split between services and their canaries.
     fn apply_canary_weights(&mut self) {
         let canary = |(name, (labels, _)): (&String, &LabelsAndPorts)| {
-            Some((name.clone(), labels.get(CANARY)?.parse::<Canary>().ok()?))
+            Some((name.clone(), Canary::from_labels(labels)?))
         };
         let canaries: Vec<_> = self.labels.iter().filter_map(canary).collect();
         for (name, Canary { of, percent }) in canaries {

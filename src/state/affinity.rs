@@ -7,7 +7,7 @@ use super::State;
 use super::filter::NodeRequirements;
 use crate::domain::access::stack_of;
 use crate::domain::node::Availability;
-use crate::domain::service::placement::labels::{PREFER, priority_of};
+use crate::domain::service::placement::labels::{PREFER, preferred_constraints, priority_of};
 use crate::domain::service::placement::{Constraint, label_value, spread_key};
 use crate::domain::{Node, Service, ServiceId, ServiceSpec, SpecVersion};
 
@@ -55,9 +55,9 @@ impl ServiceAffinity {
             let spec = &version.spec;
             let placement = spec.task_template.placement.as_ref();
             let required = placement.map_or(&[][..], |it| &it.constraints);
-            let preferred = spec.labels.get(PREFER).map(String::as_str).unwrap_or_default();
+            let preferred = preferred_constraints(&spec.labels);
             let texts = required.iter().map(|text| (text.as_str(), true));
-            for (text, is_required) in texts.chain(preferred.split(',').map(|text| (text, false))) {
+            for (text, is_required) in texts.chain(preferred.map(|text| (text, false))) {
                 let Ok(constraint) = Constraint::parse(text) else { continue };
                 let Some((name, wanted)) = constraint.service_affinity() else { continue };
                 let Some(other) = state.affinity_target(spec, name) else { continue };

@@ -3,7 +3,7 @@
 use crate::app::Error;
 use crate::app::error::Code;
 use crate::domain::ServiceSpec;
-use crate::domain::route::canary::{CANARY, Canary};
+use crate::domain::route::canary::Canary;
 use crate::domain::task::Slot;
 use crate::domain::volume::LABEL_DATA;
 use crate::domain::volume::mount::VolumeAffinity;
@@ -35,7 +35,7 @@ pub(in crate::app) fn check(
 }
 
 fn original_of(canary: &ServiceSpec) -> Option<String> {
-    Some(canary.labels.get(CANARY)?.parse::<Canary>().ok()?.of)
+    Some(Canary::from_labels(&canary.labels)?.of)
 }
 
 /// Why a spec conflicts with its primary service if it is a canary, or else with its existing canary.

@@ -79,8 +79,7 @@ pub(super) fn spec(
     canary.labels.retain(|label, _| {
         !label.starts_with(ROUTE) && !label.to_ascii_lowercase().starts_with("traefik.")
     });
-    let label = Canary { of: service.name.clone(), percent: share };
-    canary.labels.insert(CANARY.to_owned(), label.to_string());
+    Canary { of: service.name.clone(), percent: share }.write(&mut canary.labels);
     let count = (replicas * u64::from(share)).div_ceil(100).max(1);
     canary.mode = Mode::Replicated { replicas: Some(count) };
     if let Some(endpoint) = &mut canary.endpoint_spec {

@@ -3,7 +3,6 @@
 use clap::Args;
 
 use crate::domain::ServiceSpec;
-use crate::domain::service::once::LABEL_ONCE;
 use crate::values::UsageError;
 
 /// The `--once` flag, which requests at-most-once execution of each replica.
@@ -20,7 +19,7 @@ impl AtMostOnceFlag {
     pub(super) fn apply(&self, spec: &mut ServiceSpec) -> Result<(), UsageError> {
         match self.once {
             Some(true) => spec.set_once().map_err(UsageError)?,
-            Some(false) => drop(spec.labels.remove(LABEL_ONCE)),
+            Some(false) => spec.unset_once(),
             None => {}
         }
         Ok(())

@@ -3,7 +3,9 @@
 use clap::Args;
 
 use crate::domain::Labels;
-use crate::domain::container::probe::{HEADER, ProbeHandler, ProbeKind, SETTINGS};
+use crate::domain::container::probe::{
+    HEADER, ProbeHandler, ProbeHandlerSpec, ProbeKind, ProbeSetting, SETTINGS,
+};
 use crate::domain::text::spelling::is_misspelling;
 
 /// The probe flags of `service create` and `service update`.
@@ -63,12 +65,12 @@ impl ProbeFlags {
         let given = [&self.startup, &self.readiness, &self.liveness];
         for (kind, probe) in ProbeKind::ALL.into_iter().zip(given) {
             let Some(probe) = probe else { continue };
-            let (label, below) = (kind.label(), format!("{}.", kind.label()));
-            labels.retain(|name, _| *name != label && !name.starts_with(&below));
-            let settings = probe.settings.iter().cloned();
-            labels.extend(settings.map(|(name, value)| (format!("{below}{name}"), value)));
+            kind.remove_labels(labels);
+            for (name, value) in probe.settings.iter().cloned() {
+                kind.write_setting(labels, ProbeSetting::Verbatim { name, value });
+            }
             if !probe.handler.is_empty() {
-                labels.insert(label, probe.handler.clone());
+                kind.write_handler(labels, &ProbeHandlerSpec::Verbatim(probe.handler.clone()));
             }
         }
     }

@@ -4,7 +4,8 @@
 use clap::Args;
 
 use crate::domain::Labels;
-use crate::domain::route::{ROUTE, ROUTE_PORT, RouteAddress, addresses};
+use crate::domain::route::RouteAddress;
+use crate::domain::route::writer::{edit_routes, has_route, write_route_port};
 
 /// The route flags of `service create`.
 #[derive(Args, Clone, Debug, Default)]
@@ -51,37 +52,14 @@ impl RouteEditFlags {
 
     /// Returns the `--route-rm` values that match no route in the labels.
     pub(super) fn absent(&self, labels: &Labels) -> Vec<String> {
-        let known =
-            |route: &&RouteAddress| !routes(labels).iter().any(|text| is_same_route(text, route));
-        self.route_rm.iter().filter(known).map(ToString::to_string).collect()
+        let absent = self.route_rm.iter().filter(|route| !has_route(labels, route));
+        absent.map(ToString::to_string).collect()
     }
-}
-
-fn routes(labels: &Labels) -> Vec<String> {
-    labels.get(ROUTE).map(|text| addresses(text).map(str::to_owned).collect()).unwrap_or_default()
-}
-
-fn is_same_route(text: &str, route: &RouteAddress) -> bool {
-    RouteAddress::parse(text).is_ok_and(|known| known == *route)
 }
 
 fn edit(labels: &mut Labels, add: &[RouteAddress], remove: &[RouteAddress], port: Option<u16>) {
-    if !add.is_empty() || !remove.is_empty() {
-        let mut routes = routes(labels);
-        routes.retain(|text| !remove.iter().any(|route| is_same_route(text, route)));
-        for route in add {
-            if !routes.iter().any(|text| is_same_route(text, route)) {
-                routes.push(route.to_string());
-            }
-        }
-        if routes.is_empty() {
-            labels.remove(ROUTE);
-            labels.remove(ROUTE_PORT);
-        } else {
-            labels.insert(ROUTE.to_owned(), routes.join(" "));
-        }
-    }
+    edit_routes(labels, add, remove);
     if let Some(port) = port {
-        labels.insert(ROUTE_PORT.to_owned(), port.to_string());
+        write_route_port(labels, port);
     }
 }

@@ -13,8 +13,8 @@ use crate::client::follow::AwaitedChange;
 use crate::client::reply::{ApiRun, ApiService};
 use crate::client::service_actions;
 use crate::domain::service::job::{
-    JobSchedule, LABEL_DEADLINE, LABEL_OVERLAP, LABEL_SCHEDULE, LABEL_SUSPENDED, LABEL_TIMEOUT,
-    LABEL_TIMEZONE,
+    JobSchedule, JobSetting, LABEL_DEADLINE, LABEL_OVERLAP, LABEL_SCHEDULE, LABEL_TIMEOUT,
+    LABEL_TIMEZONE, remove_schedule,
 };
 use crate::domain::service::mode::Mode;
 use crate::domain::{Labels, Timestamp};
@@ -57,20 +57,19 @@ impl ScheduleFlags {
 
     /// Writes the labels; an empty value removes one.
     pub(super) fn apply(&self, labels: &mut Labels) {
-        let suspended = self.suspended.map(|it| if it { "true" } else { "" }.to_owned());
+        if let Some(suspended) = self.suspended {
+            JobSetting::Suspended(suspended).write(labels);
+        }
         for (name, value) in [
             (LABEL_TIMEZONE, &self.timezone),
             (LABEL_OVERLAP, &self.overlap),
             (LABEL_DEADLINE, &self.deadline),
-            (LABEL_SUSPENDED, &suspended),
             (LABEL_TIMEOUT, &self.time_limit),
             (LABEL_SCHEDULE, &self.schedule),
         ] {
             match value.as_deref() {
                 None => {}
-                Some("") if name == LABEL_SCHEDULE => {
-                    labels.retain(|label, _| !label.starts_with(LABEL_SCHEDULE));
-                }
+                Some("") if name == LABEL_SCHEDULE => remove_schedule(labels),
                 Some("") => drop(labels.remove(name)),
                 Some(value) => drop(labels.insert(name.to_owned(), value.to_owned())),
             }
@@ -198,6 +197,7 @@ pub(super) fn run_summary(service: &ApiService, now: Timestamp) -> Option<String
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::service::job::LABEL_SUSPENDED;
 
     #[test]
     fn summary_shows_last_and_next_run() {

@@ -15,7 +15,7 @@ use crate::domain::Nanos;
 use crate::domain::access::swarm_api::{ENGINE, LABEL_API};
 use crate::domain::cluster::ClusterSpec;
 use crate::domain::route::ProxySpec;
-use crate::domain::service::placement::labels::{PLACEMENT, REBALANCE};
+use crate::domain::service::placement::labels::PLACEMENT;
 use crate::values::UsageError;
 use crate::values::number;
 
@@ -124,7 +124,7 @@ impl SpecFlags {
             spec.labels.insert(LABEL_API.to_owned(), role.clone());
         }
         if let Some(rebalance) = self.rebalance {
-            spec.labels.insert(REBALANCE.to_owned(), rebalance.to_string());
+            spec.set_rebalance(rebalance);
         }
         spec.encrypt_networks = self.encrypt.or(spec.encrypt_networks);
         spec.guard_hosts = self.guard_hosts.or(spec.guard_hosts);

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use crate::client::observer::Observer;
 use crate::client::os;
 use crate::domain::ServiceSpec;
-use crate::domain::route::{ROUTE_PORT, unrouted_auth_services};
+use crate::domain::route::unrouted_auth_services;
+use crate::domain::route::writer::write_route_port;
 use crate::manifest::{
     self, ClientEnvironment, Diagnostics, KUSTOMIZATIONS, Project, Stack, StackRequest,
 };
@@ -98,7 +99,7 @@ fn label_forward_auth_services(stack: &mut Stack) {
     for (name, port) in unrouted_auth_services(&specs.collect::<Vec<_>>()) {
         let specs = stack.services.values_mut().map(|it| &mut it.spec);
         for spec in specs.filter(|it| it.name == name) {
-            spec.labels.insert(ROUTE_PORT.to_owned(), port.to_string());
+            write_route_port(&mut spec.labels, port);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! signal.
 //!
 //! Hooks are configured by service labels (`swarm.hook.pre-stop=nginx -s quit`) and run by the node's agent. This module
-//! only parses them.
+//! only parses and writes the labels.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,6 +43,11 @@ impl HookKind {
     #[must_use]
     pub fn label(self) -> String {
         format!("{PREFIX}{}", self.as_str())
+    }
+
+    /// Writes the label with the actions of this kind.
+    pub(crate) fn write(self, labels: &mut Labels, actions: &[HookActionSpec]) {
+        labels.insert(self.label(), to_label_value(actions));
     }
 }
 
@@ -141,8 +146,7 @@ fn labels(all: &Labels) -> impl Iterator<Item = (&String, &String)> {
 }
 
 /// Formats actions as a label value. A single plain command is written as a JSON array of its arguments.
-#[must_use]
-pub fn to_label_value(actions: &[HookActionSpec]) -> String {
+fn to_label_value(actions: &[HookActionSpec]) -> String {
     if let [action] = actions
         && *action
             == (HookActionSpec { command: action.command.clone(), ..HookActionSpec::default() })

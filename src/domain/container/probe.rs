@@ -2,7 +2,7 @@
 //!
 //! Service labels define the probe's handler (`swarm.probe.readiness=http://:8080/healthz`) and its settings
 //! (`swarm.probe.readiness.interval=5s`). The three kinds and their settings follow Kubernetes. The node's agent runs the
-//! probes; this module only parses them.
+//! probes; this module only parses and writes the labels.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ pub const SETTINGS: [&str; 6] =
 /// The prefix of the setting for an HTTP header; the header's name follows it.
 pub const HEADER: &str = "header.";
 /// The maximum value of a duration setting.
-const MAX_SETTING_DURATION: Duration = Duration::from_secs(3600);
+pub(crate) const MAX_SETTING_DURATION: Duration = Duration::from_secs(3600);
 /// The default time for which a task may be unready before an update counts it as failed.
 const DEFAULT_READINESS_DEADLINE: Duration = Duration::from_secs(600);
 const COUNT_MAX: u32 = 10_000;
@@ -363,6 +363,85 @@ impl fmt::Display for ProbeHandler {
                 words => f.write_str(&words.join(" ")),
             },
         }
+    }
+}
+
+/// A probe's handler in the form in which it is written to the label.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeHandlerSpec {
+    /// An HTTP request. The path's leading slash is optional.
+    Http { tls: bool, port: u16, path: String },
+    /// A TCP connection to a port.
+    Tcp(u16),
+    /// A gRPC health check. An absent and an empty service mean the same, but give different texts.
+    Grpc { port: u16, service: Option<String> },
+    /// A program with its arguments.
+    Command(Vec<String>),
+    /// The user's own text.
+    Verbatim(String),
+}
+
+impl fmt::Display for ProbeHandlerSpec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Http { tls, port, path } => {
+                let path = format!("/{}", path.trim_start_matches('/'));
+                ProbeHandler::Http { tls: *tls, port: *port, path }.fmt(f)
+            }
+            Self::Tcp(port) => ProbeHandler::Tcp(*port).fmt(f),
+            Self::Grpc { port, service: None } => write!(f, "grpc://:{port}"),
+            Self::Grpc { port, service: Some(service) } => write!(f, "grpc://:{port}/{service}"),
+            Self::Command(words) => write!(f, "{}", serde_json::json!(words)),
+            Self::Verbatim(text) => f.write_str(text),
+        }
+    }
+}
+
+/// A setting of a probe that is written to a label. [`Probe`] describes their meaning.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ProbeSetting {
+    DelaySeconds(u64),
+    IntervalSeconds(u64),
+    TimeoutSeconds(u64),
+    DeadlineSeconds(u64),
+    Failures(u32),
+    Successes(u32),
+    Header {
+        name: String,
+        value: String,
+    },
+    /// The user's own name and value.
+    Verbatim {
+        name: String,
+        value: String,
+    },
+}
+
+impl ProbeKind {
+    /// Writes the label with the probe's handler.
+    pub(crate) fn write_handler(self, labels: &mut Labels, handler: &ProbeHandlerSpec) {
+        labels.insert(self.label(), handler.to_string());
+    }
+
+    /// Writes the label of one setting of the probe.
+    pub(crate) fn write_setting(self, labels: &mut Labels, setting: ProbeSetting) {
+        let (name, value) = match setting {
+            ProbeSetting::DelaySeconds(time) => ("delay".to_owned(), format!("{time}s")),
+            ProbeSetting::IntervalSeconds(time) => ("interval".to_owned(), format!("{time}s")),
+            ProbeSetting::TimeoutSeconds(time) => ("timeout".to_owned(), format!("{time}s")),
+            ProbeSetting::DeadlineSeconds(time) => ("deadline".to_owned(), format!("{time}s")),
+            ProbeSetting::Failures(count) => ("failures".to_owned(), count.to_string()),
+            ProbeSetting::Successes(count) => ("successes".to_owned(), count.to_string()),
+            ProbeSetting::Header { name, value } => (format!("{HEADER}{name}"), value),
+            ProbeSetting::Verbatim { name, value } => (name, value),
+        };
+        labels.insert(format!("{}.{name}", self.label()), value);
+    }
+
+    /// Removes the labels of the probe's handler and of all its settings.
+    pub(crate) fn remove_labels(self, labels: &mut Labels) {
+        let (label, below) = (self.label(), format!("{}.", self.label()));
+        labels.retain(|name, _| *name != label && !name.starts_with(&below));
     }
 }
 

@@ -88,4 +88,6 @@ impl ServiceSpec {
 #[cfg(test)]
 mod reference_tests;
 #[cfg(test)]
+mod round_trip_tests;
+#[cfg(test)]
 mod tests;

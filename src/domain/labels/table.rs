@@ -135,7 +135,7 @@ label_table! {
         "swarm.probe.KIND.header.NAME": "A header of the probe's HTTP request.",
         "swarm.probe.KIND.interval": "The time between attempts; default `10s`.",
         "swarm.probe.KIND.timeout": "The timeout of an attempt; default `1s`.",
-        PROBE_READINESS_DEADLINE = "swarm.probe.readiness.deadline": "How long a task may be unready before its update counts it as failed; default `10m`.",
+        "swarm.probe.readiness.deadline": "How long a task may be unready before its update counts it as failed; default `10m`.",
         "swarm.probe.readiness.successes": "The success threshold; default 1.",
     }
     Rebalance "swarm.rebalance" {

@@ -1,6 +1,7 @@
 //! The addresses that a service's name resolves to on a network.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use super::rule::NetworkRule;
@@ -75,6 +76,51 @@ pub fn vip_port_mappings(labels: &Labels) -> Result<VipPortMappings, String> {
     Ok(port_mappings)
 }
 
+/// One entry of [`LABEL_PORTS`]: a port of the virtual IP and the container port that it maps to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct VipPortMapping {
+    pub(crate) protocol: Protocol,
+    pub(crate) port: u16,
+    pub(crate) target_port: u16,
+}
+
+impl fmt::Display for VipPortMapping {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.port, self.target_port)?;
+        match self.protocol {
+            Protocol::Tcp => Ok(()),
+            protocol => write!(f, "/{}", protocol.as_str()),
+        }
+    }
+}
+
+/// Appends mappings to a service's label. Returns those that were left out because the label maps
+/// their port differently, each with the text of the entry that stays.
+pub(crate) fn add_vip_port_mappings(
+    labels: &mut Labels,
+    mappings: &[VipPortMapping],
+) -> Vec<(VipPortMapping, String)> {
+    let known = labels.get(LABEL_PORTS).map_or("", String::as_str);
+    let mut entries: Vec<String> = known.split_whitespace().map(str::to_owned).collect();
+    let mut conflicts = Vec::new();
+    for mapping in mappings {
+        let (port, text) = (mapping.port.to_string(), mapping.to_string());
+        let has_same_port = |entry: &&String| {
+            entry.split(':').next() == Some(port.as_str())
+                && entry.ends_with("/udp") == (mapping.protocol == Protocol::Udp)
+        };
+        match entries.iter().find(has_same_port) {
+            None => entries.push(text),
+            Some(entry) if *entry == text => {}
+            Some(entry) => conflicts.push((*mapping, entry.clone())),
+        }
+    }
+    if !entries.is_empty() {
+        labels.insert(LABEL_PORTS.to_owned(), entries.join(" "));
+    }
+    conflicts
+}
+
 /// The load-balancing algorithm that picks a service's task for a new connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum BalanceAlgorithm {
@@ -97,6 +143,19 @@ impl BalanceAlgorithm {
             "source" => Some(Self::SourceAddress),
             _ => None,
         }
+    }
+
+    /// The algorithm's value in the label.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::RoundRobin => "round-robin",
+            Self::SourceAddress => "source",
+        }
+    }
+
+    /// Writes the label.
+    pub(crate) fn write(self, labels: &mut Labels) {
+        labels.insert(Self::LABEL.to_owned(), self.as_str().to_owned());
     }
 
     /// Checks the value of the label, if there is one.

@@ -322,6 +322,18 @@ pub fn rules_from_labels(labels: &Labels) -> Result<Vec<NetworkRule>, String> {
     Ok(rules)
 }
 
+/// Writes rules to a service's label, each once, before the text that the label already has.
+pub(crate) fn add_rules_to_labels(labels: &mut Labels, rules: &[NetworkRule]) {
+    let mut texts = Vec::new();
+    for text in rules.iter().map(ToString::to_string) {
+        if !texts.contains(&text) {
+            texts.push(text);
+        }
+    }
+    texts.extend(labels.remove(LABEL_RULES).filter(|known| !known.is_empty()));
+    labels.insert(LABEL_RULES.to_owned(), texts.join(", "));
+}
+
 /// Parses a destination: `db`, `db:5432`, `outside:53/udp`, `192.0.2.0/24:443`.
 ///
 /// # Errors

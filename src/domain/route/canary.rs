@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{PoolMember, RouteTable};
+use crate::domain::Labels;
 
 /// The label of a canary: the primary service and the percentage of its traffic (`api 10%`).
 pub const CANARY: &str = crate::domain::labels::ROUTE_CANARY;
@@ -15,6 +16,19 @@ pub struct Canary {
     pub of: String,
     /// The percentage of the traffic, from 1 to 99.
     pub percent: u32,
+}
+
+impl Canary {
+    /// Reads the canary label of a service; `None` if it is absent or invalid.
+    #[must_use]
+    pub fn from_labels(labels: &Labels) -> Option<Self> {
+        labels.get(CANARY)?.parse().ok()
+    }
+
+    /// Writes the canary label.
+    pub fn write(&self, labels: &mut Labels) {
+        labels.insert(CANARY.to_owned(), self.to_string());
+    }
 }
 
 impl FromStr for Canary {

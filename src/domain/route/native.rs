@@ -64,7 +64,7 @@ impl<'a> RouteOwners<'a> {
 }
 
 /// The addresses in a value of [`ROUTE`].
-pub fn addresses(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn addresses(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty())
 }
 

@@ -204,6 +204,44 @@ fn duration_label(labels: &Labels, name: &str) -> Result<Option<Nanos>, String> 
     nanos.map(|nanos| Some(Nanos(nanos))).ok_or_else(wrong)
 }
 
+/// A setting of a job that is written to a label.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum JobSetting {
+    /// The cron expression, as the user wrote it.
+    Schedule(String),
+    /// The name of the schedule's time zone.
+    Timezone(String),
+    /// The concurrency policy.
+    Overlap(OverlapPolicy),
+    /// The starting deadline.
+    DeadlineSeconds(u64),
+    /// Whether scheduled runs are suspended. A schedule that is not suspended has no label.
+    Suspended(bool),
+    /// The maximum run time of a task.
+    TimeLimitSeconds(u64),
+}
+
+impl JobSetting {
+    /// Writes the setting's label.
+    pub(crate) fn write(self, labels: &mut Labels) {
+        let (name, value) = match self {
+            Self::Schedule(cron) => (LABEL_SCHEDULE, cron),
+            Self::Timezone(zone) => (LABEL_TIMEZONE, zone),
+            Self::Overlap(policy) => (LABEL_OVERLAP, policy.as_str().to_owned()),
+            Self::DeadlineSeconds(seconds) => (LABEL_DEADLINE, format!("{seconds}s")),
+            Self::Suspended(true) => (LABEL_SUSPENDED, "true".to_owned()),
+            Self::Suspended(false) => return drop(labels.remove(LABEL_SUSPENDED)),
+            Self::TimeLimitSeconds(seconds) => (LABEL_TIMEOUT, format!("{seconds}s")),
+        };
+        labels.insert(name.to_owned(), value);
+    }
+}
+
+/// Removes the labels of a job's schedule and of all its settings.
+pub(crate) fn remove_schedule(labels: &mut Labels) {
+    labels.retain(|label, _| !label.starts_with(LABEL_SCHEDULE));
+}
+
 impl ServiceSpec {
     /// Whether the service is a cron job. The label has no effect in earlier formats.
     #[must_use]

@@ -31,6 +31,11 @@ impl ServiceSpec {
         self.check_once()
     }
 
+    /// Removes the mark that the service runs at most once.
+    pub fn unset_once(&mut self) {
+        self.labels.remove(LABEL_ONCE);
+    }
+
     /// Validates the `swarm.once` label.
     ///
     /// # Errors

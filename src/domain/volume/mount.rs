@@ -80,6 +80,17 @@ impl VolumeAffinity {
         }
     }
 
+    /// The value of the `swarm.data` label; `None` for an affinity that is only inferred.
+    pub(crate) const fn label_value(self) -> Option<&'static str> {
+        match self {
+            Self::Binds => Some("bind"),
+            Self::Prefers => Some("prefer"),
+            Self::Free => Some("free"),
+            Self::Shared => Some("shared"),
+            Self::Guessed | Self::Reads => None,
+        }
+    }
+
     /// Whether the task keeps data in the volume that must not be lost.
     #[must_use]
     pub fn is_writer(self) -> bool {
@@ -193,6 +204,12 @@ impl ServiceSpec {
     pub fn volume_group(&self) -> impl Iterator<Item = &str> {
         let names = self.labels.get(LABEL_DATA_GROUP).into_iter().flat_map(|it| it.split(','));
         names.map(str::trim).filter(|name| !name.is_empty())
+    }
+
+    /// Writes [`LABEL_DATA_GROUP`], unless the service has the label already.
+    pub(crate) fn set_default_volume_group(&mut self, volumes: &BTreeSet<String>) {
+        let names: Vec<&str> = volumes.iter().map(String::as_str).collect();
+        self.labels.entry(LABEL_DATA_GROUP.to_owned()).or_insert_with(|| names.join(","));
     }
 
     /// Whether the spec asks that its slots do not share one copy of a volume, even if other services mount it, too.

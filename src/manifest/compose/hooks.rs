@@ -2,7 +2,7 @@
 
 use super::service::command;
 use crate::domain::Labels;
-use crate::domain::container::hook::{HookActionSpec, HookKind, to_label_value};
+use crate::domain::container::hook::{HookActionSpec, HookKind};
 use crate::domain::labels::extensions;
 use crate::manifest::fields::Fields;
 
@@ -44,7 +44,7 @@ pub(super) fn read(service: &Fields<'_>) -> Labels {
             })
             .collect();
         if !actions.is_empty() {
-            labels.insert(kind.label(), to_label_value(&actions));
+            kind.write(&mut labels, &actions);
         }
     }
     labels

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{probe, unused_fields};
 use crate::domain::Labels;
-use crate::domain::container::hook::{HookActionSpec, HookKind, to_label_value};
+use crate::domain::container::hook::{HookActionSpec, HookKind};
 use crate::manifest::fields::Fields;
 
 /// Reads `postStart` and `preStop`.
@@ -18,7 +18,8 @@ pub(super) fn read(lifecycle: &Fields<'_>, ports: &BTreeMap<String, u16>) -> Lab
             unused_fields::reject_unknown(&exec);
         }
         if let Some(http) = hook.nested("httpGet") {
-            action.http = probe::url(&http, ports).unwrap_or_default();
+            action.http =
+                probe::http_handler(&http, ports).map(|it| it.to_string()).unwrap_or_default();
             action.headers = probe::headers(&http).into_iter().collect();
             unused_fields::reject_unknown(&http);
         }
@@ -34,7 +35,7 @@ pub(super) fn read(lifecycle: &Fields<'_>, ports: &BTreeMap<String, u16>) -> Lab
                 format!("{}: one of exec, httpGet or sleep is required", hook.path),
             );
         } else {
-            labels.insert(kind.label(), to_label_value(&[action]));
+            kind.write(&mut labels, &[action]);
         }
     }
     labels

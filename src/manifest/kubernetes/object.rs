@@ -7,7 +7,7 @@ use super::subpath::SubpathVolumes;
 use super::volume::PodVolume;
 use super::{claim, unused_fields, workload};
 use crate::domain::Labels;
-use crate::domain::certificate::CERTIFICATE;
+use crate::domain::certificate::{BY_USER, CERTIFICATE};
 use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 use crate::domain::text::base64;
 use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
@@ -317,7 +317,7 @@ impl<'a> ObjectStore<'a> {
         let whole = [chain.as_slice(), b"\n", key.as_slice()].concat();
         let name = self.add_secret(&self.unique_name(namespace, name), "pem", &whole, at);
         if let Some(Some(secret)) = self.generated.borrow_mut().secrets.get_mut(&name) {
-            secret.labels.insert(CERTIFICATE.to_owned(), "own".to_owned());
+            secret.labels.insert(CERTIFICATE.to_owned(), BY_USER.to_owned());
         }
     }
 

@@ -2,70 +2,64 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
-
 use super::unused_fields;
 use crate::domain::Labels;
-use crate::domain::labels::PROBE_PREFIX;
+use crate::domain::container::probe::{ProbeHandlerSpec, ProbeKind, ProbeSetting};
 use crate::manifest::fields::Fields;
 
 /// Reads the startup, readiness and liveness probes of a container.
 pub(super) fn read_all(container: &Fields<'_>, ports: &BTreeMap<String, u16>) -> Labels {
     let mut labels = Labels::new();
     for (member, kind) in [
-        ("startupProbe", "startup"),
-        ("readinessProbe", "readiness"),
-        ("livenessProbe", "liveness"),
+        ("startupProbe", ProbeKind::Startup),
+        ("readinessProbe", ProbeKind::Readiness),
+        ("livenessProbe", ProbeKind::Liveness),
     ] {
         if let Some(probe) = container.nested(member) {
-            read(&probe, &format!("{PROBE_PREFIX}{kind}"), ports, &mut labels);
+            read(&probe, kind, ports, &mut labels);
         }
     }
     labels
 }
 
-fn read(probe: &Fields<'_>, label: &str, ports: &BTreeMap<String, u16>, labels: &mut Labels) {
+fn read(probe: &Fields<'_>, kind: ProbeKind, ports: &BTreeMap<String, u16>, labels: &mut Labels) {
     let mut action = None;
     if let Some(exec) = probe.nested("exec") {
-        action = Some(json!(exec.texts("command")).to_string());
+        action = Some(ProbeHandlerSpec::Command(exec.texts("command")));
         unused_fields::reject_unknown(&exec);
     }
     if let Some(http) = probe.nested("httpGet") {
-        action = url(&http, ports);
-        let headers = headers(&http).into_iter();
-        labels.extend(headers.map(|(name, value)| (format!("{label}.header.{name}"), value)));
+        action = http_handler(&http, ports);
+        for (name, value) in headers(&http) {
+            kind.write_setting(labels, ProbeSetting::Header { name, value });
+        }
         unused_fields::reject_unknown(&http);
     }
     if let Some(tcp) = probe.nested("tcpSocket") {
-        action = port(&tcp, "port", ports).map(|port| format!("tcp://:{port}"));
+        action = port(&tcp, "port", ports).map(ProbeHandlerSpec::Tcp);
         unused_fields::report_ignored(&tcp, &["host"]);
         unused_fields::reject_unknown(&tcp);
     }
     if let Some(grpc) = probe.nested("grpc") {
-        let service = grpc.text("service").map(|name| format!("/{name}")).unwrap_or_default();
-        action = port(&grpc, "port", ports).map(|port| format!("grpc://:{port}{service}"));
+        let service = grpc.text("service");
+        action = port(&grpc, "port", ports).map(|port| ProbeHandlerSpec::Grpc { port, service });
         unused_fields::reject_unknown(&grpc);
     }
-    for (member, name) in [
-        ("initialDelaySeconds", "delay"),
-        ("periodSeconds", "interval"),
-        ("timeoutSeconds", "timeout"),
-    ] {
-        if let Some(seconds) = probe.number::<u32>(member).filter(|seconds| *seconds > 0) {
-            labels.insert(format!("{label}.{name}"), format!("{seconds}s"));
-        }
-    }
-    for (member, name) in [("failureThreshold", "failures"), ("successThreshold", "successes")] {
-        if let Some(count) = probe.number::<u32>(member).filter(|count| *count > 0) {
-            labels.insert(format!("{label}.{name}"), count.to_string());
-        }
+    let positive = |member| probe.number::<u32>(member).filter(|number| *number > 0);
+    let settings = [
+        positive("initialDelaySeconds").map(u64::from).map(ProbeSetting::DelaySeconds),
+        positive("periodSeconds").map(u64::from).map(ProbeSetting::IntervalSeconds),
+        positive("timeoutSeconds").map(u64::from).map(ProbeSetting::TimeoutSeconds),
+        positive("failureThreshold").map(ProbeSetting::Failures),
+        positive("successThreshold").map(ProbeSetting::Successes),
+    ];
+    for setting in settings.into_iter().flatten() {
+        kind.write_setting(labels, setting);
     }
     unused_fields::report_ignored(probe, &["terminationGracePeriodSeconds"]);
     unused_fields::reject_unknown(probe);
     match action {
-        Some(action) => {
-            labels.insert(label.to_owned(), action);
-        }
+        Some(action) => kind.write_handler(labels, &action),
         None => probe.log.error(
             probe.position,
             format!(
@@ -76,14 +70,16 @@ fn read(probe: &Fields<'_>, label: &str, ports: &BTreeMap<String, u16>, labels: 
     }
 }
 
-/// Returns the URL of an `httpGet` action, such as `http://:8080/healthz`.
-pub(super) fn url(http: &Fields<'_>, ports: &BTreeMap<String, u16>) -> Option<String> {
-    let scheme = http.text("scheme").unwrap_or_default().to_ascii_lowercase();
-    let scheme = if scheme == "https" { "https" } else { "http" };
+/// Reads an `httpGet` action.
+pub(super) fn http_handler(
+    http: &Fields<'_>,
+    ports: &BTreeMap<String, u16>,
+) -> Option<ProbeHandlerSpec> {
+    let tls = http.text("scheme").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
     let path = http.text("path").unwrap_or_default();
     unused_fields::report_ignored(http, &["host"]);
     let port = port(http, "port", ports)?;
-    Some(format!("{scheme}://:{port}/{}", path.trim_start_matches('/')))
+    Some(ProbeHandlerSpec::Http { tls, port, path })
 }
 
 /// The headers of `httpGet`.

@@ -7,12 +7,11 @@ use super::object::{KubeObject, ObjectStore};
 use super::workload::Workload;
 use super::{external_endpoints, unused_fields};
 use crate::domain::Labels;
-use crate::domain::network::endpoint::BalanceAlgorithm;
+use crate::domain::network::endpoint::{
+    BalanceAlgorithm, LABEL_PORTS, VipPortMapping, add_vip_port_mappings,
+};
 use crate::domain::service::{EndpointMode, PortConfig, Protocol, PublishMode};
 use crate::manifest::fields::Fields;
-
-/// The label that maps ports of a service's virtual IP to container ports, such as `80:8080`.
-const PORTS: &str = crate::domain::labels::PORTS;
 
 /// A Kubernetes Service, as routes and middlewares refer to it.
 #[derive(Debug)]
@@ -93,7 +92,7 @@ pub(super) fn apply_all(
             }
             any = true;
             if is_sticky {
-                workload.label(BalanceAlgorithm::LABEL, "source");
+                workload.label(BalanceAlgorithm::LABEL, BalanceAlgorithm::SourceAddress.as_str());
             }
         }
         let met = workloads
@@ -232,7 +231,7 @@ impl Workload<'_> {
 
     /// Publishes the Service's ports, and maps those that differ from the container ports.
     fn publish_ports(&mut self, service: &KubeService, store: &ObjectStore<'_>) {
-        let mut mappings: Vec<String> = Vec::new();
+        let mut mappings = Vec::new();
         for port in &service.ports {
             let Some(target_port) = port.target(self) else {
                 let message =
@@ -241,12 +240,11 @@ impl Workload<'_> {
                 continue;
             };
             if port.port != target_port && !service.is_headless {
-                let suffix = match port.protocol {
-                    Protocol::Tcp => "",
-                    Protocol::Udp => "/udp",
-                    Protocol::Sctp => "/sctp",
-                };
-                mappings.push(format!("{}:{target_port}{suffix}", port.port));
+                mappings.push(VipPortMapping {
+                    protocol: port.protocol,
+                    port: port.port,
+                    target_port,
+                });
             }
             let Some(published_port) = port.published else { continue };
             let endpoint = self.service.spec.endpoint_spec.get_or_insert_default();
@@ -266,35 +264,17 @@ impl Workload<'_> {
             });
         }
         let labels = &mut self.service.spec.labels;
-        let known = labels.get(PORTS).cloned().unwrap_or_default();
-        let mut all: Vec<&str> = known.split_whitespace().collect();
-        for line in &mappings {
-            let from = line.split(':').next();
-            let is_udp = line.ends_with("/udp");
-            let same = all
-                .iter()
-                .find(|it| it.split(':').next() == from && it.ends_with("/udp") == is_udp);
-            match same {
-                None => all.push(line),
-                Some(other) if other == line => {}
-                Some(other) => {
-                    let message = format!(
-                        "{}: several Services map its port {}: using {other} and ignoring {line}",
-                        self.name,
-                        from.unwrap_or_default()
-                    );
-                    store.log.warn(self.position, message);
-                }
-            }
-        }
-        if !all.is_empty() {
-            let all = all.join(" ");
-            labels.insert(PORTS.to_owned(), all);
+        for (ignored, used) in add_vip_port_mappings(labels, &mappings) {
+            let message = format!(
+                "{}: several Services map its port {}: using {used} and ignoring {ignored}",
+                self.name, ignored.port
+            );
+            store.log.warn(self.position, message);
         }
         let endpoint = self.service.spec.endpoint_spec.get_or_insert_default();
         let is_open = endpoint.ports.iter().any(|port| port.publish_mode == PublishMode::Ingress);
         let has_several = self.service.spec.mode.replicas().is_none_or(|count| count > 1);
-        if service.is_headless && has_several && !is_open && !labels.contains_key(PORTS) {
+        if service.is_headless && has_several && !is_open && !labels.contains_key(LABEL_PORTS) {
             endpoint.mode = Some(EndpointMode::Dnsrr);
         } else {
             endpoint.mode = Some(EndpointMode::Vip);

@@ -8,7 +8,7 @@ use super::object::{ALL_KEYS, DataEntries};
 use super::pod::PodContext;
 use super::{quantity, unused_fields};
 use crate::domain::container::{FileTarget, Mount, MountKind};
-use crate::domain::volume::mount::{TASK_VOLUME_PREFIX, is_replaceable_path};
+use crate::domain::volume::mount::{TASK_VOLUME_PREFIX, VolumeAffinity, is_replaceable_path};
 use crate::domain::volume::{LABEL_DATA, LABEL_WRITABLE};
 use crate::manifest::NAMESPACE;
 use crate::manifest::diagnostics::SourcePosition;
@@ -308,7 +308,7 @@ impl VolumeMount<'_> {
                 }
                 // A claim holds persistent data, even if its mount path suggests otherwise.
                 if is_replaceable_path(&self.target) && !self.read_only {
-                    own["Labels"][LABEL_DATA] = "bind".into();
+                    own["Labels"][LABEL_DATA] = VolumeAffinity::Binds.label_value().into();
                 }
                 options(mount(MountKind::Volume, part(name)), "VolumeOptions", own)
             }
@@ -337,7 +337,7 @@ impl VolumeMount<'_> {
                     String::new()
                 };
                 if is_named {
-                    own["Labels"][LABEL_DATA] = "free".into();
+                    own["Labels"][LABEL_DATA] = VolumeAffinity::Free.label_value().into();
                 }
                 options(mount(MountKind::Volume, name), "VolumeOptions", own)
             }

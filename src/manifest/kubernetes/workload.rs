@@ -6,7 +6,9 @@ use super::object::{KubeObject, ObjectStore, with_hash_suffix};
 use super::pod::{self, Pod};
 use super::volume::PodVolume;
 use super::{claim, unused_fields};
-use crate::domain::labels::{PROBE_READINESS, PROBE_READINESS_DEADLINE, SCHEDULE, TIMEOUT};
+use crate::domain::container::probe::{MAX_SETTING_DURATION, ProbeKind, ProbeSetting};
+use crate::domain::labels::PROBE_READINESS;
+use crate::domain::service::job::{JobSetting, OverlapPolicy};
 use crate::domain::service::policy::{RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy};
 use crate::domain::service::{EndpointMode, EndpointSpec, Mode};
 use crate::domain::{Labels, Nanos, ServiceSpec};
@@ -156,8 +158,8 @@ fn long_running(
     if let Some(seconds) = progress_deadline
         && pod.service_labels.contains_key(PROBE_READINESS)
     {
-        let label = PROBE_READINESS_DEADLINE.to_owned();
-        pod.service_labels.insert(label, format!("{}s", seconds.min(3600)));
+        let deadline = ProbeSetting::DeadlineSeconds(seconds.min(MAX_SETTING_DURATION.as_secs()));
+        ProbeKind::Readiness.write_setting(&mut pod.service_labels, deadline);
     }
     let monitor = fields.number("minReadySeconds").filter(|time| *time > 0).map(Nanos::from_secs);
     let policy = match kind {
@@ -289,7 +291,7 @@ fn job(fields: &Fields<'_>, spec: &mut ServiceSpec, of: WorkloadContext<'_>) -> 
     let pod = template(fields, of, &BTreeMap::new())?;
     let limit = fields.number::<u64>("activeDeadlineSeconds").or(pod.deadline);
     if let Some(seconds) = limit.filter(|seconds| *seconds > 0) {
-        spec.labels.insert(TIMEOUT.to_owned(), format!("{seconds}s"));
+        JobSetting::TimeLimitSeconds(seconds).write(&mut spec.labels);
     }
     let cluster_only_fields = [
         "completionMode",
@@ -322,23 +324,21 @@ fn cron_job(fields: &Fields<'_>, spec: &mut ServiceSpec, of: WorkloadContext<'_>
     let pod = job(&inner, spec, of);
     unused_fields::reject_unknown(&inner);
     unused_fields::reject_unknown(&template);
-    let mut label = |name: &str, value: String| {
-        spec.labels.insert(format!("{SCHEDULE}{name}"), value);
-    };
+    let labels = &mut spec.labels;
     match fields.text("schedule") {
-        Some(schedule) => label("", schedule),
+        Some(schedule) => JobSetting::Schedule(schedule).write(labels),
         None => fields.error("schedule", "is required, for example 0 3 * * *"),
     }
     if let Some(zone) = fields.text("timeZone") {
-        label(".timezone", zone);
+        JobSetting::Timezone(zone).write(labels);
     }
     let overlap = fields.parsed("concurrencyPolicy", |text| match text {
-        "Allow" => Ok("allow"),
-        "Forbid" => Ok("skip"),
-        "Replace" => Ok("replace"),
+        "Allow" => Ok(OverlapPolicy::Allow),
+        "Forbid" => Ok(OverlapPolicy::Skip),
+        "Replace" => Ok(OverlapPolicy::Queue),
         _ => Err(format!("{text:?} is not one of Allow, Forbid or Replace")),
     });
-    if overlap == Some("replace") {
+    if overlap == Some(OverlapPolicy::Queue) {
         let message = format!(
             "{}: Replace is not supported: a new run waits for the previous run to finish",
             of.2
@@ -347,14 +347,16 @@ fn cron_job(fields: &Fields<'_>, spec: &mut ServiceSpec, of: WorkloadContext<'_>
     }
     // Concurrent runs would write to the same volume.
     let is_shared = pod.as_ref().is_some_and(|pod| pod.has_claim);
-    let overlap = overlap.unwrap_or("allow");
-    let overlap = if is_shared && overlap == "allow" { "queue" } else { overlap };
-    label(".overlap", if overlap == "replace" { "queue" } else { overlap }.to_owned());
+    let overlap = match overlap.unwrap_or(OverlapPolicy::Allow) {
+        OverlapPolicy::Allow if is_shared => OverlapPolicy::Queue,
+        overlap => overlap,
+    };
+    JobSetting::Overlap(overlap).write(labels);
     if let Some(seconds) = fields.number::<u64>("startingDeadlineSeconds") {
-        label(".deadline", format!("{seconds}s"));
+        JobSetting::DeadlineSeconds(seconds).write(labels);
     }
     if fields.flag("suspend") == Some(true) {
-        label(".suspended", "true".to_owned());
+        JobSetting::Suspended(true).write(labels);
     }
     unused_fields::skip(fields, &["failedJobsHistoryLimit", "successfulJobsHistoryLimit"]);
     pod

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use super::{Act, DockerRuntime, LONG_TIMEOUT, MAX_GRACE_PERIOD, START_TIMEOUT, classify};
 use crate::domain::TaskId;
 use crate::domain::volume::LABEL_DATA;
+use crate::domain::volume::mount::VolumeAffinity;
 use crate::runtime::{
     AuxiliaryContainer, Container, ContainerLogOptions, ContainerPhase, ContainerPlan, Error,
     LogLine, group, pause, platform, spec, stream,
@@ -221,7 +222,8 @@ impl DockerRuntime {
             |docker: bollard::Docker| async move { docker.list_volumes(Some(options)).await };
         let listed = self.call(Act::Query, LONG_TIMEOUT, list).await?.volumes.unwrap_or_default();
         let is_free = |it: &bollard::models::Volume| {
-            it.name.starts_with(&task) && it.labels.get(LABEL_DATA).is_some_and(|it| it == "free")
+            let affinity = it.labels.get(LABEL_DATA).and_then(|it| VolumeAffinity::named(it));
+            it.name.starts_with(&task) && affinity == Some(VolumeAffinity::Free)
         };
         for volume in listed.into_iter().filter(is_free) {
             self.discard_volume(&volume.name).await?;

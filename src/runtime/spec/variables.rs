@@ -2,7 +2,7 @@
 
 use super::{ContainerPlan, Error};
 use crate::domain::secret::env_value;
-use crate::domain::task::LABEL_SECRET_VARIABLES;
+use crate::domain::task::{LABEL_SECRET_VARIABLES, format_secret_variables};
 use crate::runtime::template::{self, SecretsAndConfigs};
 
 /// The lines `NAME=content` of the secrets that a container gets as variables.
@@ -28,5 +28,5 @@ pub(super) fn of_secrets(plan: &ContainerPlan) -> Result<Vec<String>, Error> {
 pub(super) fn label(plan: &ContainerPlan) -> Option<(&'static str, String)> {
     let secrets = &plan.spec.task_template.container_spec.secrets;
     let names: Vec<_> = secrets.iter().filter_map(|it| it.env.as_deref()).collect();
-    (!names.is_empty()).then(|| (LABEL_SECRET_VARIABLES, names.join(" ")))
+    (!names.is_empty()).then(|| (LABEL_SECRET_VARIABLES, format_secret_variables(&names)))
 }

@@ -106,7 +106,7 @@ impl PlacementLabels {
             return Err(format!("there is no label {other}: use {PLACEMENT}, {PREFER} or {SKEW}"));
         }
         let text = |name: &str| labels.get(name).map(String::as_str).unwrap_or_default();
-        let preferred = text(PREFER).split(',').map(str::trim).filter(|it| !it.is_empty());
+        let preferred = preferred_constraints(labels);
         let prefer: Result<Vec<_>, _> = preferred.map(Constraint::parse_satisfiable).collect();
         let skew = match text(SKEW) {
             "" => None,
@@ -158,6 +158,25 @@ impl PlacementLabels {
             tolerate: words(text(TOLERATE)).map(str::to_owned).collect(),
             priority,
         })
+    }
+}
+
+/// The texts of the soft constraints of a service with these labels.
+pub(crate) fn preferred_constraints(labels: &Labels) -> impl Iterator<Item = &str> {
+    let text = labels.get(PREFER).map(String::as_str).unwrap_or_default();
+    text.split(',').map(str::trim).filter(|it| !it.is_empty())
+}
+
+impl ClusterSpec {
+    /// Whether tasks are moved to less loaded nodes automatically.
+    #[must_use]
+    pub fn rebalances(&self) -> bool {
+        self.labels.get(REBALANCE).is_some_and(|it| it == "true")
+    }
+
+    /// Enables or disables automatic rebalancing.
+    pub fn set_rebalance(&mut self, is_enabled: bool) {
+        self.labels.insert(REBALANCE.to_owned(), is_enabled.to_string());
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads the annotations that configure Ingress controllers: ingress-nginx, Traefik and cloud load balancers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::super::object::KubeObject;
 use super::super::workload::Workload;
@@ -10,6 +10,8 @@ use super::model::{
     DEFAULT_AUTH_RESPONSE_HEADERS, EntryPoints, PathMatch, RouteMiddleware, regex_escape,
 };
 use crate::domain::Labels;
+use crate::domain::route::BackendScheme;
+use crate::domain::route::writer::{RequestRate, RouteSettings, RouteValue};
 use crate::manifest::tree::Value;
 
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
@@ -52,7 +54,7 @@ const RESPONSE_TIMEOUT_SECS: u32 = 300;
 #[derive(Debug, Default)]
 pub(super) struct IngressOptions {
     /// Settings for the `swarm.route.*` labels.
-    pub(super) settings: BTreeMap<String, String>,
+    pub(super) settings: RouteSettings,
     pub(super) middlewares: Vec<RouteMiddleware>,
     /// The entry points, if an annotation specifies them.
     pub(super) entry_points: Option<EntryPoints>,
@@ -92,8 +94,8 @@ pub(super) fn read(
 }
 
 impl IngressOptions {
-    fn set(&mut self, name: &str, value: impl Into<String>) {
-        self.settings.insert(name.to_owned(), value.into());
+    fn set_request_header(&mut self, name: &str, value: &str) {
+        self.settings.request_headers.insert(name.to_owned(), value.to_owned());
     }
 
     /// Applies an ingress-nginx annotation. Returns whether it is supported.
@@ -117,19 +119,21 @@ impl IngressOptions {
                 ]));
             }
             "backend-protocol" => match value.to_ascii_uppercase().as_str() {
-                "HTTPS" | "GRPCS" => self.set("scheme", "https"),
-                "GRPC" => self.set("scheme", "h2c"),
+                "HTTPS" | "GRPCS" => {
+                    self.settings.scheme = Some(RouteValue::Typed(BackendScheme::Https))
+                }
+                "GRPC" => self.settings.scheme = Some(RouteValue::Typed(BackendScheme::H2c)),
                 "HTTP" | "AUTO_HTTP" => {}
                 _ => return false,
             },
-            "affinity" => self.set("sticky", "true"),
+            "affinity" => self.settings.sticky = Some(RouteValue::Typed(true)),
             "whitelist-source-range" | "allowlist-source-range" => {
-                self.set("allow", value.replace(',', " "));
+                self.settings.allow = Some(value.split(',').map(str::to_owned).collect());
             }
-            "limit-rps" => self.set("limit", format!("{value}/s")),
-            "limit-rpm" => self.set("limit", format!("{value}/m")),
-            "x-forwarded-prefix" => self.set("request-header.X-Forwarded-Prefix", value),
-            "upstream-vhost" => self.set("request-header.Host", value),
+            "limit-rps" => self.settings.limit = Some(RequestRate::per_second(value)),
+            "limit-rpm" => self.settings.limit = Some(RequestRate::per_minute(value)),
+            "x-forwarded-prefix" => self.set_request_header("X-Forwarded-Prefix", value),
+            "upstream-vhost" => self.set_request_header("Host", value),
             "auth-url" => {
                 let value = with_host(value, object);
                 let address = middleware::address(&value, &object.namespace, workloads, scope);
@@ -175,7 +179,7 @@ impl IngressOptions {
         let secret = secret.map(String::as_str).unwrap_or_default();
         let (namespace, name) = secret.split_once('/').unwrap_or((&object.namespace, secret));
         match middleware::users(scope.store, namespace, name) {
-            Some(users) => self.set("password", users),
+            Some(users) => self.settings.password = Some(users),
             None => {
                 let message = format!(
                     "{}: the Secret {name} with its passwords is not in these files: add it \
@@ -219,8 +223,12 @@ impl IngressOptions {
             name if name.starts_with("router.tls.") => {
                 self.entry_points = Some(EntryPoints { http: false, https: true });
             }
-            "service.sticky.cookie" => self.set("sticky", value),
-            "service.serversscheme" => self.set("scheme", value),
+            "service.sticky.cookie" => {
+                self.settings.sticky = Some(RouteValue::Verbatim(value.to_owned()))
+            }
+            "service.serversscheme" => {
+                self.settings.scheme = Some(RouteValue::Verbatim(value.to_owned()))
+            }
             _ => return name.starts_with("service.sticky.cookie."),
         }
         true
@@ -266,28 +274,26 @@ impl IngressOptions {
         ));
     }
 
-    /// Returns the route setting or the middleware that applies `rewrite-target` to a path, which may have capture
-    /// groups.
+    /// Applies `rewrite-target` to a path, which may have capture groups. Returns whether the path's prefix is stripped,
+    /// or else the middleware that rewrites it.
     pub(super) fn rewritten(
         &self,
         ingress_path: &str,
         path: &PathMatch,
-    ) -> (Option<(String, String)>, Option<RouteMiddleware>) {
-        let Some(target) = &self.rewrite else { return (None, None) };
+    ) -> (bool, Option<RouteMiddleware>) {
+        let Some(target) = &self.rewrite else { return (false, None) };
         let has_path = !matches!(path, PathMatch::Prefix(path) if path.is_empty());
         let is_rest = ["/", "/$1", "/$2", "$1", "$2"].contains(&target.as_str());
         match path {
             // Strip the prefix before the capture groups.
-            PathMatch::Prefix(_) if is_rest => {
-                (has_path.then(|| ("strip".to_owned(), "true".to_owned())), None)
-            }
+            PathMatch::Prefix(_) if is_rest => (has_path, None),
             _ if ingress_path.contains('(') => {
                 let replacement = brace_group_references(target);
                 let step = RouteMiddleware::Inline(vec![
                     ("replacepathregex.regex".to_owned(), format!("^{ingress_path}")),
                     ("replacepathregex.replacement".to_owned(), replacement),
                 ]);
-                (None, Some(step))
+                (false, Some(step))
             }
             PathMatch::Prefix(ingress_path) => {
                 let step = RouteMiddleware::Inline(vec![
@@ -297,9 +303,9 @@ impl IngressOptions {
                     ),
                     ("replacepathregex.replacement".to_owned(), brace_group_references(target)),
                 ]);
-                (None, Some(step))
+                (false, Some(step))
             }
-            _ => (None, Some(RouteMiddleware::with_setting("replacepath.path", target.clone()))),
+            _ => (false, Some(RouteMiddleware::with_setting("replacepath.path", target.clone()))),
         }
     }
 }

@@ -5,6 +5,7 @@ use super::super::unused_fields;
 use super::super::workload::Workload;
 use super::model::{EntryPoints, HttpRoute, PathMatch, RouteBackend, quoted};
 use super::{RouteContext, filters};
+use crate::domain::route::writer::{RouteSettings, RouteValue};
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::{TreeNode, Value};
 
@@ -28,7 +29,8 @@ pub(super) fn read(
         let rule = Fields::new(item, format!("{}.{number}", spec.path_of("rules")), spec.log);
         let to = backends(&rule, object);
         let is_sticky = rule.get("sessionPersistence").is_some();
-        let settings = is_sticky.then(|| ("sticky".to_owned(), "true".to_owned()));
+        let sticky = is_sticky.then_some(RouteValue::Typed(true));
+        let settings = RouteSettings { sticky, ..RouteSettings::default() };
         for (path, matchers) in matches(&rule) {
             let filtered = filters::read(&rule, &path, object, (workloads, scope));
             if filtered.is_https_redirect {
@@ -46,7 +48,7 @@ pub(super) fn read(
                 matchers: matchers.clone(),
                 entry_points: listeners.entry_points,
                 backends: if filtered.is_redirect { Vec::new() } else { to.clone() },
-                settings: settings.clone().into_iter().collect(),
+                settings: settings.clone(),
                 middlewares: filtered.middlewares.clone(),
                 ..HttpRoute::default()
             }));

@@ -102,12 +102,12 @@ impl RouteBuilder<'_> {
             PathMatch::Prefix(literal_prefix(ingress_path).to_owned())
         };
         let mut settings = self.options.settings.clone();
-        let (setting, step) = self.options.rewritten(ingress_path, &path);
-        settings.extend(setting);
+        let (strip, step) = self.options.rewritten(ingress_path, &path);
+        settings.strip = strip;
         if self.options.redirects_www && !host.is_empty() {
             let other =
                 host.strip_prefix("www.").map_or_else(|| format!("www.{host}"), str::to_owned);
-            settings.insert("redirect".to_owned(), other);
+            settings.redirect = Some(other);
         }
         let parent = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         let https = self.tls_hosts.contains(host)

@@ -6,6 +6,7 @@ use super::super::workload::Workload;
 use super::model::{EntryPoints, HttpRoute, RouteBackend};
 use super::{RouteContext, middleware};
 use crate::domain::Labels;
+use crate::domain::route::writer::{RouteSettings, RouteValue};
 use crate::manifest::fields::Fields;
 
 /// Reads all routes of an `IngressRoute`.
@@ -88,13 +89,13 @@ pub(super) fn read(
 fn backend(
     service: &Fields<'_>,
     object: &KubeObject<'_>,
-    settings: &mut std::collections::BTreeMap<String, String>,
+    settings: &mut RouteSettings,
 ) -> RouteBackend {
     if let Some(scheme) = service.text("scheme") {
-        settings.insert("scheme".to_owned(), scheme);
+        settings.scheme = Some(RouteValue::Verbatim(scheme));
     }
     if service.get("sticky").is_some() {
-        settings.insert("sticky".to_owned(), "true".to_owned());
+        settings.sticky = Some(RouteValue::Typed(true));
     }
     if service.text("kind").as_deref() == Some("TraefikService") {
         service.error(

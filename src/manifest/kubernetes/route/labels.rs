@@ -5,7 +5,8 @@ use super::super::workload::Workload;
 use super::RouteContext;
 use super::model::{HttpRoute, PathMatch, RouteBackend, RouteMiddleware};
 use crate::domain::Labels;
-use crate::domain::route::{ROUTE, ROUTE_PORT};
+use crate::domain::route::RouteAddress;
+use crate::domain::route::writer::{append_route, write_route_port};
 
 /// A workload that receives a route's requests.
 struct BackendWorkload {
@@ -68,30 +69,18 @@ fn backend_workloads(
 /// Whether a route can be added to a workload's `swarm.route` labels, which have one port and one set of settings for all
 /// routes.
 fn fits_swarm_labels(route: &HttpRoute, member: &BackendWorkload, workload: &Workload<'_>) -> bool {
-    let labels = &workload.service.spec.labels;
-    let Some(port) = labels.get(ROUTE_PORT) else { return true };
-    let below = format!("{ROUTE}.");
-    let known =
-        labels.iter().filter_map(|(label, value)| Some((label.strip_prefix(&below)?, value)));
-    let known = known.filter(|(name, _)| *name != "port");
-    *port == member.port.to_string()
-        && known.eq(route.settings.iter().map(|(name, value)| (name.as_str(), value)))
+    route.settings.fits(&workload.service.spec.labels, member.port)
 }
 
 fn write_swarm_labels(route: &HttpRoute, port: u16, workload: &mut Workload<'_>) {
     let PathMatch::Prefix(path) = &route.path else { return };
     let host = if route.host.is_empty() { "*" } else { &route.host };
-    let scheme = if route.entry_points.https { "" } else { "http://" };
-    let route_text = format!("{scheme}{host}{path}");
+    let address =
+        RouteAddress { host: host.to_owned(), path: path.clone(), https: route.entry_points.https };
     let labels = &mut workload.service.spec.labels;
-    let routes = labels.entry(ROUTE.to_owned()).or_default();
-    if !routes.split(' ').any(|known| known == route_text) {
-        *routes = format!("{routes} {route_text}").trim().to_owned();
-    }
-    labels.insert(ROUTE_PORT.to_owned(), port.to_string());
-    for (name, value) in &route.settings {
-        workload.label(&format!("{ROUTE}.{name}"), value);
-    }
+    append_route(labels, &address);
+    write_route_port(labels, port);
+    route.settings.write_missing(labels);
 }
 
 fn write_traefik_labels(
@@ -142,10 +131,10 @@ fn write_traefik_labels(
         return;
     }
     all.insert(format!("{router}.service"), name.to_owned());
-    if let Some(scheme) = route.settings.get("scheme") {
-        all.insert(format!("{pool}.server.scheme"), scheme.clone());
+    if let Some(scheme) = &route.settings.scheme {
+        all.insert(format!("{pool}.server.scheme"), scheme.text().to_owned());
     }
-    if route.settings.contains_key("sticky") {
+    if route.settings.sticky.is_some() {
         all.insert(format!("{pool}.sticky.cookie"), "true".to_owned());
     }
     // Every backend gets all labels, so that none is treated as a separate site.
@@ -161,44 +150,35 @@ fn write_traefik_labels(
 
 /// Converts the `swarm.route.*` settings of a route to Traefik middlewares.
 fn settings_as_middlewares(route: &HttpRoute) -> Vec<RouteMiddleware> {
-    let (mut middlewares, mut headers) = (Vec::new(), Vec::new());
-    let list = |value: &str| value.split_whitespace().collect::<Vec<_>>().join(",");
-    for (name, value) in &route.settings {
-        match name.as_str() {
-            "allow" => middlewares
-                .push(RouteMiddleware::with_setting("ipallowlist.sourcerange", list(value))),
-            "password" => {
-                middlewares.push(RouteMiddleware::with_setting("basicauth.users", value.clone()))
-            }
-            "limit" => {
-                let (amount, unit) = value.split_once('/').unwrap_or((value, "s"));
-                let settings = [("average", amount), ("burst", amount), ("period", unit)];
-                let settings = settings.map(|(key, value)| {
-                    let value =
-                        if key == "period" { format!("1{value}") } else { value.to_owned() };
-                    (format!("ratelimit.{key}"), value)
-                });
-                middlewares.push(RouteMiddleware::Inline(settings.to_vec()));
-            }
-            "strip" => match &route.path {
-                PathMatch::Prefix(path) | PathMatch::Exact(path) if !path.is_empty() => {
-                    middlewares
-                        .push(RouteMiddleware::with_setting("stripprefix.prefixes", path.clone()));
-                }
-                _ => {}
-            },
-            _ => {
-                let response_header = name.strip_prefix("header.").map(|it| ("response", it));
-                let field = response_header
-                    .or_else(|| Some(("request", name.strip_prefix("request-header.")?)));
-                headers.extend(field.map(|(of, field)| {
-                    (format!("headers.custom{of}headers.{field}"), value.clone())
-                }));
-            }
-        }
+    let (settings, mut middlewares) = (&route.settings, Vec::new());
+    if let Some(ranges) = &settings.allow {
+        let ranges: Vec<&str> = ranges.iter().flat_map(|it| it.split_whitespace()).collect();
+        middlewares
+            .push(RouteMiddleware::with_setting("ipallowlist.sourcerange", ranges.join(",")));
     }
-    if !headers.is_empty() {
-        middlewares.push(RouteMiddleware::Inline(headers));
+    if let Some(limit) = &settings.limit {
+        let (count, unit) = limit.count_and_unit();
+        middlewares.push(RouteMiddleware::Inline(vec![
+            ("ratelimit.average".to_owned(), count.to_owned()),
+            ("ratelimit.burst".to_owned(), count.to_owned()),
+            ("ratelimit.period".to_owned(), format!("1{unit}")),
+        ]));
+    }
+    if let Some(users) = &settings.password {
+        middlewares.push(RouteMiddleware::with_setting("basicauth.users", users.clone()));
+    }
+    if settings.strip
+        && let PathMatch::Prefix(path) | PathMatch::Exact(path) = &route.path
+        && !path.is_empty()
+    {
+        middlewares.push(RouteMiddleware::with_setting("stripprefix.prefixes", path.clone()));
+    }
+    if !settings.request_headers.is_empty() {
+        let headers = settings
+            .request_headers
+            .iter()
+            .map(|(name, value)| (format!("headers.customrequestheaders.{name}"), value.clone()));
+        middlewares.push(RouteMiddleware::Inline(headers.collect()));
     }
     middlewares
 }

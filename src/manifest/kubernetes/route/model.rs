@@ -1,8 +1,7 @@
 //! The common model of a route from clients to Services, to which Ingress, `HTTPRoute` and `IngressRoute` are converted.
 
-use std::collections::BTreeMap;
-
 use crate::domain::Labels;
+use crate::domain::route::writer::RouteSettings;
 
 /// The forward auth response headers that are passed to tasks by default, to identify the authenticated user.
 pub(super) const DEFAULT_AUTH_RESPONSE_HEADERS: &str = "Remote-User,Remote-Groups,Remote-Name,Remote-Email,X-Forwarded-User,X-Auth-Request-User,\
@@ -21,8 +20,8 @@ pub(super) struct HttpRoute {
     /// The entry points that serve the route.
     pub(super) entry_points: EntryPoints,
     pub(super) backends: Vec<RouteBackend>,
-    /// Settings for the `swarm.route.*` labels, by label suffix.
-    pub(super) settings: BTreeMap<String, String>,
+    /// Settings for the `swarm.route.*` labels.
+    pub(super) settings: RouteSettings,
     /// Traefik middlewares that have no `swarm.route.*` equivalent, in order.
     pub(super) middlewares: Vec<RouteMiddleware>,
     /// Settings of the router, such as its priority.

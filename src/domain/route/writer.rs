@@ -1,0 +1,167 @@
+//! Writes the native routing labels, which `native` and `extras` parse.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::native::{ROUTE, ROUTE_PORT, addresses};
+use super::{BackendScheme, RouteAddress};
+use crate::domain::Labels;
+use crate::domain::labels::ROUTE_PREFIX;
+
+/// The value of a route setting: a typed value, or the user's own text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RouteValue<T> {
+    Typed(T),
+    Verbatim(String),
+}
+
+impl RouteValue<BackendScheme> {
+    /// The scheme's text in a label.
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Self::Typed(BackendScheme::Http) => "http",
+            Self::Typed(BackendScheme::Https) => "https",
+            Self::Typed(BackendScheme::H2c) => "h2c",
+            Self::Verbatim(text) => text,
+        }
+    }
+}
+
+/// A rate limit for each client. Its text is validated when the label is read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RequestRate(String);
+
+impl RequestRate {
+    /// A rate per second. `count` is the user's own text.
+    pub(crate) fn per_second(count: &str) -> Self {
+        Self(format!("{count}/s"))
+    }
+
+    /// A rate per minute. `count` is the user's own text.
+    pub(crate) fn per_minute(count: &str) -> Self {
+        Self(format!("{count}/m"))
+    }
+
+    /// The number of requests and the unit of time, such as `100` and `s`.
+    pub(crate) fn count_and_unit(&self) -> (&str, &str) {
+        self.0.split_once('/').unwrap_or((&self.0, "s"))
+    }
+}
+
+impl fmt::Display for RequestRate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The settings that apply to all routes of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RouteSettings {
+    /// The client addresses and subnets that have access.
+    pub(crate) allow: Option<Vec<String>>,
+    /// The rate limit for each client.
+    pub(crate) limit: Option<RequestRate>,
+    /// The `name:hash` entries for basic authentication, separated by commas.
+    pub(crate) password: Option<String>,
+    /// A host that is redirected to the first route.
+    pub(crate) redirect: Option<String>,
+    /// The headers that are set in requests, by name.
+    pub(crate) request_headers: BTreeMap<String, String>,
+    /// The protocol to the tasks.
+    pub(crate) scheme: Option<RouteValue<BackendScheme>>,
+    /// Whether sessions are sticky.
+    pub(crate) sticky: Option<RouteValue<bool>>,
+    /// Whether the route's path prefix is removed from requests.
+    pub(crate) strip: bool,
+}
+
+impl RouteSettings {
+    fn to_labels(&self) -> Labels {
+        let sticky = self.sticky.as_ref().map(|it| match it {
+            RouteValue::Typed(is_sticky) => is_sticky.to_string(),
+            RouteValue::Verbatim(text) => text.clone(),
+        });
+        let settings = [
+            ("allow", self.allow.as_ref().map(|ranges| ranges.join(" "))),
+            ("limit", self.limit.as_ref().map(ToString::to_string)),
+            ("password", self.password.clone()),
+            ("redirect", self.redirect.clone()),
+            ("scheme", self.scheme.as_ref().map(|it| it.text().to_owned())),
+            ("sticky", sticky),
+            ("strip", self.strip.then(|| "true".to_owned())),
+        ];
+        let settings = settings
+            .into_iter()
+            .filter_map(|(name, value)| Some((format!("{ROUTE_PREFIX}{name}"), value?)));
+        let headers = self
+            .request_headers
+            .iter()
+            .map(|(name, value)| (format!("{ROUTE_PREFIX}request-header.{name}"), value.clone()));
+        settings.chain(headers).collect()
+    }
+
+    /// Writes the labels of the settings. Labels that are already set keep their values.
+    pub(crate) fn write_missing(&self, labels: &mut Labels) {
+        for (name, value) in self.to_labels() {
+            labels.entry(name).or_insert(value);
+        }
+    }
+
+    /// Whether a route with these settings and this container port can be added to the labels: they
+    /// have no port yet, or the same port and the same settings.
+    pub(crate) fn fits(&self, labels: &Labels, port: u16) -> bool {
+        let Some(known_port) = labels.get(ROUTE_PORT) else { return true };
+        let known = labels
+            .iter()
+            .filter(|(name, _)| name.starts_with(ROUTE_PREFIX) && name.as_str() != ROUTE_PORT);
+        *known_port == port.to_string() && known.eq(&self.to_labels())
+    }
+}
+
+/// Writes the label with the container port that receives the requests.
+pub(crate) fn write_route_port(labels: &mut Labels, port: u16) {
+    labels.insert(ROUTE_PORT.to_owned(), port.to_string());
+}
+
+/// Appends a route to the label unless it has the same text already. The other routes keep their
+/// text and their separators.
+pub(crate) fn append_route(labels: &mut Labels, route: &RouteAddress) {
+    let text = route.to_string();
+    let routes = labels.entry(ROUTE.to_owned()).or_default();
+    if !routes.split(' ').any(|known| known == text) {
+        *routes = format!("{routes} {text}").trim().to_owned();
+    }
+}
+
+/// Whether the labels have a route, in any spelling.
+pub(crate) fn has_route(labels: &Labels, route: &RouteAddress) -> bool {
+    route_texts(labels).any(|text| is_same_route(text, route))
+}
+
+/// Removes and adds routes, in any spelling. The port is removed with the last route.
+pub(crate) fn edit_routes(labels: &mut Labels, add: &[RouteAddress], remove: &[RouteAddress]) {
+    if add.is_empty() && remove.is_empty() {
+        return;
+    }
+    let mut routes: Vec<String> = route_texts(labels).map(str::to_owned).collect();
+    routes.retain(|text| !remove.iter().any(|route| is_same_route(text, route)));
+    for route in add {
+        if !routes.iter().any(|text| is_same_route(text, route)) {
+            routes.push(route.to_string());
+        }
+    }
+    if routes.is_empty() {
+        labels.remove(ROUTE);
+        labels.remove(ROUTE_PORT);
+    } else {
+        labels.insert(ROUTE.to_owned(), routes.join(" "));
+    }
+}
+
+fn route_texts(labels: &Labels) -> impl Iterator<Item = &str> {
+    addresses(labels.get(ROUTE).map_or("", String::as_str))
+}
+
+fn is_same_route(text: &str, route: &RouteAddress) -> bool {
+    RouteAddress::parse(text).is_ok_and(|known| known == *route)
+}
