@@ -301,6 +301,17 @@ pub(super) const CLUSTER: Schema = &[
         ]),
     ),
     (
+        "Stacks",
+        List(&[
+            ("Name", Leaf),
+            ("NanoCPUs", Leaf),
+            ("MemoryBytes", Leaf),
+            ("Tasks", Leaf),
+            ("Domains", Leaf),
+            ("BackupLocations", Leaf),
+        ]),
+    ),
+    (
         "Alerts",
         List(&[
             ("Name", Leaf),

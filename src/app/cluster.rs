@@ -205,6 +205,7 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.policy = spec.policy.take().or_else(|| known.policy.clone());
     spec.ca.renewal_grace = spec.ca.renewal_grace.or(known.ca.renewal_grace);
     spec.alerts = spec.alerts.take().or_else(|| known.alerts.clone());
+    spec.stacks = spec.stacks.take().or_else(|| known.stacks.clone());
     spec.acme = spec.acme.take().or_else(|| known.acme.clone());
     spec.front = spec.front.take().or_else(|| known.front.clone());
     spec.clean_above = spec.clean_above.or(known.clean_above);
@@ -261,6 +262,11 @@ pub(crate) fn check_spec(cluster: &Cluster, spec: &ClusterSpec) -> Result<(), Er
     }
     if spec.alerts != cluster.spec.alerts && !cluster.format.has(Format::ALERTS) {
         let text = "alerts cannot be configured until every manager runs a release that supports them: \
+             upgrade the other managers, then wait ten minutes";
+        return Err(Error::control(Code::FailedPrecondition, text));
+    }
+    if spec.stacks != cluster.spec.stacks && !cluster.format.has(Format::STACK_LIMITS) {
+        let text = "stacks cannot be limited until every manager runs a release that enforces the limits: \
              upgrade the other managers, then wait ten minutes";
         return Err(Error::control(Code::FailedPrecondition, text));
     }

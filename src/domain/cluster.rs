@@ -2,6 +2,7 @@
 
 pub mod alert;
 pub mod format;
+pub mod stack_limits;
 pub mod timing;
 pub mod unlock;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::alert::{Alert, FiringAlert};
+use self::stack_limits::StackLimits;
 use super::access::AccessSpec;
 use super::certificate::AcmeSpec;
 use super::container::null_default;
@@ -178,6 +180,9 @@ pub struct ClusterSpec {
     /// through dedicated endpoints. Releases that do not know it keep it in their `extra`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<AccessSpec>,
+    /// The limits that admins have set for stacks (`swarm stack limit`); read them with [`Self::limits_of_stack`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stacks: Option<Vec<StackLimits>>,
     /// The disk usage in percent above which nodes remove unused images and anonymous volumes; disabled if absent or 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clean_above: Option<u32>,
@@ -229,6 +234,7 @@ impl Default for ClusterSpec {
             guard_hosts: None,
             worker_reads: None,
             access: None,
+            stacks: None,
             clean_above: None,
             former_managers: Vec::new(),
             extra: Extra::new(),

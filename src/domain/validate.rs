@@ -124,6 +124,7 @@ impl ClusterSpec {
             "the disk usage threshold must be from 1 to 100 percent, or 0 for never"
         );
         self.check_alerts().map_err(|reason| wrong("Alerts", reason))?;
+        self.check_stack_limits().map_err(|reason| wrong("Stacks", reason))?;
         let checked = self.acme.as_ref().map_or(Ok(()), AcmeSpec::check);
         let checked = checked.and_then(|()| self.front.as_ref().map_or(Ok(()), ProxySpec::check));
         checked.map_err(|(field, reason)| wrong(field, reason))?;

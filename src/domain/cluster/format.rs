@@ -81,6 +81,8 @@ impl Format {
     pub const IMAGE_VOLUMES: Self = Self(5);
     /// The first data format version in which durations in labels may have the unit `d`.
     pub const EXTENDED_DURATIONS: Self = Self(5);
+    /// The first data format version in which admins can set limits for stacks.
+    pub const STACK_LIMITS: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 

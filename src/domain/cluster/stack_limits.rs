@@ -1,0 +1,112 @@
+//! The limits that an admin sets for a stack: its resource quota, its domains and its backup locations.
+
+use serde::{Deserialize, Serialize};
+
+use super::ClusterSpec;
+
+/// The limits of one stack. An absent quota or an empty list of domains means no limit.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct StackLimits {
+    /// The name of the stack, which need not exist yet.
+    pub name: String,
+    /// The most CPU time that the stack's tasks may reserve in total, in billionths of a CPU.
+    #[serde(rename = "NanoCPUs", skip_serializing_if = "Option::is_none")]
+    pub nano_cpus: Option<u64>,
+    /// The most memory that the stack's tasks may reserve in total.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// The most tasks that the stack's services may run at a time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tasks: Option<u64>,
+    /// The domains in which the stack's routes must be, in lower case. A domain includes its subdomains.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub domains: Vec<String>,
+    /// The directories and buckets to which the stack's deployers may back up its volumes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backup_locations: Vec<String>,
+}
+
+impl StackLimits {
+    /// Whether the stack has a quota for CPUs, memory or tasks.
+    #[must_use]
+    pub const fn has_quota(&self) -> bool {
+        self.nano_cpus.is_some() || self.memory_bytes.is_some() || self.tasks.is_some()
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let name = &self.name;
+        if name.is_empty() || name.chars().any(|it| it.is_whitespace() || it.is_control()) {
+            return Err(format!("{name:?} is not the name of a stack"));
+        }
+        if let Some(domain) = self.domains.iter().find(|it| !is_domain(it)) {
+            return Err(format!(
+                "{domain:?} is not a domain: write it in lower case, such as shop.example.com; it \
+                 includes its subdomains"
+            ));
+        }
+        let is_location = |text: &&String| {
+            let is_absolute = text.starts_with('/') || text.starts_with("s3://");
+            is_absolute && !text.split('/').any(|part| part == "..")
+        };
+        match self.backup_locations.iter().find(|it| !is_location(it)) {
+            Some(location) => Err(format!(
+                "the backup location {location:?} must be an absolute path or s3://BUCKET/PREFIX, \
+                 without `..`"
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+fn is_domain(text: &str) -> bool {
+    let is_allowed = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-';
+    let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_allowed);
+    text.len() <= 253 && text.split('.').all(is_label)
+}
+
+impl ClusterSpec {
+    /// Returns the limits that an admin has set for a stack.
+    #[must_use]
+    pub fn limits_of_stack(&self, stack: &str) -> Option<&StackLimits> {
+        self.stacks.iter().flatten().find(|it| it.name == stack)
+    }
+
+    /// Validates the limits of all stacks.
+    pub(crate) fn check_stack_limits(&self) -> Result<(), String> {
+        let mut names = std::collections::BTreeSet::new();
+        for limits in self.stacks.iter().flatten() {
+            limits.check()?;
+            if !names.insert(&limits.name) {
+                return Err(format!("the stack {} must be listed only once", limits.name));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn invalid_limits_are_rejected_with_their_value() {
+        let check = |stacks: Value| {
+            let spec: ClusterSpec = serde_json::from_value(json!({ "Stacks": stacks })).unwrap();
+            spec.check_stack_limits()
+        };
+        let valid = json!({"Name": "shop", "Domains": ["shop.test"], "BackupLocations": ["/b"]});
+        assert_eq!(check(json!([valid])), Ok(()));
+        for (stacks, expected) in [
+            (json!([valid, valid]), "only once"),
+            (json!([{"Name": ""}]), "not the name of a stack"),
+            (json!([{"Name": "a", "Domains": ["*.a.test"]}]), "\"*.a.test\" is not a domain"),
+            (json!([{"Name": "a", "BackupLocations": ["/b/../etc"]}]), "absolute path"),
+        ] {
+            let error = check(stacks).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
