@@ -48,7 +48,7 @@ pub use request_stream::{
     RequestQueue, RequestStream, ResponseStream, StreamOrUnaryCalls, serve_requests,
 };
 pub(crate) use slots::ConnectionSlots;
-pub use task_probe::{connect_tls_unverified, grpc_health};
+pub use task_probe::{HttpProbeError, connect_tls_unverified, grpc_health, http_probe};
 pub use tunnel::{
     TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelError, TunnelFrames, TunnelReceiver, TunnelSender,
 };

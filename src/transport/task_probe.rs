@@ -1,8 +1,12 @@
-//! The protocols, besides plain HTTP, with which the agent probes its node's tasks: TLS without certificate verification,
-//! and gRPC health checking (`grpc.health.v1`).
+//! The protocols with which agents probe tasks and the leader checks external services: HTTP, TLS without certificate
+//! verification, and gRPC health checking (`grpc.health.v1`).
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use http::StatusCode;
+use http_body_util::Empty;
+use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -31,6 +35,39 @@ struct HealthCheckRequest {
 struct HealthCheckResponse {
     #[prost(int32, tag = "1")]
     status: i32,
+}
+
+/// The reason why an HTTP probe failed.
+#[derive(Debug)]
+pub enum HttpProbeError {
+    /// The path or a header is invalid.
+    InvalidRequest(http::Error),
+    /// The server sent no valid response.
+    NoResponse(hyper::Error),
+    /// The response has a status outside of 200 to 399.
+    Status(StatusCode),
+}
+
+/// Sends one HTTP/1.1 request without a body over a new connection, and checks the response's status.
+///
+/// # Errors
+/// Fails unless the status is from 200 to 399.
+pub async fn http_probe<S>(stream: S, request: http::request::Builder) -> Result<(), HttpProbeError>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let request = request.body(Empty::<Bytes>::new()).map_err(HttpProbeError::InvalidRequest)?;
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(HttpProbeError::NoResponse)?;
+    let mut response = std::pin::pin!(sender.send_request(request));
+    let response = tokio::select! {
+        biased;
+        response = &mut response => response,
+        // A server that closes the connection after its response has sent the response by now.
+        _ended = connection => response.await,
+    };
+    let status = response.map_err(HttpProbeError::NoResponse)?.status();
+    if (200..400).contains(&status.as_u16()) { Ok(()) } else { Err(HttpProbeError::Status(status)) }
 }
 
 /// Performs a TLS handshake with a task. Any certificate is accepted, because the address belongs to the task.

@@ -1,19 +1,15 @@
 //! One network probe of a task. Every attempt opens its own connection, to detect a program that accepts no new ones.
 
-use std::fmt::Display;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use bytes::Bytes;
 use http::{Request, header};
-use http_body_util::Empty;
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::domain::container::probe::{Probe, ProbeHandler};
 use crate::env::Env;
-use crate::transport::{connect_tls_unverified, grpc_health};
+use crate::transport::{HttpProbeError, connect_tls_unverified, grpc_health, http_probe};
 
 /// Probes the task at an address; the error describes the failure or the unexpected response.
 pub(in crate::agent) async fn probe_once(
@@ -71,24 +67,11 @@ where
     for (name, value) in &probe.headers {
         request = request.header(name, value);
     }
-    let request = request.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(http_error)?;
-    let mut response = std::pin::pin!(sender.send_request(request));
-    let response = tokio::select! {
-        biased;
-        response = &mut response => response,
-        // A server that closes the connection after its response has sent the response by now.
-        _ended = connection => response.await,
-    };
-    match response.map_err(http_error)?.status().as_u16() {
-        200..400 => Ok(()),
-        status => Err(format!("HTTP {status}")),
-    }
-}
-
-fn http_error(error: impl Display) -> String {
-    format!("no HTTP response ({error})")
+    http_probe(stream, request).await.map_err(|error| match error {
+        HttpProbeError::InvalidRequest(error) => error.to_string(),
+        HttpProbeError::NoResponse(error) => format!("no HTTP response ({error})"),
+        HttpProbeError::Status(status) => format!("HTTP {}", status.as_u16()),
+    })
 }
 
 #[cfg(test)]

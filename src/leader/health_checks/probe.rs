@@ -4,10 +4,7 @@
 use std::net::SocketAddrV4;
 use std::process::Stdio;
 
-use bytes::Bytes;
 use http::{Request, header};
-use http_body_util::Empty;
-use hyper_util::rt::TokioIo;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -15,6 +12,7 @@ use tokio::process::Command;
 use crate::domain::service::instance::{CheckAction, CheckResult, InstanceCheck};
 use crate::env::Env;
 use crate::env::process::ProcessGroupGuard;
+use crate::transport::{HttpProbeError, http_probe};
 
 /// The maximum number of bytes that are read from a command's stderr; its first line is reported.
 const MAX_OUTPUT_BYTES: u64 = 4096;
@@ -39,28 +37,15 @@ async fn connect(at: SocketAddrV4) -> Result<TcpStream, String> {
 }
 
 async fn request(at: SocketAddrV4, path: &str) -> CheckResult {
-    let stream = TokioIo::new(connect(at).await?);
-    let broken = |error: hyper::Error| format!("no HTTP response: {error}");
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(stream).await.map_err(broken)?;
+    let stream = connect(at).await?;
     let request = Request::get(path)
         .header(header::HOST, at.to_string())
-        .header(header::USER_AGENT, concat!("swarm/", env!("CARGO_PKG_VERSION")))
-        .body(Empty::<Bytes>::new())
-        .map_err(|error| error.to_string())?;
-    let mut response = std::pin::pin!(sender.send_request(request));
-    let response = tokio::select! {
-        biased;
-        response = &mut response => response,
-        // A server that closes the connection after its response has sent the response by now.
-        _ended = connection => response.await,
-    };
-    let status = response.map_err(broken)?.status();
-    if (200..400).contains(&status.as_u16()) {
-        Ok(())
-    } else {
-        Err(format!("HTTP status {status}"))
-    }
+        .header(header::USER_AGENT, concat!("swarm/", env!("CARGO_PKG_VERSION")));
+    http_probe(stream, request).await.map_err(|error| match error {
+        HttpProbeError::InvalidRequest(error) => error.to_string(),
+        HttpProbeError::NoResponse(error) => format!("no HTTP response: {error}"),
+        HttpProbeError::Status(status) => format!("HTTP status {status}"),
+    })
 }
 
 async fn command(at: SocketAddrV4, words: &[String]) -> CheckResult {
