@@ -1,15 +1,12 @@
 //! The TXT records of DNS-01 challenges: writes them, waits for their propagation, and removes them.
 
 use std::os::unix::fs::MetadataExt as _;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::Duration;
-
-use tokio::io::AsyncReadExt as _;
 
 use crate::dns::{Propagation, PublicZoneClient, RecordChange, TxtRecord};
 use crate::domain::certificate::{AcmeSpec, TsigKey, parse_env_vars};
-use crate::env::Env;
-use crate::env::process::ProcessGroupGuard;
+use crate::env::{Env, ProgramLimits, run_program};
 use crate::state::View;
 
 /// How long a DNS provider program may take for one record.
@@ -105,11 +102,8 @@ impl DnsRecordWriter {
         match &self.provider {
             DnsProvider::Server(key) => self.client.change(record, change, key.as_ref()).await,
             DnsProvider::Program(program, variables) => {
-                let run = run(program, variables, record, change);
-                let timed_out =
-                    || format!("{program} did not finish within {} s", PROGRAM_TIMEOUT.as_secs());
-                let ended = self.env.clock.timeout(PROGRAM_TIMEOUT, run).await;
-                ended.map_err(|_| timed_out())?.map_err(|reason| format!("{program}: {reason}"))
+                let result = run(&self.env, program, variables, record, change).await;
+                result.map_err(|reason| format!("{program}: {reason}"))
             }
         }
     }
@@ -150,6 +144,7 @@ impl DnsRecordWriter {
 /// Runs the DNS provider program with the arguments that the `exec` provider of the ACME client lego uses: `present NAME.
 /// VALUE` to add a record, and `cleanup NAME. VALUE` to remove it.
 async fn run(
+    env: &Env,
     program: &str,
     variables: &[(String, String)],
     record: &TxtRecord,
@@ -167,7 +162,8 @@ async fn run(
         RecordChange::Remove => "cleanup",
     };
     // The shell merges standard error into standard output, so that both are read in order.
-    let mut child = tokio::process::Command::new("/bin/sh")
+    let mut command = tokio::process::Command::new("/bin/sh");
+    command
         .args(["-c", "exec \"$0\" \"$@\" 2>&1", program])
         .args([word, &format!("{}.", record.name), &record.value])
         .env_clear()
@@ -175,25 +171,18 @@ async fn run(
         .env("HOME", "/root")
         .envs(variables.iter().map(|(name, value)| (name, value)))
         .current_dir("/")
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| error.to_string())?;
-    let group = ProcessGroupGuard::of(&child);
-    let mut output = Vec::new();
-    if let Some(mut stdout) = child.stdout.take() {
-        (&mut stdout).take(MAX_OUTPUT_BYTES).read_to_end(&mut output).await.ok();
-        // Discard the rest: closing the pipe would kill a program that writes more.
-        tokio::io::copy(&mut stdout, &mut tokio::io::sink()).await.ok();
-    }
-    let status = child.wait().await.map_err(|error| error.to_string())?;
-    group.disarm();
+        .stdout(Stdio::piped());
+    let limits = ProgramLimits {
+        timeout: PROGRAM_TIMEOUT,
+        max_output_bytes: Some(MAX_OUTPUT_BYTES),
+        kills_process_group: true,
+    };
+    let Output { status, stdout, .. } =
+        run_program(env, &mut command, None, limits).await.map_err(|error| error.to_string())?;
     if status.success() {
         return Ok(());
     }
-    let line = redacted_last_line(&String::from_utf8_lossy(&output), variables);
+    let line = redacted_last_line(&String::from_utf8_lossy(&stdout), variables);
     Err(if line.is_empty() { status.to_string() } else { format!("{line} ({status})") })
 }
 
@@ -239,13 +228,13 @@ mod tests {
         let record =
             TxtRecord { name: "_acme-challenge.a.test".to_owned(), value: "-x".to_owned() };
         let path = program.to_str().unwrap();
-        assert_eq!(run(path, &variables, &record, RecordChange::Add).await, Ok(()));
+        assert_eq!(run(&Env::system(), path, &variables, &record, RecordChange::Add).await, Ok(()));
         let heard = std::fs::read_to_string(&said).unwrap();
         assert_eq!(heard, "abcd present _acme-challenge.a.test. -x\n");
-        let ended = run(path, &variables, &record, RecordChange::Remove).await;
+        let ended = run(&Env::system(), path, &variables, &record, RecordChange::Remove).await;
         assert_eq!(ended, Err("no zone (exit status: 3)".to_owned()));
         allow(0o722).unwrap();
-        let refused = run(path, &variables, &record, RecordChange::Add).await;
+        let refused = run(&Env::system(), path, &variables, &record, RecordChange::Add).await;
         assert!(refused.unwrap_err().contains("chmod"));
     }
 }

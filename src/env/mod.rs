@@ -24,6 +24,7 @@ mod log_throttle;
 mod machine;
 mod metrics;
 pub mod process;
+mod program;
 mod resolver;
 mod scope;
 pub mod segments;
@@ -42,6 +43,7 @@ pub use metrics::{
     LeadershipChange, MetricFamily, MetricLabel, Metrics, MetricsPage, Outcome, ProposalOutcome,
     StatusClass,
 };
+pub use program::{ProgramError, ProgramLimits, run_program};
 pub use resolver::ResolverConfig;
 pub use scope::{Scope, SimulatedLatency};
 

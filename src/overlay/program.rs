@@ -3,9 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
-
-use crate::env::Env;
+use crate::env::{Env, ProgramError, ProgramLimits, run_program};
 
 /// The timeout of a program, including the wait for the `iptables` lock.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(15);
@@ -24,27 +22,18 @@ pub(super) async fn run(
     arguments: &[&str],
     input: &str,
 ) -> std::io::Result<ProgramOutput> {
-    let mut child = tokio::process::Command::new(program)
-        .args(arguments)
-        .env("LC_ALL", "C")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    let stdin = child.stdin.take();
-    let work = async move {
-        if let Some(mut stdin) = stdin {
-            // A program that ends before it has read all its input gives the reason on its standard
-            // error.
-            let _broken_pipe = stdin.write_all(input.as_bytes()).await;
-        }
-        child.wait_with_output().await
+    let mut command = tokio::process::Command::new(program);
+    command.args(arguments).env("LC_ALL", "C").stdout(Stdio::piped()).stderr(Stdio::piped());
+    let limits = ProgramLimits {
+        timeout: PROGRAM_TIMEOUT,
+        max_output_bytes: None,
+        kills_process_group: false,
     };
-    let output =
-        env.clock.timeout(PROGRAM_TIMEOUT, work).await.map_err(|_| {
-            std::io::Error::other(format!("{program} did not finish within 15 s"))
-        })??;
+    let output = run_program(env, &mut command, Some(input.as_bytes()), limits).await;
+    let output = output.map_err(|error| match error {
+        ProgramError::Io(error) => error,
+        ProgramError::TimedOut(_) => std::io::Error::other(format!("{program} {error}")),
+    })?;
     Ok(ProgramOutput {
         success: output.status.success(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),

@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::registry::{DockerConfig, HelperOutput, is_auth_error, registry_of};
-use crate::env::Env;
+use crate::env::{Env, ProgramError, ProgramLimits, run_program};
 
 /// Timeout for a credential helper: some call a cloud service.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,25 +55,24 @@ async fn run_helper(
     registry: &str,
 ) -> Result<Option<serde_json::Value>, String> {
     let mut command = Command::new(helper);
-    command.arg("get").kill_on_drop(true);
+    command.arg("get").stdout(Stdio::piped()).stderr(Stdio::piped());
     if std::env::var_os("HOME").is_none() {
         command.env("HOME", ROOT_HOME);
     }
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let asked = async {
-        let mut child = command.spawn()?;
-        if let Some(mut stdin) = child.stdin.take() {
-            // A helper may exit without reading its input; its output explains the error better.
-            stdin.write_all(registry.as_bytes()).await.ok();
-        }
-        child.wait_with_output().await
+    let limits = ProgramLimits {
+        timeout: HELPER_TIMEOUT,
+        max_output_bytes: None,
+        kills_process_group: false,
     };
-    let Output { status, stdout, stderr } = env
-        .clock
-        .timeout(HELPER_TIMEOUT, asked)
-        .await
-        .map_err(|_| format!("{helper} did not respond within {} s", HELPER_TIMEOUT.as_secs()))?
-        .map_err(|error| format!("cannot run {helper}: {error}"))?;
+    let Output { status, stdout, stderr } =
+        run_program(env, &mut command, Some(registry.as_bytes()), limits).await.map_err(
+            |error| match error {
+                ProgramError::Io(error) => format!("cannot run {helper}: {error}"),
+                ProgramError::TimedOut(timeout) => {
+                    format!("{helper} did not respond within {} s", timeout.as_secs())
+                }
+            },
+        )?;
     let answer = HelperOutput { is_success: status.success(), output: &stdout, stderr: &stderr };
     answer.credentials(helper, registry).map_err(|error| error.to_string())
 }

@@ -2,16 +2,15 @@
 //! process behind.
 
 use std::net::SocketAddrV4;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
+use std::time::Duration;
 
 use http::{Request, header};
-use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
 use crate::domain::service::instance::{CheckAction, CheckResult, InstanceCheck};
-use crate::env::Env;
-use crate::env::process::ProcessGroupGuard;
+use crate::env::{Env, ProgramError, ProgramLimits, run_program};
 use crate::transport::{HttpProbeError, http_probe};
 
 /// The maximum number of bytes that are read from a command's stderr; its first line is reported.
@@ -21,15 +20,17 @@ const MAX_LINE_LENGTH: usize = 200;
 
 /// Runs a check.
 pub(super) async fn run(env: &Env, at: SocketAddrV4, check: &InstanceCheck) -> CheckResult {
-    let probe = async {
-        match &check.test {
-            CheckAction::Tcp => connect(at).await.map(drop),
-            CheckAction::Http(path) => request(at, path).await,
-            CheckAction::Command(words) => command(at, words).await,
-        }
+    let timeout = check.timeout;
+    let result = match &check.test {
+        CheckAction::Tcp => env.clock.timeout(timeout, connect(at)).await.map(|it| it.map(drop)),
+        CheckAction::Http(path) => env.clock.timeout(timeout, request(at, path)).await,
+        CheckAction::Command(words) => return command(env, at, words, timeout).await,
     };
-    let late = |_| Err(format!("no response within {} s", check.timeout.as_secs()));
-    env.clock.timeout(check.timeout, probe).await.unwrap_or_else(late)
+    result.unwrap_or_else(|_| Err(timeout_message(timeout)))
+}
+
+fn timeout_message(timeout: Duration) -> String {
+    format!("no response within {} s", timeout.as_secs())
 }
 
 async fn connect(at: SocketAddrV4) -> Result<TcpStream, String> {
@@ -48,33 +49,32 @@ async fn request(at: SocketAddrV4, path: &str) -> CheckResult {
     })
 }
 
-async fn command(at: SocketAddrV4, words: &[String]) -> CheckResult {
+async fn command(env: &Env, at: SocketAddrV4, words: &[String], timeout: Duration) -> CheckResult {
     let (program, arguments) = words.split_first().ok_or("the health check has no command")?;
-    let mut child = Command::new(program)
+    let mut command = Command::new(program);
+    command
         .args(arguments)
         .env_clear()
         .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
         .env("SERVICE_ADDRESS", at.ip().to_string())
         .env("SERVICE_PORT", at.port().to_string())
         .current_dir("/")
-        .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| format!("{program}: {error}"))?;
-    let group = ProcessGroupGuard::of(&child);
-    let mut output = Vec::new();
-    if let Some(stderr) = child.stderr.take() {
-        stderr.take(MAX_OUTPUT_BYTES).read_to_end(&mut output).await.ok();
-    }
-    let status = child.wait().await.map_err(|error| error.to_string())?;
-    group.disarm();
+        .stderr(Stdio::piped());
+    let limits = ProgramLimits {
+        timeout,
+        max_output_bytes: Some(MAX_OUTPUT_BYTES),
+        kills_process_group: true,
+    };
+    let Output { status, stderr, .. } =
+        run_program(env, &mut command, None, limits).await.map_err(|error| match error {
+            ProgramError::Io(error) => format!("{program}: {error}"),
+            ProgramError::TimedOut(timeout) => timeout_message(timeout),
+        })?;
     if status.success() {
         return Ok(());
     }
-    let output = String::from_utf8_lossy(&output);
+    let output = String::from_utf8_lossy(&stderr);
     let line = output.lines().next().unwrap_or_default().trim();
     let line: String = line.chars().filter(|it| !it.is_control()).take(MAX_LINE_LENGTH).collect();
     Err(if line.is_empty() { status.to_string() } else { format!("{line} ({status})") })
@@ -82,9 +82,7 @@ async fn command(at: SocketAddrV4, words: &[String]) -> CheckResult {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use tokio::io::AsyncWriteExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
     use super::*;
