@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::dns::{Propagation, PublicZoneClient, RecordChange, TxtRecord};
 use crate::domain::certificate::{AcmeSpec, TsigKey, parse_env_vars};
-use crate::env::{Env, ProgramLimits, run_program};
+use crate::env::{Env, ExponentialBackoff, ProgramLimits, run_program};
 use crate::state::View;
 
 /// How long a DNS provider program may take for one record.
@@ -16,8 +16,8 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long to wait for propagation if no name server can be queried from this host.
 const UNVERIFIED_PROPAGATION_DELAY: Duration = Duration::from_secs(60);
 /// The initial and the maximum interval between two propagation checks.
-const PROPAGATION_POLL_INTERVALS: (Duration, Duration) =
-    (Duration::from_millis(250), Duration::from_secs(5));
+const PROPAGATION_POLL_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(250), Duration::from_secs(5));
 /// The maximum number of bytes that are read from a program's output.
 const MAX_OUTPUT_BYTES: u64 = 64 * 1024;
 
@@ -120,7 +120,7 @@ impl DnsRecordWriter {
     /// When the timeout elapses. The message lists the servers that lack the record.
     pub(super) async fn wait_for_propagation(&self, record: &TxtRecord) -> Result<(), String> {
         let clock = &self.env.clock;
-        let (started_at, mut interval) = (clock.instant(), PROPAGATION_POLL_INTERVALS.0);
+        let (started_at, mut back_off) = (clock.instant(), PROPAGATION_POLL_BACKOFF);
         loop {
             let Propagation { has, lacks } = self.client.propagation(record).await;
             let waited = clock.instant().since(started_at);
@@ -135,8 +135,7 @@ impl DnsRecordWriter {
                     record.name
                 ));
             }
-            clock.sleep(interval).await;
-            interval = (interval * 2).min(PROPAGATION_POLL_INTERVALS.1);
+            clock.sleep(back_off.advance()).await;
         }
     }
 }

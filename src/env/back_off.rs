@@ -41,6 +41,12 @@ impl ExponentialBackoff {
         env.clock.sleep(self.advance_with_jitter(env)).await;
     }
 
+    /// The delay after the initial one has doubled `retries` times, for callers that count their attempts.
+    #[must_use]
+    pub fn delay_after(&self, retries: u32) -> Duration {
+        self.initial.saturating_mul(2_u32.saturating_pow(retries)).min(self.max)
+    }
+
     /// The next delay, without advancing.
     #[must_use]
     pub const fn peek(&self) -> Duration {
@@ -51,6 +57,15 @@ impl ExponentialBackoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn delay_after_a_count_of_retries_matches_advancing() {
+        let start = ExponentialBackoff::new(Duration::from_secs(5), Duration::from_secs(300));
+        let mut back_off = start;
+        for retries in 0..100 {
+            assert_eq!(start.delay_after(retries), back_off.advance());
+        }
+    }
 
     #[test]
     fn delay_doubles_up_to_the_maximum_and_resets() {

@@ -16,7 +16,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::channels::{AddressOverrides, ConnectionState};
-use crate::env::{Env, Scope};
+use crate::env::{Env, ExponentialBackoff, Scope};
 use crate::identity::{ClientTls, explain_handshake_error, manager_name};
 
 /// The timeout of a TCP connect.
@@ -34,7 +34,8 @@ const KEEP_ALIVE_SECONDS: u32 = 1;
 /// Several probes are needed because a dying process may close its connections before its port. The delay between probes
 /// doubles each time.
 const MAX_REFUSAL_PROBES: u32 = 5;
-const PROBE_INITIAL_DELAY: Duration = Duration::from_millis(10);
+const PROBE_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(10), Duration::from_millis(160));
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 /// The maximum TCP segment size between nodes. With its headers, a segment fits into the 1,280 bytes that every IPv6 path
 /// and all common tunnels can carry.
@@ -123,7 +124,7 @@ impl Dialer {
     fn probe(self: &Arc<Self>, number: u64) {
         let dialer = Arc::clone(self);
         self.scope.spawn("probe", async move {
-            let mut pause = PROBE_INITIAL_DELAY;
+            let mut back_off = PROBE_BACKOFF;
             for _ in 0..MAX_REFUSAL_PROBES {
                 let clock = &dialer.env.clock;
                 match clock
@@ -137,8 +138,7 @@ impl Dialer {
                     Ok(Ok(_)) => {}
                     Ok(Err(_)) | Err(_) => return,
                 }
-                clock.sleep(pause).await;
-                pause *= 2;
+                clock.sleep(back_off.advance()).await;
                 if dialer.newest.load(Ordering::SeqCst) != number {
                     return;
                 }

@@ -8,12 +8,15 @@ use std::time::Duration;
 
 use super::LogSelection;
 use crate::domain::TaskId;
-use crate::env::{Env, Instant};
+use crate::env::{Env, ExponentialBackoff, Instant};
 use crate::wire::node::{LogMessage, LogOptions};
 
 /// Maximum number of times that missing logs are requested again, after 1, 2, 4 and 8 s. Within that time an agent finds
 /// another manager or restarts, or its tasks are replaced.
 const MAX_RETRIES: u32 = 4;
+/// The delays between the checks of a log reader with `--follow`.
+const RETRY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_secs(1), Duration::from_secs(8));
 /// How long a log reader without `--follow` waits for the agent of a task, which may have to reconnect to a manager.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -65,7 +68,7 @@ impl LogCursor {
     /// Schedules the next check for missing logs, unless the retries are used up. Call it after each request.
     pub(super) fn schedule_check(&mut self, now: Instant) {
         let (pause, times) = if self.options.follow {
-            (Duration::from_secs(1 << self.planned), MAX_RETRIES)
+            (RETRY_BACKOFF.delay_after(self.planned), MAX_RETRIES)
         } else {
             (AGENT_TIMEOUT, 1)
         };

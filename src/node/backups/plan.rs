@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use crate::api::BackupStatus;
 use crate::domain::{NodeId, Timestamp};
+use crate::env::ExponentialBackoff;
 
 /// The longest wait before the wall clock is read again, since it may be adjusted.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The shortest and the longest wait after a failure.
-const MIN_BACKOFF: Duration = Duration::from_secs(5);
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
+const RETRY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_secs(5), Duration::from_secs(300));
 
 /// The next action of the backup scheduler: write a backup now, or wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,8 +66,8 @@ impl BackupTimeSlots {
 
     /// Returns the delay before the next backup attempt, after a number of consecutive failures.
     pub(super) fn retry_delay(self, failures: u32) -> Duration {
-        let wait = MIN_BACKOFF * 2_u32.saturating_pow(failures.saturating_sub(1).min(16));
-        wait.min(MAX_BACKOFF).min(Duration::from_nanos(self.every)).max(Duration::from_secs(1))
+        let wait = RETRY_BACKOFF.delay_after(failures.saturating_sub(1));
+        wait.min(Duration::from_nanos(self.every)).max(Duration::from_secs(1))
     }
 }
 
@@ -210,7 +211,7 @@ mod tests {
     fn failures_are_retried_with_backoff_within_the_slot() {
         let slots = BackupTimeSlots::new(HOUR, node(1));
         assert_eq!([1, 2, 3].map(|it| slots.retry_delay(it).as_secs()), [5, 10, 20]);
-        assert_eq!(slots.retry_delay(u32::MAX), MAX_BACKOFF);
+        assert_eq!(slots.retry_delay(u32::MAX), Duration::from_secs(300));
         assert_eq!(
             BackupTimeSlots::new(Duration::from_secs(10), node(1)).retry_delay(9).as_secs(),
             10

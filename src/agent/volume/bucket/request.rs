@@ -11,6 +11,7 @@ use rusty_s3::signing::sign;
 use super::ObjectStore;
 use crate::agent::volume::tree::VolumeError;
 use crate::domain::text::base64;
+use crate::env::ExponentialBackoff;
 use crate::transport::{HttpResponse, send_request};
 
 const CONTENT_MD5: &str = "content-md5";
@@ -22,7 +23,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of attempts of a request, and the first delay, which doubles with each retry.
 pub(super) const MAX_ATTEMPTS: u32 = 6;
-const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(500), Duration::from_secs(8));
 /// Maximum size of a response that is not a backup.
 const MAX_TEXT_BYTES: usize = 8 << 20;
 
@@ -55,7 +57,7 @@ impl ObjectStore {
         query: &[(&str, &str)],
         content: RequestContent,
     ) -> Result<HttpResponse, VolumeError> {
-        let mut pause = INITIAL_RETRY_DELAY;
+        let mut back_off = RETRY_BACKOFF;
         for tries in 1.. {
             let request = self.request(method, name, query, &content)?;
             let response = self.env.clock.timeout(RESPONSE_TIMEOUT, send_request(request)).await;
@@ -89,8 +91,7 @@ impl ObjectStore {
                 return Err(format!("{}: {error}", self.display_path(name)));
             }
             tracing::debug!(error, "retrying a request to an object store");
-            self.env.clock.sleep(pause).await;
-            pause *= 2;
+            self.env.clock.sleep(back_off.advance()).await;
         }
         Err("no request was sent to the object store".to_owned())
     }
