@@ -11,7 +11,7 @@ use http::{HeaderValue, StatusCode, header};
 use http_body_util::BodyExt as _;
 
 use super::error::Error;
-use crate::env::{Clock, Instant};
+use crate::env::{Clock, Instant, TokenBucket, TokenRate};
 
 /// The parameters of a rate limit: the sustained rate, the burst size and the queue length.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +41,7 @@ const MAX_TRACKED_CALLERS: usize = 4_096;
 
 #[derive(Debug, Default)]
 struct RateLimiter {
-    /// The time at which all accepted requests would be done at the sustained rate.
-    busy_until: Instant,
+    bucket: TokenBucket,
     streams: Arc<()>,
 }
 
@@ -50,13 +49,7 @@ impl RateLimiter {
     /// Returns how long the next request must wait; `None` if the queue is full.
     fn next(&mut self, allowed: RateLimit, now: Instant) -> Option<Duration> {
         let RateLimit { interval, burst, max_queued } = allowed;
-        let busy_until = self.busy_until.max(now).after(interval);
-        let wait = busy_until.since(now).saturating_sub(interval * burst);
-        if wait > interval * max_queued {
-            return None;
-        }
-        self.busy_until = busy_until;
-        Some(wait)
+        self.bucket.reserve(TokenRate::new(interval, burst), now, interval * max_queued).ok()
     }
 }
 
@@ -80,7 +73,7 @@ impl RateLimiters {
     ) -> T {
         let mut all = self.by_caller.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= MAX_TRACKED_CALLERS {
-            all.retain(|_, it| it.busy_until > now || Arc::strong_count(&it.streams) > 1);
+            all.retain(|_, it| !it.bucket.is_full(now) || Arc::strong_count(&it.streams) > 1);
         }
         action(all.entry(caller.to_owned()).or_default())
     }

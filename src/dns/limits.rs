@@ -8,12 +8,14 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::env::Instant;
+use crate::env::{Instant, TokenBucket, TokenRate};
 
 /// The maximum DNS query rate of one client. It is higher than what a busy proxy without a DNS cache sends.
 const MAX_QUERIES_PER_SECOND: u32 = 2_000;
 /// The number of DNS queries that one client may send in a burst.
 const BURST: u32 = 4_000;
+const QUERY_RATE: TokenRate =
+    TokenRate::new(Duration::from_nanos(1_000_000_000 / MAX_QUERIES_PER_SECOND as u64), BURST);
 /// The maximum number of clients whose query rate is tracked. A node has fewer tasks than this, so reaching the limit
 /// means that addresses are spoofed; all tracked rates are then reset.
 const MAX_TRACKED_CLIENTS: usize = 4_096;
@@ -74,13 +76,7 @@ impl Drop for Permit {
 /// The limit on query rates: a token bucket for each client.
 #[derive(Debug, Default)]
 pub(super) struct RateLimiter {
-    buckets: Mutex<BTreeMap<IpAddr, Bucket>>,
-}
-
-#[derive(Debug)]
-struct Bucket {
-    tokens: u32,
-    refilled_at: Instant,
+    buckets: Mutex<BTreeMap<IpAddr, TokenBucket>>,
 }
 
 impl RateLimiter {
@@ -90,23 +86,7 @@ impl RateLimiter {
         if buckets.len() >= MAX_TRACKED_CLIENTS && !buckets.contains_key(&client) {
             buckets.clear();
         }
-        let bucket = buckets.entry(client).or_insert(Bucket { tokens: BURST, refilled_at: now });
-        let passed = now.since(bucket.refilled_at);
-        let earned = passed.as_micros() * u128::from(MAX_QUERIES_PER_SECOND) / 1_000_000;
-        if earned > 0 {
-            let earned = u32::try_from(earned).unwrap_or(u32::MAX);
-            bucket.tokens = bucket.tokens.saturating_add(earned).min(BURST);
-            // The time that did not earn a whole query counts towards the next one.
-            bucket.refilled_at = bucket
-                .refilled_at
-                .after(Duration::from_secs(1) / MAX_QUERIES_PER_SECOND * earned.min(BURST));
-            if bucket.tokens == BURST {
-                bucket.refilled_at = now;
-            }
-        }
-        let admitted = bucket.tokens > 0;
-        bucket.tokens = bucket.tokens.saturating_sub(1);
-        admitted
+        buckets.entry(client).or_default().take(QUERY_RATE, now).is_ok()
     }
 }
 

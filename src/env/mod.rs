@@ -28,6 +28,7 @@ mod program;
 mod resolver;
 mod scope;
 pub mod segments;
+mod token_bucket;
 
 pub use back_off::ExponentialBackoff;
 pub use buffers::{BufferPool, PooledBuffer};
@@ -46,6 +47,7 @@ pub use metrics::{
 pub use program::{ProgramError, ProgramLimits, run_program};
 pub use resolver::ResolverConfig;
 pub use scope::{Scope, SimulatedLatency};
+pub use token_bucket::{TokenBucket, TokenRate};
 
 use std::sync::Arc;
 

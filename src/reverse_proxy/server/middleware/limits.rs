@@ -10,30 +10,25 @@ use http::StatusCode;
 
 use super::super::pages::{LocalResponse, ProxyError};
 use super::RequestInfo;
-use crate::env::Instant;
+use crate::env::{Instant, TokenBucket, TokenRate};
 
 /// The number of tracked clients at which the rate limiter evicts every client that has its full burst allowance again.
 const MAX_TRACKED_CLIENTS: usize = 65_536;
 
-/// A per-client rate limiter that uses the generic cell rate algorithm (GCRA).
+/// A rate limiter with a token bucket for each client.
 #[derive(Debug)]
 pub(in super::super) struct RateLimiter {
-    /// The interval between requests at the average rate; zero if there is no limit.
-    emission_interval: Duration,
-    /// How far a client may run ahead of the average rate.
-    burst_tolerance: Duration,
-    /// The theoretical arrival time of each client's next request.
-    arrival_times: Mutex<BTreeMap<IpAddr, Instant>>,
+    rate: TokenRate,
+    buckets: Mutex<BTreeMap<IpAddr, TokenBucket>>,
 }
 
 impl RateLimiter {
     pub(super) fn new(average: u64, period_ms: u64, burst: u64) -> Self {
         let period = Duration::from_millis(period_ms.max(1));
-        let emission_interval =
+        let interval =
             period.checked_div(u32::try_from(average).unwrap_or(u32::MAX)).unwrap_or_default();
-        let burst_tolerance =
-            emission_interval.saturating_mul(u32::try_from(burst.max(1)).unwrap_or(u32::MAX));
-        Self { emission_interval, burst_tolerance, arrival_times: Mutex::default() }
+        let burst = u32::try_from(burst.max(1)).unwrap_or(u32::MAX);
+        Self { rate: TokenRate::new(interval, burst), buckets: Mutex::default() }
     }
 
     pub(super) fn admit(
@@ -49,18 +44,11 @@ impl RateLimiter {
 
     /// Counts a request. Returns the time to wait if the request exceeds the limit.
     fn take(&self, client: IpAddr, now: Instant) -> Option<Duration> {
-        let mut arrival_times = self.arrival_times.lock().unwrap_or_else(PoisonError::into_inner);
-        if arrival_times.len() >= MAX_TRACKED_CLIENTS {
-            arrival_times.retain(|_, until| *until > now);
+        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        if buckets.len() >= MAX_TRACKED_CLIENTS {
+            buckets.retain(|_, bucket| !bucket.is_full(now));
         }
-        let until = arrival_times.entry(client_key(client)).or_default();
-        let next = (*until).max(now).after(self.emission_interval);
-        let wait = next.since(now.after(self.burst_tolerance));
-        if !wait.is_zero() {
-            return Some(wait);
-        }
-        *until = next;
-        None
+        buckets.entry(client_key(client)).or_default().take(self.rate, now).err()
     }
 }
 

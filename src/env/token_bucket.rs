@@ -1,0 +1,82 @@
+//! A token bucket for rate limits, computed with the generic cell rate algorithm (GCRA).
+
+use std::time::Duration;
+
+use super::Instant;
+
+/// The sustained rate and the burst size of a [`TokenBucket`].
+#[derive(Clone, Copy, Debug)]
+pub struct TokenRate {
+    /// The time in which one token is added; zero if there is no limit.
+    interval: Duration,
+    /// The time in which an empty bucket becomes full.
+    refill_time: Duration,
+}
+
+impl TokenRate {
+    /// Creates a rate of one token per `interval`, for a bucket that holds `burst` tokens.
+    #[must_use]
+    pub const fn new(interval: Duration, burst: u32) -> Self {
+        Self { interval, refill_time: interval.saturating_mul(burst) }
+    }
+}
+
+/// The state of one client's rate limit. A new bucket is full.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TokenBucket {
+    full_at: Instant,
+}
+
+impl TokenBucket {
+    /// Takes a token that is available now.
+    ///
+    /// # Errors
+    /// Returns the time until the next token if the bucket is empty.
+    #[inline]
+    pub fn take(&mut self, rate: TokenRate, now: Instant) -> Result<(), Duration> {
+        self.reserve(rate, now, Duration::ZERO).map(drop)
+    }
+
+    /// Takes a token that is available within `max_wait`, and returns how long to wait for it.
+    ///
+    /// # Errors
+    /// Returns the time until the next token if that is longer. No token is taken then.
+    #[inline]
+    pub fn reserve(
+        &mut self,
+        rate: TokenRate,
+        now: Instant,
+        max_wait: Duration,
+    ) -> Result<Duration, Duration> {
+        let full_at = self.full_at.max(now).after(rate.interval);
+        let wait = full_at.since(now.after(rate.refill_time));
+        if wait > max_wait {
+            return Err(wait);
+        }
+        self.full_at = full_at;
+        Ok(wait)
+    }
+
+    /// Whether the bucket equals a new one, so that it need not be kept.
+    #[must_use]
+    pub fn is_full(self, now: Instant) -> bool {
+        self.full_at <= now
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bucket_allows_a_burst_and_refills_at_the_rate() {
+        let second = Duration::from_secs(1);
+        let (rate, now) = (TokenRate::new(second, 2), Instant(second * 7));
+        let mut bucket = TokenBucket::default();
+        assert_eq!([(); 3].map(|()| bucket.take(rate, now)), [Ok(()), Ok(()), Err(second)]);
+        assert_eq!(bucket.reserve(rate, now, second), Ok(second));
+        assert_eq!(bucket.reserve(rate, now, second), Err(second * 2));
+        assert!(!bucket.is_full(now.after(second * 2)));
+        assert!(bucket.is_full(now.after(second * 3)));
+    }
+}
