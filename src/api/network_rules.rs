@@ -25,7 +25,7 @@ use crate::health::name_of;
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let of = |service: &Arc<Service>| {
-        let rules = read.view.rules_of(service).into_iter();
+        let rules = read.view.own_rules(service).into_iter();
         let shown = rules.map(|rule| {
             let source = if service.rules.contains(&rule) { "command" } else { "stack file" };
             ApiRule {

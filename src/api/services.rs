@@ -13,6 +13,7 @@ use super::filter::FilterMap;
 use super::{convert, lookup, preserved_fields, schemas, service_spec};
 use crate::app::admit::set_registry_auth;
 use crate::app::services::{self, PullCredentials, ServiceUpdate};
+use crate::domain::access::STACK;
 use crate::domain::service::{Service, ServiceSpec};
 use crate::health::progress::progress;
 use crate::state::State as Replicated;
@@ -23,11 +24,13 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     let filters = FilterMap::only(&req.params, &known)?;
     let with_status = req.params.strict_bool("status")?;
     let read = ctx.read(&req).await?;
+    let hides_canaries = !with_status && selects_one_stack(&filters);
     let shown = read
         .view
         .services
         .values()
         .filter(|service| !service.removing && matches(&read.view, service, &filters))
+        .filter(|service| !hides_canaries || !is_managed_canary(&read.view, service))
         .map(|service| {
             let mut shown = convert::service(&read.view, service);
             if with_status {
@@ -37,6 +40,20 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
             shown
         });
     Ok(read.json(&Value::Array(shown.collect())))
+}
+
+/// Whether the filters select exactly the services of one stack. Without `status`, that is the request with which
+/// `docker stack deploy --prune` and `docker stack rm` find the services to remove. Managed canaries are left out of its
+/// response, because they are in no stack file and are removed with their primary services.
+fn selects_one_stack(filters: &FilterMap) -> bool {
+    let is_stack = |label: &str| label.split_once('=').is_some_and(|(key, _)| key == STACK);
+    matches!(filters.values("label"), [label] if is_stack(label))
+        && ["id", "mode", "name"].iter().all(|key| filters.values(key).is_empty())
+}
+
+fn is_managed_canary(state: &Replicated, service: &Service) -> bool {
+    let primary = state.current_spec(service).and_then(|spec| state.primary_of_managed(spec));
+    primary.is_some_and(|it| !it.service.removing)
 }
 
 fn matches(state: &Replicated, service: &Service, filters: &FilterMap) -> bool {

@@ -2,7 +2,7 @@
 //! the cluster's policy must permit the spec.
 
 use super::error::{Code, Error};
-use super::{App, lookup, volumes};
+use super::{App, canaries, lookup, volumes};
 use crate::domain::admission::{MountScope, SpecPolicy};
 use crate::domain::container::{PullOptions, RegistryAuth};
 use crate::domain::route::check_route_labels;
@@ -193,6 +193,7 @@ pub(super) fn admit(
     spec: &ServiceSpec,
     current: Option<&SpecVersion>,
 ) -> Result<MountScope, Error> {
+    canaries::check(state, spec, current.map(|it| &*it.spec))?;
     volumes::admission::check(state, spec, current.map(|it| &*it.spec))?;
     if let Some(current) =
         current.filter(|current| has_same_containers_and_networks(&current.spec, spec))

@@ -12,6 +12,7 @@ pub(crate) mod audit;
 pub(crate) mod authorization;
 pub(crate) mod backups;
 mod caller;
+mod canaries;
 pub(crate) mod cluster;
 pub(crate) mod credentials;
 mod error;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::error::Error;
 use super::{App, Read, Requester, admit, lookup};
-use crate::domain::network::rule::{NetworkRule, RULES_MAX, RulePeer};
+use crate::domain::network::rule::{NetworkRule, RULES_MAX, RulePeer, RuleVerdict};
 use crate::domain::{Format, Service};
-use crate::state::{Change, Object, Precondition};
+use crate::state::{Change, Object, Precondition, State};
 
 /// Adds a rule to the service that owns it, replacing a rule with the opposite verdict.
 pub(crate) async fn add(
@@ -24,6 +24,7 @@ pub(crate) async fn add(
             let text = format!("{} is an external service: use its IP address in the rule instead of its name", service.name);
             return Err(Error::invalid(text));
         }
+        check_canary(&read.view, service, &rule)?;
         // Use the services' canonical names.
         let rule = rule.renamed(|name| known(&name).unwrap_or(name));
         if rule.to_string().parse().as_ref() != Ok(&rule) {
@@ -55,6 +56,18 @@ pub(crate) async fn add(
         Ok(rules)
     })
     .await
+}
+
+/// Rejects an `allow` rule that a managed canary would own, because it would have no effect.
+fn check_canary(state: &State, owner: &Service, rule: &NetworkRule) -> Result<(), Error> {
+    let primary = state.current_spec(owner).and_then(|spec| state.primary_of_managed(spec));
+    let Some(primary) = primary.filter(|_| rule.verdict == RuleVerdict::Allow) else {
+        return Ok(());
+    };
+    let (name, of) = (&owner.name, &primary.service.name);
+    Err(Error::invalid(format!(
+        "{name} is a canary and has the rules of {of}: name {of} in the rule"
+    )))
 }
 
 /// Removes a network policy rule that was added to a service by command.

@@ -55,7 +55,14 @@ pub(crate) async fn disable_autoscaling(
     let known = services::current_version(&read, service)?;
     let current = &*known.spec;
     if service.autoscale.is_none() {
-        return Ok(());
+        let primary = read.view.primary_of_managed(current);
+        let Some(primary) = primary.filter(|it| it.service.autoscale.is_some()) else {
+            return Ok(());
+        };
+        let (name, of) = (&service.name, &primary.service.name);
+        let text =
+            format!("{name} is a canary and inherits the autoscaling of {of}: disable it there");
+        return Err(Error::control(Code::FailedPrecondition, text));
     }
     match replicas {
         "" => {}

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::{Code, Error};
-use super::{App, Read, Requester, admit, image_volumes, instances, lookup, names, volumes};
+use super::{
+    App, Read, Requester, admit, canaries, image_volumes, instances, lookup, names, volumes,
+};
 use crate::domain::admission::MountScope;
 use crate::domain::container::RegistryAuth;
 use crate::domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
@@ -183,8 +185,9 @@ pub(crate) async fn update(
         force_update_for_newer_build(view, service, &current.spec, &mut spec);
         warnings.extend(crate::health::different_images(view, service));
     }
+    let of_canary = canaries::api_access_changes(&target.read, &current.spec, &spec)?;
     let changes = with_new_spec(&target.read, service, spec)?;
-    commit_update(app, by, target, (changes, warnings)).await
+    commit_update(app, by, target, (changes, warnings), of_canary).await
 }
 
 /// Merges new registry credentials with the stored ones for the images of auxiliary containers, because Docker clients
@@ -221,14 +224,18 @@ fn force_update_for_newer_build(
     }
 }
 
-/// Rolls back a service that was read for an update to its previous spec. Returns warnings for the user.
+/// Rolls back a service that was read for an update to its previous spec, and removes its managed canary. Returns
+/// warnings for the user.
 pub(crate) async fn roll_back_at_revision(
     app: &App,
     by: &Requester,
     target: &ServiceForUpdate,
 ) -> Result<Vec<String>, Error> {
     let changes = rolled_back(&target.read, &target.service)?;
-    commit_update(app, by, target, (changes, Vec::new())).await
+    let (view, service) = (&target.read.view, &target.service);
+    let warnings = canaries::rollback_warning(view, service).into_iter().collect();
+    let of_canary = canaries::removal(view, service).into_iter().collect();
+    commit_update(app, by, target, (changes, warnings), of_canary).await
 }
 
 async fn commit_update(
@@ -236,6 +243,7 @@ async fn commit_update(
     by: &Requester,
     target: &ServiceForUpdate,
     (changes, mut warnings): ((Service, SpecVersion), Vec<String>),
+    canary_changes: Vec<Change>,
 ) -> Result<Vec<String>, Error> {
     let ServiceForUpdate { read, service, current } = target;
     let spec = Arc::clone(&changes.1.spec);
@@ -243,7 +251,8 @@ async fn commit_update(
     if spec.replicas() != current.spec.replicas() {
         warnings.extend(ServiceCapacity::capacity_warning(&read.view, service.id, &spec));
     }
-    let changes = with_precondition(changes, service.meta.spec_revision);
+    let mut changes = with_precondition(changes, service.meta.spec_revision);
+    changes.extend(canary_changes);
     app.propose(&read.store, by, changes).await?;
     warnings.extend(image_volumes::warnings(app, &read.view, &spec).await);
     warnings.extend(crate::health::web_port_conflicts(&read.store.view(), &spec));
@@ -251,11 +260,14 @@ async fn commit_update(
     Ok(warnings)
 }
 
-/// Rolls a service back to its previous spec, whatever its current revision.
+/// Rolls a service back to its previous spec, whatever its current revision, and removes its managed canary.
 pub(crate) async fn roll_back(app: &App, by: &Requester, text: &str) -> Result<(), Error> {
     let back = |read: &Read| {
         let service = lookup::service(&read.view, text)?;
-        Ok(with_precondition(rolled_back(read, service)?, service.meta.spec_revision))
+        let mut changes =
+            with_precondition(rolled_back(read, service)?, service.meta.spec_revision);
+        changes.extend(canaries::removal(&read.view, service));
+        Ok(changes)
     };
     app.change(by, back).await
 }
@@ -291,7 +303,8 @@ pub(crate) fn with_new_spec(
     }
     // A client may send back the number of tasks that autoscaling chose; that number is not a new
     // setting.
-    if service.autoscale.is_some() && service.replicas(current) == spec.replicas() {
+    let is_scaled = service.autoscale.is_some() || service.scaled.is_some();
+    if is_scaled && service.replicas(current) == spec.replicas() {
         spec.mode.clone_from(&current.mode);
     }
     spec.task_template = spec.task_template.worded_as(&current.task_template);
@@ -324,9 +337,16 @@ fn rolled_back(read: &Read, service: &Service) -> Result<(Service, SpecVersion),
     Ok((service, SpecVersion { mount_scope, ..version }))
 }
 
-/// Removes a service: it disappears for users at once; its tasks stop in the background.
+/// Removes a service and its managed canary: they disappear for users at once; their tasks stop in the background.
 pub(crate) async fn remove(app: &App, by: &Requester, text: &str) -> Result<(), Error> {
-    let remove = |read: &Read| Ok(vec![removal(lookup::service(&read.view, text)?)]);
+    let remove = |read: &Read| match lookup::service(&read.view, text) {
+        Ok(service) => Ok([removal(service)]
+            .into_iter()
+            .chain(canaries::removal(&read.view, service))
+            .collect()),
+        Err(_) if canaries::is_removed_with_primary(&read.view, text) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    };
     app.change(by, remove).await
 }
 

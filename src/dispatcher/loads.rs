@@ -89,7 +89,7 @@ fn service_loads(
 ) -> BTreeMap<ServiceId, ServiceUsage> {
     let counts = |task: &Task| {
         let service = state.service(task.service);
-        let policy = service.and_then(|service| service.autoscale.as_ref());
+        let policy = service.and_then(|service| state.autoscaling_policy(service));
         let spec = state.spec(task.service, task.spec);
         policy.zip(spec).is_none_or(|(policy, version)| {
             policy.is_past_start_period(&version.spec, task.meta.updated_at, now)

@@ -1,6 +1,7 @@
 //! A service: its spec as the user wrote it, the versions of the spec, and its recorded state.
 
 pub mod autoscale;
+mod canary;
 pub mod cron;
 pub(super) mod ignored_settings;
 pub mod instance;
@@ -217,7 +218,7 @@ pub struct Service {
     pub job: Option<JobRun>,
     /// The service's autoscaling policy, if it has one.
     pub autoscale: Option<Autoscale>,
-    /// The number of replicas that autoscaling has chosen last.
+    /// The number of replicas that autoscaling has chosen last, or that a canary's primary service requires.
     pub scaled: Option<AutoscaleState>,
     /// Addresses outside of the cluster that serve the service; empty for a service with tasks.
     pub instances: Vec<ExternalInstance>,
@@ -278,15 +279,16 @@ impl Service {
         }
     }
 
-    /// The number of replicas to keep running, as chosen by the autoscaler or else by the spec; `None` for jobs and
-    /// global services.
+    /// The number of replicas to keep running, as chosen by the autoscaler, by a canary's primary service, or else by
+    /// the spec; `None` for jobs and global services.
     #[must_use]
     pub fn replicas(&self, spec: &ServiceSpec) -> Option<u64> {
         let spec_replicas = spec.replicas()?;
         let scaled = self
             .scaled
             .as_ref()
-            .filter(|it| self.autoscale.is_some() && it.spec_replicas == spec_replicas);
+            .filter(|it| it.spec_replicas == spec_replicas)
+            .filter(|_| self.autoscale.is_some() || spec.managed_canary_of().is_some());
         Some(scaled.map_or(spec_replicas, |it| it.replicas))
     }
 }

@@ -159,6 +159,9 @@ pub(super) fn plans(pass: &mut PlanningPass<'_>, dirty: &DirtyObjects) -> Vec<Se
 fn services(pass: &PlanningPass<'_>, set: &DirtySet) -> BTreeSet<ServiceId> {
     let view = pass.view;
     let mut services = set.services.clone();
+    // A canary's replica count follows its primary service.
+    let changed = set.services.iter().filter_map(|id| view.service(*id));
+    services.extend(changed.flat_map(|it| view.canaries_of(&it.name)).map(|it| it.id));
     let mut nodes = set.nodes.clone();
     nodes.extend(pass.nodes.touched());
     nodes.extend(pass.deleted_nodes.iter().map(|(id, _)| *id));

@@ -57,6 +57,7 @@ impl<'a> IdleServiceFilter<'a> {
             && !service.removing
             && service.autoscale.is_none()
             && service.scaled.is_none()
+            && spec.canary().is_none()
             && service.instances.is_empty()
             && service.slot_commands.is_empty()
             && service.trial == VersionHealth::Passed

@@ -1,4 +1,4 @@
-//! Chooses the number of tasks of a service with autoscaling.
+//! Chooses the number of tasks of a service with autoscaling, and of a managed canary.
 //!
 //! The number increases as soon as the load requires more tasks, and then not again within a cooldown. It decreases when
 //! fewer tasks would have been enough for a while. It is stored separately from the user's replica count: a new leader or
@@ -8,27 +8,43 @@ use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
 use crate::domain::Timestamp;
 use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
+use crate::state::canary::ReplicaSource;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
-    let policy = plan.service.autoscale.as_ref().filter(|_| !plan.service.removing);
-    if policy.is_some_and(|policy| !policy.schedules.is_empty()) {
-        pass.wake(next_minute(pass.now), plan.key());
-    }
-    let policy = policy.map(|policy| policy.at(pass.now));
-    let next = policy.zip(plan.spec.replicas()).map(|(policy, requested)| {
-        let known = plan.service.scaled.clone().filter(|it| it.spec_replicas == requested);
-        let message = String::new();
-        let begun = AutoscaleState {
-            replicas: requested,
-            before: requested,
-            spec_replicas: requested,
-            at: pass.now,
-            message,
-        };
-        apply_policy(pass, plan, &policy, known.unwrap_or(begun))
-    });
+    let requested = plan.spec.replicas().filter(|_| !plan.service.removing);
+    let next = requested.and_then(|requested| next_state(pass, plan, requested));
     if next != plan.service.scaled {
         plan.edit_service(|service| service.scaled = next);
+    }
+}
+
+/// The replica count that overrides the `requested` count of the spec, if any.
+fn next_state(
+    pass: &mut PlanningPass<'_>,
+    plan: &ServicePlan,
+    requested: u64,
+) -> Option<AutoscaleState> {
+    let known = plan.service.scaled.clone().filter(|it| it.spec_replicas == requested);
+    let now = known.unwrap_or(AutoscaleState {
+        replicas: requested,
+        before: requested,
+        spec_replicas: requested,
+        at: pass.now,
+        message: String::new(),
+    });
+    match pass.view.replica_source(&plan.service, &plan.spec) {
+        ReplicaSource::Spec => None,
+        ReplicaSource::Primary(replicas) if replicas == now.replicas => Some(now),
+        ReplicaSource::Primary(replicas) => {
+            Some(step(pass, &now, replicas, "its share of the primary service's replicas".into()))
+        }
+        ReplicaSource::Autoscaling(policy) => {
+            if !policy.schedules.is_empty() {
+                pass.wake(next_minute(pass.now), plan.key());
+            }
+            let policy = policy.at(pass.now);
+            Some(apply_policy(pass, plan, &policy, now))
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Authorization of state changes: the single check that all changes by API users go through.
 
 mod by_label;
+mod canary;
 
 use super::{Change, Object, ObjectKey, State};
 use crate::domain::access::{
@@ -165,7 +166,10 @@ impl Authorizer<'_> {
             return self.require(Permission::Admin, None, None);
         }
         match self.spec_of(new.id, new.current) {
-            Some(after) if after.name == new.name => self.spec(after, before),
+            Some(after) if after.name == new.name => {
+                self.spec(after, before)?;
+                self.canary(new, after)
+            }
             _ => self.require(Permission::Admin, None, None),
         }
     }

@@ -61,11 +61,12 @@ impl ServiceAffinity {
             for (text, is_required) in texts.chain(preferred.map(|text| (text, false))) {
                 let Ok(constraint) = Constraint::parse(text) else { continue };
                 let Some((name, wanted)) = constraint.service_affinity() else { continue };
-                let Some(other) = state.affinity_target(spec, name) else { continue };
-                affinity.named.insert(other.id);
-                if is_required && !wanted && other.id != service.id {
-                    affinity.named.insert(service.id);
-                    affinity.anti_affinity.entry(other.id).or_default().push(service.id);
+                for other in state.affinity_targets(spec, name) {
+                    affinity.named.insert(other);
+                    if is_required && !wanted && other != service.id {
+                        affinity.named.insert(service.id);
+                        affinity.anti_affinity.entry(other).or_default().push(service.id);
+                    }
                 }
             }
         }
@@ -106,6 +107,12 @@ impl State {
         let of_stack = || self.service_named(&format!("{stack}_{name}"));
         let found = if stack.is_empty() { None } else { of_stack() };
         found.or_else(|| self.service_named(name))
+    }
+
+    /// The services whose tasks count for a name in a spec's constraints: the named service and its canaries.
+    pub(super) fn affinity_targets(&self, spec: &ServiceSpec, name: &str) -> Vec<ServiceId> {
+        let Some(named) = self.affinity_target(spec, name) else { return Vec::new() };
+        std::iter::once(named).chain(self.canaries_of(&named.name)).map(|it| it.id).collect()
     }
 }
 

@@ -18,6 +18,7 @@ impl State {
         let traefik = self.traefik_labels();
         let labelled = self.user_services().filter_map(|service| {
             let spec = self.current_spec(service)?;
+            self.resolve_canary(spec).ok()?;
             self.proxy_network(spec, traefik)?;
             let ports = service.published(spec).into_iter();
             let ports = ports.filter(|port| port.protocol == Protocol::Tcp);

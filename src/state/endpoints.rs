@@ -158,12 +158,22 @@ fn set<K: Ord + Clone, V: PartialEq>(table: &mut Table<K, V>, key: K, row: Optio
 
 /// The services whose endpoint sets may have changed since an earlier state snapshot.
 fn touched(view: &View, before: &View) -> BTreeSet<ServiceId> {
-    if network_names_changed(view, before) || proxy_spec(view) != proxy_spec(before) {
+    // The rules of any service may name the primary service of a canary that came or went.
+    let primaries = view.primaries_by_canary();
+    if network_names_changed(view, before)
+        || proxy_spec(view) != proxy_spec(before)
+        || primaries != before.primaries_by_canary()
+    {
         return all_services(view, before);
     }
     let mut found: BTreeSet<_> =
         view.services.differences(&before.services).into_iter().copied().collect();
     found.extend(view.specs.differences(&before.specs).into_iter().map(|(id, _)| *id));
+    for (canary, primary) in primaries {
+        if primary.is_ok_and(|it| it.is_some_and(|id| found.contains(&id))) {
+            found.insert(canary);
+        }
+    }
     let tasks = view.tasks_by_service.differences(&before.tasks_by_service);
     let is_unchanged = |task: &TaskId| match (view.tasks.get(task), before.tasks.get(task)) {
         (Some(now), Some(earlier)) => endpoint_inputs(now) == endpoint_inputs(earlier),
@@ -283,7 +293,9 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
     }
     let set = |on: (NetworkId, Vec<Endpoint>)| {
         let mut set = endpoint_set(view, service, spec, on);
-        set.routes = traefik.routing_labels(&spec.labels);
+        if view.resolve_canary(spec).is_ok() {
+            set.routes = traefik.routing_labels(&spec.labels);
+        }
         let settings = proxy_spec(view).filter(|_| !set.routes.is_empty());
         if let Some(Ok(settings)) = settings.map(serde_json::to_string) {
             set.routes.insert(ProxySpec::LABEL.to_owned(), settings);
@@ -325,6 +337,7 @@ fn endpoint_set(
         .iter()
         .filter(|it| view.network_by_target(&it.target) == Some(network))
         .flat_map(|it| it.aliases.iter().cloned())
+        .filter(|alias| view.serves_alias(spec, alias))
         .collect();
     EndpointSet {
         network,
@@ -340,7 +353,7 @@ fn endpoint_set(
         routes: Labels::new(),
         // Specs with an invalid label are never accepted.
         port_mappings: vip_port_mappings(&spec.labels).unwrap_or_default(),
-        rules: view.rules_of(service),
+        rules: view.enforced_rules(service),
     }
 }
 

@@ -29,8 +29,8 @@ pub struct NodeRequirements {
     pub max_replicas: u64,
     /// The scheduling settings from the service's labels; the defaults if they are invalid.
     pub labels: PlacementLabels,
-    /// The existing services that affinity constraints name.
-    affinity_targets: BTreeMap<String, ServiceId>,
+    /// The existing services that affinity constraints name, each with its canaries.
+    affinity_targets: BTreeMap<String, Vec<ServiceId>>,
     /// Whether the tasks need an agent that supports data format version 3.
     needs_format_3: bool,
     /// Whether one of the networks is encrypted.
@@ -281,7 +281,8 @@ impl NodeRequirements {
         let affinity_targets =
             required.chain(&labels.prefer).filter_map(Constraint::service_affinity);
         let known = |(name, _): (&str, bool)| {
-            Some((name.to_owned(), state.affinity_target(spec, name)?.id))
+            let targets = state.affinity_targets(spec, name);
+            (!targets.is_empty()).then(|| (name.to_owned(), targets))
         };
         let affinity_targets = affinity_targets.filter_map(known).collect();
         let networks = state.networks_of(spec);
@@ -355,7 +356,8 @@ impl NodeRequirements {
     }
 
     fn runs_service(&self, name: &str, candidate: &CandidateNode<'_>) -> bool {
-        self.affinity_targets.get(name).is_some_and(|id| candidate.services.contains(id))
+        let mut targets = self.affinity_targets.get(name).into_iter().flatten();
+        targets.any(|id| candidate.services.contains(id))
     }
 
     /// The first group of reasons why a node cannot take one more task; `None` if the node can.

@@ -13,6 +13,7 @@ mod apply;
 pub mod assignment;
 mod audit;
 mod audit_events;
+pub(crate) mod canary;
 mod certificates;
 mod change;
 mod claims;
@@ -93,6 +94,8 @@ pub struct State {
     pub config_names: Table<String, ConfigId>,
     /// An index of the networks by name, without those that are being removed.
     pub network_names: Table<String, NetworkId>,
+    /// An index of the spec versions of canaries, by the name of the primary service.
+    canary_versions: Table<canary::CanaryVersionKey, SpecVersion>,
     /// An index of the tasks by service.
     pub tasks_by_service: Table<(ServiceId, TaskId), Task>,
     /// An index of the tasks by node.

@@ -1,5 +1,7 @@
 //! Evaluates the network policy against the state: each service's rules, and whether a connection is allowed.
 
+mod canaries;
+
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::State;
@@ -82,9 +84,14 @@ impl State {
             (_, ConnectionPeer::Service(from)) => (self.rule_service(from)?, None),
             _ => return Err("the source or the destination must be a service".to_owned()),
         };
-        let rules = self.rules_of(owner);
-        let reason = decide(&rules, (caller, called), port, guarded);
-        let is_permitted = reason.permits();
+        let rules = self.enforced_rules(owner);
+        let enforced = decide(&rules, (caller, called), port, guarded);
+        let is_permitted = enforced.permits();
+        // The reason is given in terms of the primary services, whose rules users wrote, unless a canary's own rule decides.
+        let written = self.rules_of(self.primary_or_self(owner));
+        let ends = (self.primary_peer(caller), self.primary_peer(called));
+        let inherited = decide(&written, ends, port, guarded);
+        let reason = if inherited.permits() == is_permitted { inherited } else { enforced };
         let text = match reason {
             PolicyDecision::Open => "no rule applies".to_owned(),
             PolicyDecision::SameService => {
@@ -102,6 +109,19 @@ impl State {
             Some(reason) => NetworkPolicyCheckResult { is_permitted: false, reason },
             None => NetworkPolicyCheckResult { is_permitted, reason: text },
         })
+    }
+
+    /// The primary service of a canary, or else the service itself.
+    fn primary_or_self<'a>(&'a self, service: &'a Service) -> &'a Service {
+        let primary = self.current_spec(service).and_then(|spec| self.primary_of(spec));
+        primary.map_or(service, |it| it.service)
+    }
+
+    /// Replaces a canary at one end of a connection with its primary service.
+    fn primary_peer<'a>(&'a self, peer: ConnectionPeer<'a>) -> ConnectionPeer<'a> {
+        let ConnectionPeer::Service(name) = peer else { return peer };
+        let service = self.service_named(name);
+        service.map_or(peer, |it| ConnectionPeer::Service(&self.primary_or_self(it).name))
     }
 
     /// Resolves a selector to one end of a connection. `hosts` and `outside` stand for an address that no rule names.

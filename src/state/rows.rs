@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::addresses::AddressOwner;
-use super::{Object, ObjectKey, State};
+use super::{Object, ObjectKey, State, canary};
 use crate::domain::service::{PortConfig, Protocol};
 use crate::domain::task::TaskAddress;
 use crate::domain::{NetworkId, NodeId, Position, Task, TaskId, Timestamp};
@@ -89,6 +89,10 @@ impl State {
                 rename(&mut self.service_names, old.map(|old| old.name.clone()), &name, id);
             }
             Object::SpecVersion(row) => {
+                self.erase(&ObjectKey::SpecVersion(row.service, row.number));
+                if let Some(key) = canary::index_key(&row) {
+                    self.canary_versions.insert(key, Arc::clone(&row));
+                }
                 self.specs.insert((row.service, row.number), row);
             }
             Object::Task(row) => self.store_task(row),
@@ -142,7 +146,10 @@ impl State {
                 }
             }
             ObjectKey::SpecVersion(id, number) => {
-                self.specs.remove(&(*id, *number));
+                let old = self.specs.remove(&(*id, *number));
+                if let Some(key) = old.and_then(|old| canary::index_key(&old)) {
+                    self.canary_versions.remove(&key);
+                }
             }
             ObjectKey::Task(id) => {
                 if let Some(old) = self.tasks.remove(id) {

@@ -10,6 +10,7 @@ mod address;
 mod attachments;
 mod backups;
 mod browser;
+mod canaries;
 mod chaos;
 mod clients;
 mod compose;

@@ -203,6 +203,9 @@ fn set_service(spec: &mut ServiceSpec, option: &str) {
         }
         "volume" => super::volumes::mount(&mut template.container_spec, value),
         "force" => template.force_update = value.parse().unwrap(),
+        "canary" => {
+            spec.labels.insert("swarm.route.canary".to_owned(), value.replace('_', " "));
+        }
         "label" => {
             spec.labels.insert("label".to_owned(), value.to_owned());
         }

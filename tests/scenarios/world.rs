@@ -463,8 +463,8 @@ impl World {
     fn measure(&mut self) {
         for (id, (percent, measured)) in &mut self.loads {
             let Some(service) = self.state.service(*id) else { continue };
-            let (Some(policy), Some(spec)) = (&service.autoscale, self.state.current_spec(service))
-            else {
+            let policy = self.state.autoscaling_policy(service);
+            let (Some(policy), Some(spec)) = (policy, self.state.current_spec(service)) else {
                 continue;
             };
             let runs = |task: &&Arc<Task>| {

@@ -32,7 +32,7 @@ pub(in crate::api) fn service(state: &State, service: &Service) -> Value {
     if let Some((shown, replicas)) = spec.pointer_mut("/Mode/Replicated/Replicas").zip(replicas) {
         *shown = replicas.into();
     }
-    if let Some(policy) = &service.autoscale {
+    if let Some(policy) = &state.autoscaling_policy(service) {
         put(&mut members, "Autoscale", value(policy));
     }
     if let Some(scaled) = &service.scaled {

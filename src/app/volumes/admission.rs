@@ -3,7 +3,6 @@
 use crate::app::Error;
 use crate::app::error::Code;
 use crate::domain::ServiceSpec;
-use crate::domain::route::canary::Canary;
 use crate::domain::task::Slot;
 use crate::domain::volume::LABEL_DATA;
 use crate::domain::volume::mount::VolumeAffinity;
@@ -36,22 +35,18 @@ pub(in crate::app) fn check(
     }
 }
 
-fn original_of(canary: &ServiceSpec) -> Option<String> {
-    Some(Canary::from_labels(&canary.labels)?.of)
-}
-
 /// Returns the reason why a service and its canary must not run at the same time, or `None` if they may. `spec` is either
 /// the canary or the primary service.
 fn second_writer(state: &State, spec: &ServiceSpec) -> Option<String> {
-    if let Some(original) = original_of(spec) {
-        let service = state.service_named(&original).filter(|it| !it.removing)?;
-        return write_conflict(state.current_spec(service)?, spec);
+    if let Some(primary) = state.primary_of(spec) {
+        return write_conflict(primary.spec, spec).filter(|_| !primary.service.removing);
     }
     if !spec.is_once() && spec.tied_sources(&spec.labels).is_empty() {
         return None;
     }
+    // The service may not exist yet, so the canaries are found by their labels.
     let specs = state.user_services().filter_map(|it| state.current_spec(it));
-    let mut canaries = specs.filter(|it| original_of(it).is_some_and(|of| of == spec.name));
+    let mut canaries = specs.filter(|it| it.canary().is_some_and(|canary| canary.of == spec.name));
     let text = canaries.find_map(|canary| write_conflict(spec, canary))?;
     Some(format!(
         "{text}; end the canary first: `swarm service update --canary back {}`",

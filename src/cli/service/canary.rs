@@ -10,9 +10,8 @@ use crate::client::follow::AwaitedServiceChange;
 use crate::client::is_not_found;
 use crate::client::reply::ApiService;
 use crate::domain::ServiceSpec;
-use crate::domain::route::canary::{CANARY, Canary, percent};
-use crate::domain::route::{ROUTE, has_routing_labels};
-use crate::domain::service::mode::Mode;
+use crate::domain::route::canary::percent;
+use crate::domain::route::has_routing_labels;
 use crate::values::UsageError;
 
 /// The step of a canary deployment that `--canary` requests: set the canary's share of clients, promote the canary, or
@@ -39,18 +38,15 @@ impl CanaryStep {
     }
 }
 
-/// Returns the name of a service's canary.
-fn canary_name(service: &ServiceSpec) -> String {
-    format!("{}-canary", service.name)
-}
-
 /// Returns the canary of a service, if it has one.
 pub(super) async fn find(
     shell: &Shell,
     service: &ServiceSpec,
 ) -> anyhow::Result<Option<ApiService>> {
-    match shell.client.inspect_service(&canary_name(service)).await {
-        Ok(canary) if canary.spec.labels.contains_key(CANARY) => Ok(Some(canary)),
+    match shell.client.inspect_service(&service.managed_canary_name()).await {
+        Ok(canary) if canary.spec.canary().is_some_and(|it| it.of == service.name) => {
+            Ok(Some(canary))
+        }
         Ok(canary) => bail!(
             "service {} already exists and is not a canary: rename it first",
             canary.spec.name
@@ -60,7 +56,7 @@ pub(super) async fn find(
     }
 }
 
-/// Builds the canary's spec from the spec of the new version. The canary publishes no ports and has no routes of its own.
+/// Builds the canary's spec from the spec of the new version.
 pub(super) fn spec(
     service: &ServiceSpec,
     next: &ServiceSpec,
@@ -74,18 +70,7 @@ pub(super) fn spec(
     let Some(replicas) = service.replicas() else {
         bail!(UsageError("--canary requires a replicated service".to_owned()));
     };
-    let mut canary = next.clone();
-    canary.name = canary_name(service);
-    canary.labels.retain(|label, _| {
-        !label.starts_with(ROUTE) && !label.to_ascii_lowercase().starts_with("traefik.")
-    });
-    Canary { of: service.name.clone(), percent: share }.write(&mut canary.labels);
-    let count = (replicas * u64::from(share)).div_ceil(100).max(1);
-    canary.mode = Mode::Replicated { replicas: Some(count) };
-    if let Some(endpoint) = &mut canary.endpoint_spec {
-        endpoint.ports.clear();
-    }
-    Ok(canary)
+    Ok(next.clone().into_managed_canary(share, replicas))
 }
 
 /// Starts, adjusts, promotes or aborts a canary deployment. `next` is the service's spec with the new version.

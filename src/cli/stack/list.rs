@@ -12,7 +12,7 @@ use crate::cli::tasks::{self, PsArgs};
 use crate::cli::text::rows::{ListArgs, Row, TableLayout};
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
-use crate::client::stack::stack_filter;
+use crate::client::stack::list_with_canaries;
 use crate::manifest::NAMESPACE;
 
 const STACKS: TableLayout = TableLayout {
@@ -81,7 +81,7 @@ impl StackLogsArgs {
 /// # Errors
 /// Fails if the stack has no services.
 pub(super) async fn services(shell: &Shell, stack: &str) -> anyhow::Result<Vec<reply::ApiService>> {
-    let services = shell.client.list_services(&stack_filter(stack)).await?;
+    let services = list_with_canaries(&shell.client, stack).await?;
     if services.is_empty() {
         bail!("nothing found in stack: {stack}");
     }

@@ -10,7 +10,7 @@ use super::plan::{
     self, CurrentState, DesiredObject, LABEL_LAST_DEPLOY, LABEL_VERSION_OF, ObjectKind,
     OrphanedServicePolicy, PlanAction, PlanStep, StackPlan,
 };
-use super::{checks, rollback, routes, scaling, stack_filter, wildcard};
+use super::{checks, list_with_canaries, rollback, routes, scaling, stack_filter, wildcard};
 use crate::client::filters::FilterArgs;
 use crate::client::observer::Session;
 use crate::client::{ApiError, ApiPath, Client, auth, image, reply};
@@ -83,8 +83,7 @@ impl PlannedDeploy {
         image::resolve_all(session, specs.filter(is_asked).collect(), &given).await?;
         // The services are read again, because resolving an image without a registry makes the daemon detect a newer
         // local build.
-        let mine = ApiPath::new(["services"]).filters(&stack_filter(&name));
-        present.services = session.client.get(&mine).await?;
+        present.services = list_with_canaries(session.client, &name).await?;
         let cluster: reply::ApiCluster = session.client.get(&ApiPath::new(["swarm"])).await?;
         // The manager makes the same substitution; without it here, the next plan would show a difference.
         stack.services.values_mut().for_each(|it| it.spec.exchange_socket(&cluster.spec));
@@ -129,9 +128,8 @@ async fn read_current_state(
     name: &str,
     stack: &Stack,
 ) -> anyhow::Result<CurrentState> {
-    let mine = stack_filter(name);
     let mut present = CurrentState {
-        services: client.get(&ApiPath::new(["services"]).filters(&mine)).await?,
+        services: list_with_canaries(client, name).await?,
         networks: client.get(&ApiPath::new(["networks"])).await?,
         secrets: payloads(client, ObjectKind::Secret, &stack.secrets).await?,
         configs: payloads(client, ObjectKind::Config, &stack.configs).await?,

@@ -8,6 +8,7 @@
 //! Every object of a stack has the stack's name in a label, as with Docker's client, so either
 //! client can continue the other's work.
 
+mod canaries;
 mod changes;
 mod checks;
 pub(crate) mod deploy;
@@ -25,9 +26,18 @@ mod tests;
 mod wildcard;
 
 use super::filters::FilterArgs;
+use super::{Client, reply};
 use crate::manifest::NAMESPACE;
 
 /// Returns the filters that select the objects of a stack.
 pub(crate) fn stack_filter(stack: &str) -> FilterArgs {
     FilterArgs::default().with("label", &format!("{NAMESPACE}={stack}"))
+}
+
+/// Lists the services of a stack with their managed canaries, which the daemon lists only together with task counts.
+pub(crate) async fn list_with_canaries(
+    client: &Client,
+    stack: &str,
+) -> anyhow::Result<Vec<reply::ApiService>> {
+    client.list_services_with_status(&stack_filter(stack)).await
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 pub(crate) use self::step::{DesiredObject, ObjectKind, PlanAction, PlanStep};
+use super::canaries;
 use super::changes::changes;
 use super::checks;
 use super::preserve::preserve_external_changes;
@@ -113,6 +114,7 @@ pub(crate) fn plan(
     let mut removals = orphaned_service_steps(name, stack, present, orphans);
     removals.extend(outdated_version_steps(&steps, present));
     steps.extend(removals);
+    canaries::add_notes(&mut steps, &present.services, |action| action == PlanAction::Remove);
     Ok(StackPlan { steps, deploy })
 }
 
@@ -341,7 +343,8 @@ fn orphaned_service_steps(
 ) -> Vec<PlanStep> {
     let wanted: BTreeSet<&str> =
         stack.services.values().map(|service| service.spec.name.as_str()).collect();
-    let left = present.services.iter().filter(|it| !wanted.contains(it.spec.name.as_str()));
+    let (declared, _) = canaries::partition(&present.services);
+    let left = declared.into_iter().filter(|it| !wanted.contains(it.spec.name.as_str()));
     let companions = stack.services.values().flat_map(|it| &it.spec.task_template.companions);
     let joined: BTreeSet<String> = companions.map(|it| format!("{name}_{}", it.name)).collect();
     let steps = left.map(|service| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::plan::ObjectKind;
-use super::stack_filter;
+use super::{list_with_canaries, stack_filter};
 use crate::client::filters::FilterArgs;
 use crate::client::observer::Session;
 use crate::client::os::{self, Moment};
@@ -62,8 +62,7 @@ async fn remove_services(
     removal: RemovalOrder,
     failures: &mut Vec<String>,
 ) -> anyhow::Result<bool> {
-    let route = ApiPath::new([ObjectKind::Service.plural()]).filters(&stack_filter(stack));
-    let mut left: Vec<reply::ApiService> = session.client.get(&route).await?;
+    let mut left = list_with_canaries(session.client, stack).await?;
     let is_there = !left.is_empty();
     while !left.is_empty() {
         let next = if removal == RemovalOrder::AllAtOnce {

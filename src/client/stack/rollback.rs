@@ -9,7 +9,7 @@ use super::plan::{
     StackPlan,
 };
 use super::scaling::AutoscalePolicyChange;
-use super::{changes, show};
+use super::{canaries, changes, show};
 use crate::client::observer::Session;
 use crate::client::{ApiPath, reply};
 use crate::domain::ServiceSpec;
@@ -26,14 +26,15 @@ pub(crate) fn deploy_number(spec: &ServiceSpec) -> u64 {
 /// Fails if there is no record of the state before the last deployment.
 pub(crate) fn plan_rollback(
     stack: &str,
-    services: &[reply::ApiService],
+    all: &[reply::ApiService],
     networks: &BTreeMap<&str, &str>,
 ) -> anyhow::Result<StackPlan> {
+    let (services, _) = canaries::partition(all);
     let previous = |service: &reply::ApiService| service.previous_spec.as_ref().map(deploy_number);
     let numbers = |service: &reply::ApiService| {
         [deploy_number(&service.spec), previous(service).unwrap_or_default()]
     };
-    let last = services.iter().flat_map(numbers).max().unwrap_or_default();
+    let last = services.iter().copied().flat_map(numbers).max().unwrap_or_default();
     if last == 0 {
         bail!(
             "cannot determine what the last deployment of {stack} changed, because another \
@@ -47,7 +48,7 @@ pub(crate) fn plan_rollback(
         );
     }
     let is_undone = services.iter().all(|service| deploy_number(&service.spec) < last);
-    let of_last = services.iter().filter(|service| {
+    let of_last = services.iter().copied().filter(|service| {
         // A service's own update policy may already have rolled it back.
         if is_undone {
             previous(service) == Some(last)
@@ -56,7 +57,8 @@ pub(crate) fn plan_rollback(
         }
     });
     let steps = of_last.map(|service| step(service, last, networks));
-    let plan = StackPlan { steps: steps.collect::<anyhow::Result<_>>()?, deploy: last };
+    let mut plan = StackPlan { steps: steps.collect::<anyhow::Result<_>>()?, deploy: last };
+    canaries::add_notes(&mut plan.steps, all, |action| action != PlanAction::Keep);
     if plan.changing_steps().next().is_none() {
         bail!("{}", show::text(&plan));
     }
@@ -126,9 +128,12 @@ pub(crate) async fn roll_back_services(
         let route = ApiPath::new(["services", &service.id, "update"])
             .query("version", &service.version.index.to_string())
             .query("rollback", "previous");
-        let _updated: reply::UpdateResponse =
+        let updated: reply::UpdateResponse =
             session.client.post_for(&route, &service.spec, None).await?;
         session.out.line(format_args!("Rolling back service {name}"))?;
+        for warning in updated.warnings.iter().flatten() {
+            session.out.note(format_args!("{warning}"))?;
+        }
         returned.insert(name.clone());
     }
     Ok(returned)

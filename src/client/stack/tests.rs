@@ -418,3 +418,25 @@ volumes: {data: {labels: {swarm.backup.schedule: '0 3 * * *', swarm.backup.to: '
     let DesiredObject::Service(spec) = &plan.steps.last().unwrap().wanted else { panic!() };
     assert!(serde_json::to_string(spec).unwrap().contains(r#"credentials":"t_keys-2""#));
 }
+
+#[test]
+fn a_managed_canary_stays_or_goes_with_its_service() {
+    let mut present = deployed(SHOP);
+    let mut canary = present.services.iter().find(|it| it.spec.name == "t_web").unwrap().clone();
+    canary.spec = canary.spec.into_managed_canary(10, 3);
+    present.services.push(canary);
+    let pruned = |text: &str| {
+        show::text(&plan("t", &stack(text), &present, OrphanedServicePolicy::Pruned).unwrap())
+    };
+    let kept = pruned(SHOP);
+    assert!(
+        kept.contains("t_web-canary keeps running") && kept.ends_with("nothing to do"),
+        "{kept}"
+    );
+    let removed = pruned(&SHOP.replace("  web:", "  www:"));
+    assert!(
+        removed.contains("- service t_web\n    its canary t_web-canary is removed"),
+        "{removed}"
+    );
+    assert!(!removed.contains("service t_web-canary"), "{removed}");
+}

@@ -7,7 +7,7 @@ use crate::domain::container::{ContainerSpec, Mount, MountKind};
 use crate::domain::labels::{LabelTarget, deployer_may_set, suggestion};
 use crate::domain::network::rule::rules_from_labels;
 use crate::domain::route::ROUTE_PAGE;
-use crate::domain::route::canary::{CANARY, Canary};
+use crate::domain::route::canary::CANARY;
 use crate::domain::service::PortConfig;
 use crate::domain::task::Slot;
 use crate::domain::volume::volume_name;
@@ -87,9 +87,8 @@ impl ServiceSpec {
             )
         }));
         // A canary receives traffic of another service, which must be in the same stack.
-        let canary = self.labels.get(CANARY).map(|text| text.parse::<Canary>());
         let stack = stack_of(&self.labels);
-        if canary.is_some_and(|it| it.is_ok_and(|it| !stack_owns_name(stack, &it.of, []))) {
+        if self.canary().is_some_and(|it| !stack_owns_name(stack, &it.of, [])) {
             found.push(format!("Labels: {CANARY} for a service of another stack"));
         }
         // The reverse proxy serves the error page publicly, so the config that holds the page must belong to the same

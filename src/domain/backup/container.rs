@@ -10,7 +10,6 @@ use super::plan::BackupPlan;
 use crate::domain::access::STACK;
 use crate::domain::container::auxiliary::AuxiliaryRole;
 use crate::domain::container::{Mount, MountKind};
-use crate::domain::route::canary::CANARY;
 use crate::domain::volume::volume_name;
 use crate::domain::{ServiceSpec, Task, TaskId};
 
@@ -117,7 +116,7 @@ fn mounts_of<'a>(volume: &str, task: &'a Task, spec: &'a ServiceSpec) -> Vec<Vol
 }
 
 fn is_writer(it: &VolumeMount<'_>) -> bool {
-    !it.mount.read_only && !it.spec.mode.is_job() && !it.spec.labels.contains_key(CANARY)
+    !it.mount.read_only && !it.spec.mode.is_job() && it.spec.canary().is_none()
 }
 
 fn is_named(spec: &ServiceSpec, name: &str) -> bool {
@@ -142,6 +141,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::domain::route::canary::CANARY;
     use crate::state::fixtures;
 
     fn container(mount: &Value) -> Value {

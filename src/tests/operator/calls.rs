@@ -21,8 +21,6 @@ use crate::app::{Caller, Error, Requester, nodes};
 use crate::dispatcher::BackupOptions;
 use crate::domain::ServiceSpec;
 use crate::domain::node::{Availability, NodeSpec};
-use crate::domain::route::canary::CANARY;
-use crate::domain::service::mode::Mode;
 
 fn root() -> Requester {
     Requester::daemon()
@@ -140,7 +138,7 @@ impl Operator {
     /// Deploys as Docker's client does with `--prune`: one service after the other.
     async fn deploy(&self) -> Result<(), Error> {
         let file = self.file.lock().unwrap().clone();
-        self.remove_services(|name| !file.iter().any(|it| name.starts_with(it.name))).await?;
+        self.remove_services(|name| !file.iter().any(|it| name == it.name)).await?;
         // Which service comes first is chance.
         let first = usize::try_from(self.seed % 3).unwrap();
         for service in file.iter().cycle().skip(first).take(file.len()) {
@@ -179,9 +177,11 @@ impl Operator {
         self.put(spec).await
     }
 
+    /// Removes services as Docker's client does, which does not see the managed canaries of a stack.
     async fn remove_services(&self, is_meant: impl Fn(&str) -> bool) -> Result<(), Error> {
         let view = self.cluster.view();
-        for service in view.user_services().filter(|it| is_meant(&it.name)) {
+        let is_listed = |name: &str| self.spec(name).is_ok_and(|it| it.canary().is_none());
+        for service in view.user_services().filter(|it| is_meant(&it.name) && is_listed(&it.name)) {
             services::remove(&self.cluster.app(), &root(), &service.name).await?;
         }
         Ok(())
@@ -190,13 +190,13 @@ impl Operator {
     async fn toggle_canary(&self, service: &str) -> Result<(), Error> {
         let name = format!("{service}-canary");
         if self.spec(&name).is_ok() {
-            return self.remove_services(|it| it == name).await;
+            return services::remove(&self.cluster.app(), &root(), &name).await;
         }
-        let mut spec = self.spec(service)?;
-        spec.replicas().ok_or_else(|| Error::invalid("--canary needs a service with replicas"))?;
-        (spec.name, spec.mode) = (name, Mode::Replicated { replicas: Some(1) });
-        spec.labels.insert(CANARY.to_owned(), format!("{service} 10%"));
-        self.put(spec).await
+        let spec = self.spec(service)?;
+        let replicas = spec.replicas();
+        let replicas =
+            replicas.ok_or_else(|| Error::invalid("--canary needs a service with replicas"))?;
+        self.put(spec.into_managed_canary(10, replicas)).await
     }
 
     async fn set(&self, host: usize, availability: Availability) -> Result<(), Error> {

@@ -49,8 +49,20 @@ impl Operator {
             host.volumes.values().map(|it| it.content).chain(host.kept.iter().copied())
         });
         world.oracle.check_nothing_is_lost(&present.collect::<Vec<_>>());
+        for service in view.user_services() {
+            let Some(spec) = view.current_spec(service).filter(|it| it.canary().is_some()) else {
+                continue;
+            };
+            let primary = view.primary_of(spec).filter(|it| !it.service.removing);
+            let is_stopped = primary.map(|it| it.spec.replicas() == Some(0));
+            if is_stopped != Some(service.replicas(spec) == Some(0)) {
+                world
+                    .oracle
+                    .report(format!("a canary does not follow its service: {}", service.name));
+            }
+        }
         for service in view.user_services().filter(|_| is_content) {
-            let wanted = view.current_spec(service).and_then(|spec| spec.replicas());
+            let wanted = view.current_spec(service).and_then(|spec| service.replicas(spec));
             let count = running.values().filter(|it| **it == service.name).count();
             if wanted.is_some_and(|wanted| wanted > count as u64) {
                 world

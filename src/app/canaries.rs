@@ -1,0 +1,77 @@
+//! Admits canaries, and applies the changes of a service to its managed canary in the same commit.
+
+use super::error::{Code, Error};
+use super::{Read, services};
+use crate::domain::access::swarm_api::LABEL_API;
+use crate::domain::{Service, ServiceSpec};
+use crate::state::{Change, State};
+
+/// Rejects a canary that its primary service cannot have, and a replica count below a managed canary's share. Problems
+/// that the `current` spec already has do not block an update.
+pub(super) fn check(
+    state: &State,
+    spec: &ServiceSpec,
+    current: Option<&ServiceSpec>,
+) -> Result<(), Error> {
+    let (Some(canary), name) = (spec.canary(), &spec.name) else { return Ok(()) };
+    let (before, of) = (current.and_then(ServiceSpec::canary), &canary.of);
+    if let Err(reason) = state.resolve_canary(spec)
+        && before.as_ref().is_none_or(|it| it.of != *of)
+    {
+        let text = format!("{name} cannot be a canary of {of}: {reason}");
+        return Err(Error::control(Code::InvalidArgument, text));
+    }
+    let is_scaled = before.as_ref() == Some(&canary)
+        && current.is_some_and(|current| current.replicas() != spec.replicas());
+    let primary = state.primary_of_managed(spec).filter(|it| it.service.autoscale.is_none());
+    let share = primary.and_then(|it| it.spec.replicas()).map(|count| canary.share_of(count));
+    match share.zip(spec.replicas()) {
+        Some((share, requested @ 1..)) if is_scaled && requested < share => {
+            let text = format!(
+                "{name} gets {}% of the traffic of {of}, and so at least {share} replicas: lower \
+                 its share with `swarm service update --canary SHARE {of}`",
+                canary.percent
+            );
+            Err(Error::control(Code::FailedPrecondition, text))
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// The change that removes the managed canary of a service, if it has one.
+pub(super) fn removal(state: &State, primary: &Service) -> Option<Change> {
+    state.managed_canary(&primary.name).map(|canary| services::removal(canary))
+}
+
+/// The warning that a rollback of a service removes its managed canary, if it has one.
+pub(super) fn rollback_warning(state: &State, primary: &Service) -> Option<String> {
+    let canary = state.managed_canary(&primary.name)?;
+    Some(format!("the rollback of {} has removed its canary {}", primary.name, canary.name))
+}
+
+/// Whether a name or an ID refers to a managed canary that is being removed together with its primary service. A client
+/// that removes both, one after the other, must not get an error.
+pub(super) fn is_removed_with_primary(state: &State, text: &str) -> bool {
+    let is_meant = |it: &Service| it.name == text || it.id.to_string().starts_with(text);
+    let removed = state.services.values().filter(|it| it.removing && is_meant(it));
+    let mut primaries = removed.filter_map(|it| state.current_spec(it)?.managed_canary_of());
+    primaries.any(|name| state.service_named(&name).is_none_or(|it| it.removing))
+}
+
+/// The changes that give a service's managed canary the same access to the cluster API, if an update changes that access.
+pub(super) fn api_access_changes(
+    read: &Read,
+    before: &ServiceSpec,
+    after: &ServiceSpec,
+) -> Result<Vec<Change>, Error> {
+    let access = after.labels.get(LABEL_API);
+    let canary = read.view.managed_canary(&after.name);
+    let Some(canary) = canary.filter(|_| access != before.labels.get(LABEL_API)) else {
+        return Ok(Vec::new());
+    };
+    let mut spec = ServiceSpec::clone(&services::current_version(read, canary)?.spec);
+    spec.labels.remove(LABEL_API);
+    spec.labels.extend(access.map(|role| (LABEL_API.to_owned(), role.clone())));
+    let changes = services::with_new_spec(read, canary, spec)?;
+    Ok(services::with_precondition(changes, canary.meta.spec_revision))
+}

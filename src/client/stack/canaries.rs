@@ -1,0 +1,37 @@
+//! Managed canaries in a stack's plans. They are in no file, and stay or go with their primary services.
+
+use super::plan::{DesiredObject, ObjectKind, PlanAction, PlanStep};
+use crate::client::reply::ApiService;
+
+/// Separates a stack's services from the managed canaries of those services.
+pub(super) fn partition(services: &[ApiService]) -> (Vec<&ApiService>, Vec<&ApiService>) {
+    services.iter().partition(|service| {
+        let primary = service.spec.managed_canary_of();
+        !primary.is_some_and(|primary| services.iter().any(|it| it.spec.name == primary))
+    })
+}
+
+/// Adds a note to the step of each service that has a managed canary. `is_removed` tells whether an action on a service
+/// removes its canary.
+pub(super) fn add_notes(
+    steps: &mut [PlanStep],
+    services: &[ApiService],
+    is_removed: impl Fn(PlanAction) -> bool,
+) {
+    for canary in partition(services).1 {
+        let (name, primary) = (&canary.spec.name, canary.spec.managed_canary_of());
+        let is_primary = |it: &&mut PlanStep| {
+            it.kind == ObjectKind::Service && Some(&it.name) == primary.as_ref()
+        };
+        let Some(step) = steps.iter_mut().find(is_primary) else { continue };
+        if is_removed(step.action) {
+            step.notes.push(format!("its canary {name} is removed"));
+        } else if matches!(step.wanted, DesiredObject::Service(_)) {
+            step.notes.push(format!(
+                "its canary {name} keeps running: end it with `swarm service update --canary \
+                 done {}`, or with `--canary back`",
+                step.name
+            ));
+        }
+    }
+}

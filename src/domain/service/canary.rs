@@ -1,0 +1,76 @@
+//! The specs of canaries: which service a spec is a canary of, and whether the canary is managed.
+//!
+//! A *managed* canary is one that `service update --canary` creates. It is removed, stopped and scaled with its primary
+//! service. Any other canary was declared by a user, who also decides about its size and its removal. Whether the primary
+//! service accepts a canary depends on the cluster's state: see `state/canary`.
+
+use super::autoscale::Autoscale;
+use super::{Mode, ServiceSpec};
+use crate::domain::access::stack_of;
+use crate::domain::route::ROUTE;
+use crate::domain::route::canary::Canary;
+
+impl ServiceSpec {
+    /// The primary service and the share of its traffic that this spec asks for, if it is the spec of a canary.
+    #[must_use]
+    pub(crate) fn canary(&self) -> Option<Canary> {
+        Canary::from_labels(&self.labels)
+    }
+
+    /// The name of this service's managed canary.
+    pub(crate) fn managed_canary_name(&self) -> String {
+        managed_name(&self.name)
+    }
+
+    /// The name of the primary service, if this is the spec of a managed canary.
+    pub(crate) fn managed_canary_of(&self) -> Option<String> {
+        let of = self.canary()?.of;
+        (self.name == managed_name(&of) && !self.is_from_stack_file()).then_some(of)
+    }
+
+    /// Whether a stack file declares the service. Such a service has its key in the file as a network alias, whereas a
+    /// managed canary has only copies of its primary service's aliases.
+    fn is_from_stack_file(&self) -> bool {
+        let key =
+            self.name.strip_prefix(stack_of(&self.labels)).and_then(|it| it.strip_prefix('_'));
+        let mut aliases = self.task_template.networks.iter().flat_map(|it| &it.aliases);
+        key.is_some_and(|key| aliases.any(|alias| alias == key))
+    }
+
+    /// Turns the spec of a service's new version into that of its managed canary, which gets `percent` of the traffic and
+    /// of the service's `replicas`. The canary publishes no ports and has no routes of its own.
+    pub(crate) fn into_managed_canary(mut self, percent: u32, replicas: u64) -> Self {
+        let name = self.managed_canary_name();
+        let canary = Canary { of: std::mem::replace(&mut self.name, name), percent };
+        self.labels.retain(|label, _| {
+            !label.starts_with(ROUTE) && !label.to_ascii_lowercase().starts_with("traefik.")
+        });
+        canary.write(&mut self.labels);
+        self.mode = Mode::Replicated { replicas: Some(canary.share_of(replicas)) };
+        if let Some(endpoint) = &mut self.endpoint_spec {
+            endpoint.ports.clear();
+        }
+        self
+    }
+}
+
+fn managed_name(primary: &str) -> String {
+    format!("{primary}-canary")
+}
+
+impl Canary {
+    /// The canary's share of a number of replicas: rounded up, and at least one.
+    pub(crate) fn share_of(&self, replicas: u64) -> u64 {
+        replicas.saturating_mul(u64::from(self.percent)).div_ceil(100).max(1)
+    }
+
+    /// The autoscaling policy that the canary inherits: the same targets, and its share of each minimum. The maximum stays,
+    /// because a new version may need more tasks for the same traffic.
+    pub(crate) fn inherited_policy(&self, primary: &Autoscale) -> Autoscale {
+        let mut policy = Autoscale { min: self.share_of(primary.min), ..primary.clone() };
+        for schedule in &mut policy.schedules {
+            schedule.min = schedule.min.map(|min| self.share_of(min));
+        }
+        policy
+    }
+}

@@ -1,0 +1,192 @@
+//! The relation between a canary and its primary service, and what a canary inherits through it.
+//!
+//! A canary shares its primary service's identity in network policy rules and affinity constraints. A managed canary
+//! (`domain/service/canary`) also follows the service's replica count and autoscaling policy. All of this is derived from
+//! the canary's label, so it also applies to canaries that earlier releases stored.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use super::State;
+use crate::domain::access::{stack_of, stack_owns_name};
+use crate::domain::network::rule::RulePeer;
+use crate::domain::route::canary::Canary;
+use crate::domain::service::VersionNumber;
+use crate::domain::service::autoscale::Autoscale;
+use crate::domain::{Service, ServiceId, ServiceSpec, SpecVersion};
+
+/// The key of a spec version in the index of canaries: the primary service's name, the canary and the version.
+pub(super) type CanaryVersionKey = (String, ServiceId, VersionNumber);
+
+/// The key under which a spec version is indexed, if it is that of a canary.
+pub(super) fn index_key(version: &SpecVersion) -> Option<CanaryVersionKey> {
+    Some((version.spec.canary()?.of, version.service, version.number))
+}
+
+/// The service that a canary belongs to.
+#[derive(Clone, Debug)]
+pub(crate) struct PrimaryService<'a> {
+    pub(crate) service: &'a Arc<Service>,
+    pub(crate) spec: &'a ServiceSpec,
+    /// The canary's label, with its share of the traffic.
+    pub(crate) canary: Canary,
+}
+
+/// The reason why a service cannot be the canary of the service that its label names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CanaryRefusal {
+    PrimaryIsCanary,
+    Job,
+    OtherStack,
+    ReservedName,
+}
+
+impl fmt::Display for CanaryRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::PrimaryIsCanary => "a canary cannot have a canary; name its primary service",
+            Self::Job => "jobs receive no traffic; update the job without a canary",
+            Self::OtherStack => "that service belongs to another stack; create the canary there",
+            Self::ReservedName => {
+                "its name has a special meaning in network policy rules; choose another name"
+            }
+        })
+    }
+}
+
+/// What determines the number of replicas of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicaSource {
+    /// The count in the service's spec.
+    Spec,
+    /// An autoscaling policy: the service's own, or the one that it inherits as a canary.
+    Autoscaling(Autoscale),
+    /// The replica count of a canary's primary service, which requires this many replicas of the canary.
+    Primary(u64),
+}
+
+impl State {
+    /// Resolves the canary label of a spec; `None` if it has none, or if the named service does not exist. A service that
+    /// is being removed still counts, so that its rules apply until the canary's tasks have stopped.
+    ///
+    /// # Errors
+    /// Fails if the named service cannot have this canary.
+    pub(crate) fn resolve_canary(
+        &self,
+        spec: &ServiceSpec,
+    ) -> Result<Option<PrimaryService<'_>>, CanaryRefusal> {
+        let Some(canary) = spec.canary() else { return Ok(None) };
+        if canary.of == spec.name {
+            return Err(CanaryRefusal::PrimaryIsCanary);
+        }
+        let service = self.service_named(&canary.of).filter(|it| it.name == canary.of);
+        let Some((service, primary)) = service.and_then(|it| Some((it, self.current_spec(it)?)))
+        else {
+            return Ok(None);
+        };
+        // A deployer of `shop` may name `shop_eu_web` before the stack `shop_eu` exists. Only an admin can name a service
+        // without the prefix of the canary's stack.
+        let stack = stack_of(&spec.labels);
+        let may_be_deployers = !stack.is_empty() && stack_owns_name(stack, &canary.of, []);
+        if may_be_deployers && stack != stack_of(&primary.labels) {
+            Err(CanaryRefusal::OtherStack)
+        } else if primary.canary().is_some() {
+            Err(CanaryRefusal::PrimaryIsCanary)
+        } else if primary.mode.is_job() || spec.mode.is_job() {
+            Err(CanaryRefusal::Job)
+        } else if !matches!(spec.name.parse(), Ok(RulePeer::Service(_))) {
+            Err(CanaryRefusal::ReservedName)
+        } else {
+            Ok(Some(PrimaryService { service, spec: primary, canary }))
+        }
+    }
+
+    /// The service that a spec is a canary of.
+    pub(crate) fn primary_of(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
+        self.resolve_canary(spec).ok().flatten()
+    }
+
+    /// The service that a spec is the managed canary of.
+    pub(crate) fn primary_of_managed(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
+        spec.managed_canary_of().and_then(|_| self.primary_of(spec))
+    }
+
+    /// The canaries of the service with this name, including those that are being removed.
+    pub(crate) fn canaries_of(&self, primary: &str) -> Vec<&Arc<Service>> {
+        let key = |id, number| (primary.to_owned(), ServiceId::from_bytes([id; 16]), number);
+        let versions = self.canary_versions.range(key(0, 0)..=key(0xff, VersionNumber::MAX));
+        let accepted = versions.filter(|(_, version)| self.primary_of(&version.spec).is_some());
+        accepted.filter_map(|(_, version)| self.service_at(version)).collect()
+    }
+
+    /// The managed canary of the service with this name, unless the canary is being removed.
+    pub(crate) fn managed_canary(&self, primary: &str) -> Option<&Arc<Service>> {
+        self.canaries_of(primary).into_iter().find(|it| {
+            let spec = self.current_spec(it).filter(|_| !it.removing);
+            spec.is_some_and(|spec| spec.managed_canary_of().is_some())
+        })
+    }
+
+    /// The resolved label of every service that has a canary label: its primary service if that exists, or the refusal.
+    pub(super) fn primaries_by_canary(
+        &self,
+    ) -> BTreeMap<ServiceId, Result<Option<ServiceId>, CanaryRefusal>> {
+        let current = self.canary_versions.values().filter(|it| self.service_at(it).is_some());
+        let primary = |spec| Ok(self.resolve_canary(spec)?.map(|it| it.service.id));
+        current.map(|it| (it.service, primary(&it.spec))).collect()
+    }
+
+    /// The service whose current spec this version is.
+    fn service_at(&self, version: &SpecVersion) -> Option<&Arc<Service>> {
+        self.service(version.service).filter(|it| it.current == version.number)
+    }
+
+    /// Whether a DNS alias in a service's spec resolves to that service. The aliases of a primary service never lead to its
+    /// canaries, because DNS cannot keep to their share of the traffic.
+    pub(super) fn serves_alias(&self, spec: &ServiceSpec, alias: &str) -> bool {
+        let is_of_primary = |primary: PrimaryService<'_>| {
+            let mut aliases = primary.spec.task_template.networks.iter().flat_map(|it| &it.aliases);
+            aliases.any(|it| it.eq_ignore_ascii_case(alias))
+        };
+        spec.managed_canary_of().is_none() && !self.primary_of(spec).is_some_and(is_of_primary)
+    }
+
+    /// Determines what sets the number of replicas of a service with this spec. A managed canary stops with its primary
+    /// service, inherits its autoscaling policy unless it has its own, and otherwise runs at least its share of the
+    /// service's replicas. A canary that was scaled to zero stays there.
+    pub(crate) fn replica_source(&self, service: &Service, spec: &ServiceSpec) -> ReplicaSource {
+        let own = service.autoscale.clone().map_or(ReplicaSource::Spec, ReplicaSource::Autoscaling);
+        let (Some(primary), Some(requested @ 1..)) =
+            (self.primary_of_managed(spec), spec.replicas())
+        else {
+            return own;
+        };
+        match (&primary.service.autoscale, primary.spec.replicas()) {
+            (None, Some(0)) => ReplicaSource::Primary(0),
+            _ if service.autoscale.is_some() => own,
+            (Some(policy), _) => {
+                ReplicaSource::Autoscaling(primary.canary.inherited_policy(policy))
+            }
+            (None, Some(count)) if primary.canary.share_of(count) > requested => {
+                ReplicaSource::Primary(primary.canary.share_of(count))
+            }
+            (None, _) => own,
+        }
+    }
+
+    /// The autoscaling policy that applies to a service: its own, or the one that it inherits as a canary.
+    #[must_use]
+    pub fn autoscaling_policy(&self, service: &Service) -> Option<Autoscale> {
+        if service.autoscale.is_none() && self.canary_versions.is_empty() {
+            return None;
+        }
+        match self.replica_source(service, self.current_spec(service)?) {
+            ReplicaSource::Autoscaling(policy) => Some(policy),
+            ReplicaSource::Spec | ReplicaSource::Primary(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
