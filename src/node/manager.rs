@@ -111,6 +111,17 @@ impl ManagerDeps {
         })
     }
 
+    /// Starts the scheduled backups, if the settings have a schedule. Every manager writes its own.
+    fn start_scheduled_backups(&self, record: &MembershipRecord, store: &Store, scope: &Scope) {
+        if let Some(schedule) = self.backup.clone() {
+            let (env, store, scope) = (self.env.clone(), store.clone(), scope.clone());
+            let local = self.local.clone();
+            let scheduler =
+                BackupScheduler { schedule, node: record.node, env, store, scope, local };
+            scheduler.scope.clone().spawn("backups", scheduler.run());
+        }
+    }
+
     /// Writes the initial Raft log of a manager that starts a new single-member group in a restore or recovery.
     pub(super) async fn write_seed_log(
         &self,
@@ -193,13 +204,7 @@ impl RunningManager {
             scope,
         };
         duties::start_alerts_and_certificates(&manager);
-        if let Some(schedule) = parts.backup.clone() {
-            let (env, store, scope) = (env.clone(), store.clone(), scope.clone());
-            let local = parts.local.clone();
-            let scheduler =
-                BackupScheduler { schedule, node: record.node, env, store, scope, local };
-            scheduler.scope.clone().spawn("backups", scheduler.run());
-        }
+        parts.start_scheduled_backups(record, &store, scope);
         let (raft_rpc, proposals) = raft.services();
         let routes = tonic::service::Routes::new(raft_rpc)
             .add_service(proposals)
