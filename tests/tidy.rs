@@ -399,6 +399,18 @@ fn a_dependency_is_named_in_its_home_only() {
     report(&problems);
 }
 
+/// Each route has a method of `Client`, so that its path and its types are written in one place.
+#[test]
+fn api_paths_are_built_only_in_the_client() {
+    let mut problems = Vec::new();
+    for (name, text) in library().into_iter().filter(|(name, _)| !name.starts_with("client/")) {
+        for (number, _) in production(&text).filter(|(_, line)| line.contains("ApiPath::new")) {
+            problems.push(format!("{name}:{number}: add a method to `Client` for this route"));
+        }
+    }
+    report(&problems);
+}
+
 /// Finds dead public code: rustc reports none, because other crates could use a library's public
 /// items.
 #[test]

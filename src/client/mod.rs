@@ -25,6 +25,7 @@
 //! does not hang the caller.
 
 pub(crate) mod address;
+mod api_path;
 pub(crate) mod auth;
 mod calls;
 pub(crate) mod connection;
@@ -57,8 +58,8 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::domain::text::url;
 use address::Address;
+use api_path::ApiPath;
 use connection::{ConnectError, ConnectionPool, HttpConnection};
 use tls::TlsEndpoint;
 
@@ -125,62 +126,6 @@ pub(crate) struct ApiError {
 struct RequestTimeout {
     path: String,
     seconds: u64,
-}
-
-/// A URL path and query string relative to the API's root, with all parts percent-encoded.
-#[derive(Clone, Debug)]
-pub(crate) struct ApiPath {
-    path: String,
-    separator: char,
-}
-
-impl ApiPath {
-    /// Builds a path from segments, such as `["services", "web", "update"]`. Each segment is percent-encoded.
-    pub(crate) fn new<const N: usize>(parts: [&str; N]) -> Self {
-        Self { path: String::new(), separator: '?' }.join(parts)
-    }
-
-    /// Appends percent-encoded segments to the path.
-    #[must_use]
-    pub(crate) fn join<'a>(mut self, parts: impl IntoIterator<Item = &'a str>) -> Self {
-        for part in parts {
-            self.path.push('/');
-            self.path.push_str(&url::escape(part));
-        }
-        self
-    }
-
-    /// Appends a query parameter.
-    #[must_use]
-    pub(crate) fn query(mut self, key: &str, value: &str) -> Self {
-        self.path.push(self.separator);
-        self.separator = '&';
-        self.path.push_str(&url::escape(key));
-        self.path.push('=');
-        self.path.push_str(&url::escape(value));
-        self
-    }
-
-    /// Appends a query parameter, if it has a value.
-    #[must_use]
-    pub(crate) fn optional_query(self, key: &str, value: Option<&str>) -> Self {
-        match value {
-            Some(value) => self.query(key, value),
-            None => self,
-        }
-    }
-
-    /// Appends a query parameter, if `is_set` is true.
-    #[must_use]
-    pub(crate) fn flag(self, key: &str, value: &str, is_set: bool) -> Self {
-        self.optional_query(key, is_set.then_some(value))
-    }
-
-    /// Adds filters, if there are any.
-    #[must_use]
-    pub(crate) fn filters(self, filters: &filters::FilterArgs) -> Self {
-        if filters.is_empty() { self } else { self.query("filters", &filters.to_json()) }
-    }
 }
 
 impl Client {

@@ -3,17 +3,20 @@
 //! In a transfer, the two agents communicate directly if they can connect; otherwise this manager relays their frames.
 //! The volume is copied in incremental passes; the manager starts each pass and receives its progress.
 
+mod relay;
+
 use bytes::Bytes;
 use prost::Message as _;
 use tokio::sync::mpsc;
 
+use self::relay::relay_frames;
 use super::tunnels::NodeTunnels;
 use crate::domain::container::RegistryAuth;
 use crate::domain::volume::claim::SupersededCopy;
 use crate::domain::volume::data_set::DataSet;
 use crate::domain::{Labels, NodeId};
 use crate::env::Scope;
-use crate::transport::{Tunnel, TunnelError, TunnelReceiver, TunnelSender};
+use crate::transport::{Tunnel, TunnelError, TunnelSender};
 use crate::wire::node::line_request::Kind as Request;
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{
@@ -468,39 +471,4 @@ fn needed((name, auth): &(String, Option<RegistryAuth>)) -> NeededImage {
 
 fn encoded(kind: Frame) -> Bytes {
     VolumeFrame { kind: Some(kind), ..VolumeFrame::default() }.encode_to_vec().into()
-}
-
-/// Relays the frames of one node to the other, and delivers those meant for the manager to it. The end of the node's
-/// frames is reported as the end of the transfer.
-async fn relay_frames(
-    node: String,
-    mut from: TunnelReceiver,
-    to: TunnelSender,
-    reports_sender: mpsc::Sender<Result<Frame, TunnelError>>,
-) {
-    loop {
-        let data = match from.next().await {
-            Ok(Some(data)) => data,
-            Ok(None) => {
-                reports_sender.send(Ok(Frame::End(VolumeEnd::default()))).await.ok();
-                return;
-            }
-            Err(error) => {
-                reports_sender.send(Err(error.of_node(&node))).await.ok();
-                return;
-            }
-        };
-        let kind = VolumeFrame::decode(data.clone()).ok().and_then(|frame| frame.kind);
-        let passed = match kind {
-            Some(
-                reports
-                @ (Frame::Ready(_) | Frame::Kept(_) | Frame::Progress(_) | Frame::Passed(_)),
-            ) => reports_sender.send(Ok(reports)).await.is_ok(),
-            // The other node's own error is more informative than this failed send.
-            _ => to.send(data).await.is_ok(),
-        };
-        if !passed {
-            return;
-        }
-    }
 }

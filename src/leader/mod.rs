@@ -19,6 +19,7 @@ mod lease_transport;
 mod leases;
 mod loads;
 mod observations;
+mod timers;
 
 pub use lease_transport::{
     DialManager, GrpcLeaseTransport, LeaseError, LeaseRpc, LeaseSender, LeaseTransport,
@@ -26,12 +27,13 @@ pub use lease_transport::{
 pub use leases::{LeaseRenewal, LeaseResponse, LeaseTable};
 pub use loads::{ServiceLoadTable, autoscaled_services};
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::broadcast::error::RecvError;
 
+use self::timers::ReplanTimers;
 use crate::domain::cluster::timing::Timing;
 use crate::domain::service::UpdateState;
 use crate::domain::{ServiceId, Task, TaskState, Timestamp};
@@ -431,43 +433,6 @@ impl PlanOutcome {
             Self::Applied => next,
             Self::Replan | Self::Rejected | Self::Deposed => self,
         }
-    }
-}
-
-/// The times at which the planner must examine objects again. They are kept only in the leader's memory: at the start of
-/// a leadership term, the planner examines all objects and derives every timer from the state.
-#[derive(Debug, Default)]
-struct ReplanTimers {
-    by_object: BTreeMap<ObjectKey, BTreeSet<Timestamp>>,
-}
-
-impl ReplanTimers {
-    /// Replaces the timers of each object for which the planner has returned new ones.
-    fn renew(&mut self, timers: &[(Timestamp, ObjectKey)]) {
-        for (_, object) in timers {
-            self.by_object.remove(object);
-        }
-        for (at, object) in timers {
-            self.by_object.entry(*object).or_default().insert(*at);
-        }
-    }
-
-    /// The earliest time at which an object is due.
-    fn first(&self) -> Option<Timestamp> {
-        self.by_object.values().filter_map(BTreeSet::first).min().copied()
-    }
-
-    /// Removes the timers that are due and returns their objects.
-    fn due(&mut self, now: Timestamp) -> DirtyObjects {
-        let mut dirty = DirtyObjects::none();
-        self.by_object.retain(|object, times| {
-            if times.first().is_some_and(|at| *at <= now) {
-                dirty.mark(*object);
-                *times = times.split_off(&Timestamp(now.0.saturating_add(1)));
-            }
-            !times.is_empty()
-        });
-        dirty
     }
 }
 

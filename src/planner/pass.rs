@@ -5,12 +5,15 @@
 //! the cluster, spec versions, nodes and networks, then services, volume claims, then tasks in the order in which they
 //! were changed, then removals, with referring objects first.
 
+mod object_size;
+
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::object_size::{size, task_size};
 use super::addresses::AddressAllocator;
 use super::claims::PlannedVolumeClaims;
 use super::ids::IdGenerator;
@@ -384,57 +387,6 @@ impl ChangeBatches {
             self.bytes += before;
         }
     }
-}
-
-/// The estimated size of an encoded object, rather too high than too low.
-fn size(object: &Object) -> usize {
-    match object {
-        Object::Task(task) => task_size(task),
-        Object::SpecVersion(version) => {
-            64 + serde_json::to_vec(&*version.spec).map_or(4096, |json| json.len())
-        }
-        Object::Node(node) => {
-            let json =
-                |value: Result<Vec<u8>, serde_json::Error>| value.map_or(4096, |it| it.len());
-            256 + json(serde_json::to_vec(&node.spec))
-                + json(serde_json::to_vec(&node.description))
-                + node.status.message.len()
-        }
-        Object::Service(service) => {
-            let update = service.update.as_ref().map_or(0, |it| it.message.len());
-            let names: usize = service.ports.iter().map(|port| port.name.len() + 48).sum();
-            let scaled = service.scaled.as_ref().map_or(0, |it| it.message.len());
-            let places = 40 * (service.virtual_ips.len() + service.slot_commands.len());
-            let runs: usize =
-                service.cron_history.runs.iter().map(|run| run.error.len() + 64).sum();
-            256 + service.name.len() + update + scaled + names + places + runs
-        }
-        Object::Network(network) => {
-            let all = network.labels.iter().chain(&network.options);
-            let labels: usize = all.map(|(k, v)| k.len() + v.len() + 8).sum();
-            128 + network.name.len() + labels
-        }
-        Object::NetworkNode(_) => 64,
-        Object::Claim(claim) => {
-            let standby = claim.standby.as_ref().map_or(0, |it| 256 + it.error.len());
-            let names = claim.service.len() + claim.source.len() + claim.volume.len();
-            320 + names + standby + 64 * claim.superseded.len()
-        }
-        Object::Cluster(_) | Object::Secret(_) | Object::Config(_) | Object::Audit(_) => {
-            MAX_BATCH_BYTES
-        }
-    }
-}
-
-fn task_size(task: &Task) -> usize {
-    let status = &task.status;
-    let container = status.container.as_ref().map_or(0, |it| it.id.len() + 32);
-    144 + task.addresses.len() * 40
-        + status.message.len()
-        + status.error.len()
-        + status.ports.len() * 32
-        + task.volumes.iter().map(|it| 32 + it.name.len()).sum::<usize>()
-        + container
 }
 
 /// All nodes in the order of their IDs, including the changes of the current planning pass.

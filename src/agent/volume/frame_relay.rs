@@ -1,0 +1,105 @@
+//! Relays frames between a tunnel and the thread that reads or writes a volume.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use tokio::sync::{Mutex, mpsc};
+
+use super::{
+    IDLE_TIMEOUT, MIN_THROTTLE_DELAY, PausedContainers, QUEUE_CAPACITY, VolumeManager, refused,
+};
+use crate::env::BufferPool;
+use crate::runtime::PauseAction;
+use crate::transport::{TunnelError, TunnelReceiver, TunnelSender};
+use crate::wire::node::VolumeFrame;
+use crate::wire::node::volume_frame::Kind as Frame;
+
+/// Relays the frames (protocol messages) of one side of a volume transfer, and limits their rate. It also pauses the
+/// volume's containers during the copy passes that require it.
+#[derive(Debug)]
+pub(super) struct TransferFrameRelay<'a> {
+    pub(super) volume_manager: &'a VolumeManager,
+    pub(super) volume: &'a str,
+    /// Maximum bytes per second; 0 means no limit.
+    pub(super) rate: AtomicU64,
+    pub(super) paused: Mutex<Option<PausedContainers>>,
+}
+
+impl TransferFrameRelay<'_> {
+    /// Sends the frames that the transfer's blocking worker thread produces. When this function returns, that thread no
+    /// longer blocks on its queue.
+    pub(super) async fn write(
+        &self,
+        route: (&TunnelSender, Option<&TunnelSender>),
+        mut outgoing: mpsc::Receiver<Frame>,
+    ) -> Result<(), TunnelError> {
+        let (mut owed, buffers) = (0_u64, BufferPool::new(2 * QUEUE_CAPACITY));
+        while let Some(kind) = outgoing.recv().await {
+            if matches!(kind, Frame::Over(_)) {
+                self.unpause().await;
+            }
+            let length = self.volume_manager.send_routed(route, &buffers, kind).await?;
+            // Sleeping after each of many small files would take longer than sending them.
+            owed = owed.saturating_add(length as u64);
+            let pause =
+                owed.saturating_mul(1_000_000).checked_div(self.rate.load(Ordering::Relaxed));
+            let pause =
+                pause.map(Duration::from_micros).filter(|pause| *pause >= MIN_THROTTLE_DELAY);
+            if let Some(pause) = pause {
+                self.volume_manager.env.clock.sleep(pause).await;
+                owed = 0;
+            }
+        }
+        Ok(())
+    }
+
+    /// Forwards incoming frames to the transfer's worker thread. A frame that starts a copy pass is held back until the
+    /// volume's containers are stopped or paused, if the pass requires that.
+    pub(super) async fn read(
+        &self,
+        (mut first, mut from): (Option<Bytes>, TunnelReceiver),
+        frames: mpsc::Sender<Frame>,
+    ) -> Result<(), TunnelError> {
+        loop {
+            let data = match first.take() {
+                Some(data) => data,
+                None => match from.next().await? {
+                    Some(data) => data,
+                    None => return Ok(()),
+                },
+            };
+            let frame = VolumeFrame::decode(data);
+            let frame = frame.map_err(|error| TunnelError::Refused(error.to_string()))?;
+            let Some(kind) = frame.kind else { continue };
+            if let Frame::Pass(pass) = &kind {
+                self.rate.store(pass.rate, Ordering::Relaxed);
+                if pass.last {
+                    self.volume_manager
+                        .await_idle(self.volume, pass.stopped.then_some(IDLE_TIMEOUT))
+                        .await?;
+                }
+                if pass.freeze {
+                    let paused = self.volume_manager.record_paused_containers(self.volume).await?;
+                    let users = paused.users.clone();
+                    // If the copy is aborted while they are being paused, they are unpaused too.
+                    *self.paused.lock().await = Some(paused);
+                    let begun =
+                        self.volume_manager.runtime.pause(&users, PauseAction::Freeze).await;
+                    begun.map_err(refused)?;
+                }
+            }
+            if frames.send(kind).await.is_err() {
+                return Ok(());
+            }
+        }
+    }
+
+    pub(super) async fn unpause(&self) {
+        let paused = self.paused.lock().await.take();
+        if let Some(paused) = paused {
+            self.volume_manager.unpause_with_retries(paused).await;
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Relays the frames of a volume transfer between the source node and the target node.
+
+use prost::Message as _;
+use tokio::sync::mpsc;
+
+use crate::transport::{TunnelError, TunnelReceiver, TunnelSender};
+use crate::wire::node::volume_frame::Kind as Frame;
+use crate::wire::node::{VolumeEnd, VolumeFrame};
+
+/// Relays the frames of one node to the other, and delivers those meant for the manager to it. The end of the node's
+/// frames is reported as the end of the transfer.
+pub(super) async fn relay_frames(
+    node: String,
+    mut from: TunnelReceiver,
+    to: TunnelSender,
+    reports_sender: mpsc::Sender<Result<Frame, TunnelError>>,
+) {
+    loop {
+        let data = match from.next().await {
+            Ok(Some(data)) => data,
+            Ok(None) => {
+                reports_sender.send(Ok(Frame::End(VolumeEnd::default()))).await.ok();
+                return;
+            }
+            Err(error) => {
+                reports_sender.send(Err(error.of_node(&node))).await.ok();
+                return;
+            }
+        };
+        let kind = VolumeFrame::decode(data.clone()).ok().and_then(|frame| frame.kind);
+        let passed = match kind {
+            Some(
+                reports
+                @ (Frame::Ready(_) | Frame::Kept(_) | Frame::Progress(_) | Frame::Passed(_)),
+            ) => reports_sender.send(Ok(reports)).await.is_ok(),
+            // The other node's own error is more informative than this failed send.
+            _ => to.send(data).await.is_ok(),
+        };
+        if !passed {
+            return;
+        }
+    }
+}

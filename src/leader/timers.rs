@@ -1,0 +1,44 @@
+//! The times at which the leader must plan again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::domain::Timestamp;
+use crate::planner::DirtyObjects;
+use crate::state::ObjectKey;
+
+/// The times at which the planner must examine objects again. They are kept only in the leader's memory: at the start of
+/// a leadership term, the planner examines all objects and derives every timer from the state.
+#[derive(Debug, Default)]
+pub(super) struct ReplanTimers {
+    by_object: BTreeMap<ObjectKey, BTreeSet<Timestamp>>,
+}
+
+impl ReplanTimers {
+    /// Replaces the timers of each object for which the planner has returned new ones.
+    pub(super) fn renew(&mut self, timers: &[(Timestamp, ObjectKey)]) {
+        for (_, object) in timers {
+            self.by_object.remove(object);
+        }
+        for (at, object) in timers {
+            self.by_object.entry(*object).or_default().insert(*at);
+        }
+    }
+
+    /// The earliest time at which an object is due.
+    pub(super) fn first(&self) -> Option<Timestamp> {
+        self.by_object.values().filter_map(BTreeSet::first).min().copied()
+    }
+
+    /// Removes the timers that are due and returns their objects.
+    pub(super) fn due(&mut self, now: Timestamp) -> DirtyObjects {
+        let mut dirty = DirtyObjects::none();
+        self.by_object.retain(|object, times| {
+            if times.first().is_some_and(|at| *at <= now) {
+                dirty.mark(*object);
+                *times = times.split_off(&Timestamp(now.0.saturating_add(1)));
+            }
+            !times.is_empty()
+        });
+        dirty
+    }
+}
