@@ -60,6 +60,8 @@ impl Ctx {
             issuers: IssuerCache::default(),
             recent_audit_events: AuditDeduplicationCache::default(),
             volume_locks: VolumeLocks::default(),
+            quota_lock: Arc::default(),
+            dry_run: None,
             scope: scope.clone(),
         };
         let (execs, rate_limiters) =

@@ -23,6 +23,7 @@ mod container_list;
 mod context;
 mod convert;
 mod dashboard;
+mod deploy_check;
 mod engine;
 mod engines;
 mod error;

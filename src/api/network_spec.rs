@@ -8,6 +8,11 @@ use super::extract;
 use crate::app::network_request::{CreateNetworkRequest, IpamRequest};
 use crate::domain::{Extra, Labels};
 
+/// Whether a request creates a network of the cluster, rather than one of the local engine.
+pub(super) fn is_cluster_network(body: &Value) -> bool {
+    body["Driver"] == "overlay" || body["Scope"] == "swarm"
+}
+
 /// The body of Docker's `POST /networks/create`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

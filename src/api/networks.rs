@@ -152,7 +152,7 @@ pub(super) async fn create(
         .map_err(|error| Error::bad_request(error.to_string()))?;
     let wanted = extract::json(&body, schemas::NETWORK)?;
     let text = |name: &str| wanted.get(name).and_then(Value::as_str).unwrap_or_default();
-    if text("Driver") == "overlay" || text("Scope") == "swarm" {
+    if network_spec::is_cluster_network(&wanted) {
         if !matches!(text("Driver"), "" | "overlay") {
             let text = format!(
                 "networks that span nodes must use the overlay driver, not {}",

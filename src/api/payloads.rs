@@ -27,7 +27,7 @@ fn matches(filters: &FilterMap, id: &str, spec: &PayloadSpec) -> bool {
 }
 
 /// Decodes the spec and the data of a secret or config.
-fn decode(body: &[u8]) -> Result<SecretOrConfigRequest, Error> {
+pub(super) fn decode(body: &[u8]) -> Result<SecretOrConfigRequest, Error> {
     let mut value = extract::json(body, schemas::PAYLOAD)?;
     let data = value.as_object_mut().and_then(|members| {
         members.remove("version");

@@ -12,10 +12,11 @@ use super::rest::{self, containers, document, example, policies};
 use super::route_entry::{AccessRule, ApiRoute, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
-    attachments, autoscale, backups, capacity, dashboard, events, explain, images, instances, map,
-    metrics, network_rules, networks, nodes, payloads, ports, rebalance, recovery, registry_auth,
-    remote, routes, service_logs, services, status, swarm, system, tasks, usage,
+    attachments, autoscale, backups, capacity, dashboard, deploy_check, events, explain, images,
+    instances, map, metrics, network_rules, networks, nodes, payloads, ports, rebalance, recovery,
+    registry_auth, remote, routes, service_logs, services, status, swarm, system, tasks, usage,
 };
+use crate::api_types::stacks::MAX_CHECK_BYTES;
 use crate::app::authorization::PermissionScope::{Each, One, Swarm};
 use crate::app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
 use crate::domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
@@ -157,6 +158,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/services/{id}/rules", network_rules::add, Deploy, One(Service)),
     route!(DELETE, "/x/v1/services/{id}/rules", network_rules::remove, Deploy, One(Service)),
     route!(POST, "/x/v1/services/{id}/rollback", services::roll_back, Deploy, One(Service)),
+    route!(POST, "/x/v1/stacks/check", deploy_check::check, Deploy, Each(Service))
+        .body_limit(MAX_CHECK_BYTES),
     route!(POST, "/secrets/create", payloads::create_secret, Deploy, Each(Secret)),
     route!(POST, "/secrets/{id}/update", payloads::update_secret, Deploy, One(Secret)),
     route!(DELETE, "/secrets/{id}", payloads::remove_secret, Deploy, One(Secret)),

@@ -12,6 +12,7 @@ pub(crate) mod map;
 pub(crate) mod network_rules;
 pub(crate) mod routes;
 pub(crate) mod services;
+pub(crate) mod stacks;
 pub(crate) mod status;
 pub(crate) mod usage;
 pub(crate) mod volumes;

@@ -15,6 +15,7 @@ mod caller;
 mod canaries;
 pub(crate) mod cluster;
 pub(crate) mod credentials;
+mod dry_run;
 mod error;
 pub(crate) mod full_disks;
 mod image_volumes;
@@ -49,6 +50,7 @@ use tokio::sync::watch;
 
 use self::audit::AuditDeduplicationCache;
 pub(crate) use self::caller::{Caller, Requester};
+use self::dry_run::DryRunState;
 pub(crate) use self::error::{Code, Error, ErrorKind};
 use self::images::NodeImageStores;
 use self::local_images::FailedImageLookups;
@@ -110,6 +112,11 @@ pub(crate) struct App {
     /// Recent audit events, for deduplication.
     pub(crate) recent_audit_events: AuditDeduplicationCache,
     pub(crate) volume_locks: VolumeLocks,
+    /// Held while a change to a stack with a quota is checked and committed, so that concurrent requests to this manager
+    /// cannot take the same free share.
+    pub(crate) quota_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The copy of the state that takes the place of the store in a dry run.
+    pub(crate) dry_run: Option<DryRunState>,
     pub(crate) scope: Scope,
 }
 
@@ -181,6 +188,9 @@ impl App {
     /// Reads a snapshot of the cluster state with the given consistency level.
     pub(crate) async fn read(&self, freshness: ReadConsistency) -> Result<Read, Error> {
         let store = self.store()?;
+        if let Some(dry_run) = &self.dry_run {
+            return Ok(Read { store, view: dry_run.view(), freshness });
+        }
         let view = match freshness {
             ReadConsistency::Linearizable => match store.read_index(READ_TIMEOUT).await {
                 Err(_) if self.is_demoted(&store) => return Err(Error::unavailable(IS_WORKER)),
@@ -197,14 +207,17 @@ impl App {
         self.read(ReadConsistency::Linearizable).await
     }
 
-    /// Authorizes changes to the cluster state and proposes them through Raft. The changes are applied atomically.
+    /// Authorizes changes to the cluster state, checks them against the quotas, and proposes them through Raft. The
+    /// changes are applied atomically.
     pub(crate) async fn propose(
         &self,
         store: &Store,
         by: &Requester,
         changes: Vec<Change>,
     ) -> Result<Revision, Error> {
-        let view = store.view();
+        let has_quota = self.dry_run.is_none() && store.view().changes_stack_with_quota(&changes);
+        let _quota_lock = if has_quota { Some(self.quota_lock.lock().await) } else { None };
+        let view = self.dry_run.as_ref().map_or_else(|| store.view(), DryRunState::view);
         let mut changes = changes;
         if let Err(refusal) = by.caller.authorize_changes(&view, &changes) {
             let event = view.audit_events(&changes).into_iter().next();
@@ -212,6 +225,10 @@ impl App {
                 self.audit_denied(actor, event);
             }
             return Err(refusal);
+        }
+        view.check_quotas(&changes).map_err(Error::forbidden)?;
+        if let Some(dry_run) = &self.dry_run {
+            return dry_run.apply(&changes);
         }
         if let Some(actor) = &by.actor {
             changes.extend(self.audit_records(&view, actor, &changes));

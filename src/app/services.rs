@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::error::{Code, Error};
 use super::{
-    App, Read, Requester, admit, canaries, image_volumes, instances, lookup, names, volumes,
+    App, Caller, Read, Requester, admit, canaries, image_volumes, instances, lookup, names, volumes,
 };
 use crate::domain::admission::MountScope;
 use crate::domain::container::RegistryAuth;
@@ -167,6 +167,7 @@ pub(crate) async fn update(
 ) -> Result<Vec<String>, Error> {
     let ServiceForUpdate { read: Read { view, .. }, service, current } = target;
     let ServiceUpdate { mut spec, credentials, use_latest_build } = update;
+    let mut warnings = Vec::from_iter(keep_admin_labels(&by.caller, &mut spec, &current.spec));
     admit::resolve_engine_network_names(app, view, &mut spec).await?;
     admit::resolve(view, &mut spec)?;
     admit::check_routes(&spec, Some(&current.spec))?;
@@ -180,7 +181,6 @@ pub(crate) async fn update(
         PullCredentials::FromPreviousSpec => known(service.previous),
     };
     admit::set_registry_auth(&mut spec, auth);
-    let mut warnings = Vec::new();
     if use_latest_build {
         force_update_for_newer_build(view, service, &current.spec, &mut spec);
         warnings.extend(crate::health::different_images(view, service));
@@ -188,6 +188,15 @@ pub(crate) async fn update(
     let of_canary = canaries::api_access_changes(&target.read, &current.spec, &spec)?;
     let changes = with_new_spec(&target.read, service, spec)?;
     commit_update(app, by, target, (changes, warnings), of_canary).await
+}
+
+/// Adds the admin's labels that another caller's spec omits. Returns a warning that names them.
+fn keep_admin_labels(
+    caller: &Caller,
+    spec: &mut ServiceSpec,
+    current: &ServiceSpec,
+) -> Option<String> {
+    if caller.is_admin() { None } else { spec.keep_admin_labels(current) }
 }
 
 /// Merges new registry credentials with the stored ones for the images of auxiliary containers, because Docker clients
@@ -231,7 +240,7 @@ pub(crate) async fn roll_back_at_revision(
     by: &Requester,
     target: &ServiceForUpdate,
 ) -> Result<Vec<String>, Error> {
-    let changes = rolled_back(&target.read, &target.service)?;
+    let changes = rolled_back(&target.read, &by.caller, &target.service)?;
     let (view, service) = (&target.read.view, &target.service);
     let warnings = canaries::rollback_warning(view, service).into_iter().collect();
     let of_canary = canaries::removal(view, service).into_iter().collect();
@@ -265,7 +274,7 @@ pub(crate) async fn roll_back(app: &App, by: &Requester, text: &str) -> Result<(
     let back = |read: &Read| {
         let service = lookup::service(&read.view, text)?;
         let mut changes =
-            with_precondition(rolled_back(read, service)?, service.meta.spec_revision);
+            with_precondition(rolled_back(read, &by.caller, service)?, service.meta.spec_revision);
         changes.extend(canaries::removal(&read.view, service));
         Ok(changes)
     };
@@ -321,18 +330,24 @@ pub(crate) fn current_version<'a>(
 }
 
 /// Returns the service with its previous spec.
-fn rolled_back(read: &Read, service: &Service) -> Result<(Service, SpecVersion), Error> {
+fn rolled_back(
+    read: &Read,
+    caller: &Caller,
+    service: &Service,
+) -> Result<(Service, SpecVersion), Error> {
     let previous = service.previous.and_then(|number| read.view.spec(service.id, number));
     let Some(previous) = previous else {
         let text = format!("service {} does not have a previous spec", service.id);
         return Err(Error::control(Code::FailedPrecondition, text));
     };
     let current = current_version(read, service)?;
-    let mount_scope = admit::admit(&read.view, &previous.spec, Some(current))?;
+    let mut spec = ServiceSpec::clone(&previous.spec);
+    keep_admin_labels(caller, &mut spec, &current.spec);
+    let mount_scope = admit::admit(&read.view, &spec, Some(current))?;
     // Objects that only the previous spec used may have been removed meanwhile.
-    admit::resolve(&read.view, &mut ServiceSpec::clone(&previous.spec))?;
+    admit::resolve(&read.view, &mut spec.clone())?;
     let message = MANUAL_ROLLBACK_MESSAGE.to_owned();
-    let to = (&previous.spec, &*current.spec);
+    let to = (&Arc::new(spec), &*current.spec);
     let (service, version) = service.rolled_back(to, read.view.clock, message);
     Ok((service, SpecVersion { mount_scope, ..version }))
 }

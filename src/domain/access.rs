@@ -1,6 +1,7 @@
 //! Role-based access control (RBAC): user and service accounts, their role grants, and the credentials with which they
 //! authenticate. Root needs no account on a manager's Unix socket.
 
+mod admin_labels;
 pub mod audit;
 mod deploy;
 mod grant;

@@ -178,7 +178,12 @@ impl Authorizer<'_> {
     fn spec(&self, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> AuthorizationResult {
         let stack = stack_of(&spec.labels);
         self.require(Permission::Deploy, before.map(|it| &it.labels), Some(&spec.labels))?;
-        let beyond = spec.beyond_deployers(before);
+        if before.is_some_and(|before| spec.omits_admin_labels(before)) {
+            let name = &spec.name;
+            return Err(format!("only an admin may remove an admin's labels from service {name}"));
+        }
+        let own = before.map(|before| spec.without_admin_labels_of(before));
+        let beyond = own.as_ref().unwrap_or(spec).beyond_deployers(before);
         if !beyond.is_empty() {
             let name = &spec.name;
             return Err(format!(

@@ -28,6 +28,7 @@ mod network_policy;
 mod object;
 mod payload_users;
 mod ports;
+mod quota;
 pub mod rebalance;
 mod rows;
 mod rules;

@@ -51,7 +51,9 @@ impl AuditedRequest {
     /// Whether the request may have changed something outside of the state.
     pub(super) fn has_side_effects(&self) -> bool {
         // Clients renew registrations constantly; the first registration and the removal are audited as state changes.
-        !self.is_read() && !self.is_engine_request() && !self.route.ends_with("/services/register")
+        // The check of a deployment is a dry run.
+        let is_exempt = matches!(self.route, "/api/services/register" | "/x/v1/stacks/check");
+        !self.is_read() && !self.is_engine_request() && !is_exempt
     }
 
     /// Whether the request reads a credential. Such requests are often repeated, so their records are deduplicated.

@@ -19,6 +19,7 @@ mod policy;
 mod serving;
 #[path = "../../../tests/support/skip.rs"]
 mod skip;
+mod stack_limits;
 mod streams;
 mod swarm;
 mod usage;

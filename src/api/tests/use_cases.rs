@@ -61,6 +61,8 @@ pub(crate) fn app_without_engine(
         issuers: Default::default(),
         recent_audit_events: Default::default(),
         volume_locks: Default::default(),
+        quota_lock: Arc::default(),
+        dry_run: None,
         scope: scope.clone(),
         control,
     }

@@ -2,6 +2,7 @@
 
 mod deploy;
 mod files;
+mod limit;
 mod list;
 mod remove;
 mod rollback;
@@ -32,6 +33,8 @@ pub(crate) enum StackCommand {
     Config(files::StackConfigArgs),
     /// Roll back the last deployment of a stack
     Rollback(rollback::StackRollbackArgs),
+    /// Show or set a stack's quota, domains and backup locations
+    Limit(limit::StackLimitArgs),
     /// Remove one or more stacks
     #[command(visible_aliases = ["remove", "down"])]
     Rm(remove::StackRemoveArgs),
@@ -48,6 +51,7 @@ impl StackCommand {
             Self::Logs(command) => command.run(shell).await,
             Self::Config(command) => command.run(shell),
             Self::Rollback(command) => command.run(shell).await,
+            Self::Limit(command) => command.run(shell).await,
             Self::Rm(command) => command.run(shell).await,
         }
     }

@@ -10,7 +10,10 @@ use super::plan::{
     self, CurrentState, DesiredObject, LABEL_LAST_DEPLOY, LABEL_VERSION_OF, ObjectKind,
     OrphanedServicePolicy, PlanAction, PlanStep, StackPlan,
 };
-use super::{checks, list_with_canaries, rollback, routes, scaling, stack_filter, wildcard};
+use super::{
+    checks, dry_run, list_with_canaries, preserve, rollback, routes, scaling, stack_filter,
+    wildcard,
+};
 use crate::client::filters::FilterArgs;
 use crate::client::observer::Session;
 use crate::client::{ApiError, ApiPath, Client, auth, image, reply};
@@ -50,10 +53,10 @@ pub(crate) struct PlannedDeploy {
 }
 
 impl PlannedDeploy {
-    /// Plans the deployment of a stack, and checks the plan against the swarm's security policy.
+    /// Plans the deployment of a stack, and checks the plan against the swarm's security policy and in a dry run.
     ///
     /// # Errors
-    /// Fails if an external object does not exist, or the policy forbids a setting.
+    /// Fails if an external object does not exist, or the daemon would reject a step.
     pub(crate) async fn new(
         session: &mut Session<'_>,
         (name, mut stack): (String, Stack),
@@ -87,8 +90,10 @@ impl PlannedDeploy {
         let cluster: reply::ApiCluster = session.client.get(&ApiPath::new(["swarm"])).await?;
         // The manager makes the same substitution; without it here, the next plan would show a difference.
         stack.services.values_mut().for_each(|it| it.spec.exchange_socket(&cluster.spec));
+        preserve::keep_admin_labels(session, &mut stack, &present.services).await?;
         let mut plan = plan::plan(&name, &stack, &present, leftovers)?;
         checks::check_policy(&plan, &cluster.spec.spec_policy())?;
+        dry_run::check(session.client, &name, &plan).await?;
         routes::add_route_notes(session.client, &mut plan).await?;
         Ok(Self { name, stack, plan })
     }

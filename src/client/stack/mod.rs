@@ -12,6 +12,7 @@ mod canaries;
 mod changes;
 mod checks;
 pub(crate) mod deploy;
+mod dry_run;
 pub(crate) mod files;
 pub(crate) mod follow;
 pub(crate) mod plan;

@@ -1,10 +1,14 @@
 //! Preserves the service settings that were changed outside of the stack's files.
 
+use std::collections::BTreeMap;
+
 use super::plan::LABEL_FILE_REPLICAS;
 use super::scaling::AutoscalePolicyChange;
+use crate::client::observer::Session;
 use crate::client::reply;
 use crate::domain::ServiceSpec;
 use crate::domain::service::Mode;
+use crate::manifest::Stack;
 
 /// Carries settings that the file does not change over into the new spec: a replica count set by other means, as long as
 /// the file's count is unchanged; the digest of an image that was not resolved again; and the forced update counter.
@@ -54,4 +58,24 @@ pub(super) fn preserve_external_changes(
         *wanted = Some(there);
     }
     notes
+}
+
+/// Adds the labels that an admin has set on the stack's services to the specs from the files, unless the caller is an
+/// admin and may remove them. The daemon does the same; without it here, every plan would show a difference.
+pub(super) async fn keep_admin_labels(
+    session: &mut Session<'_>,
+    stack: &mut Stack,
+    present: &[reply::ApiService],
+) -> anyhow::Result<()> {
+    let current: BTreeMap<_, _> = present.iter().map(|it| (&it.spec.name, &it.spec)).collect();
+    for service in stack.services.values_mut() {
+        let Some(current) = current.get(&service.spec.name) else { continue };
+        if service.spec.omits_admin_labels(current)
+            && !session.client.is_admin().await?
+            && let Some(note) = service.spec.keep_admin_labels(current)
+        {
+            session.out.note(format_args!("{note}"))?;
+        }
+    }
+    Ok(())
 }

@@ -1,0 +1,116 @@
+//! `POST /x/v1/stacks/check`: tries all changes of a deployment in a dry run, so that a client learns of a rejection
+//! before it has changed anything.
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::response::Response;
+use http::StatusCode;
+use serde_json::Value;
+
+use super::context::Ctx;
+use super::error::Error;
+use super::extract::{self, ApiRequest};
+use super::json_response::json;
+use super::{lookup, network_spec, payloads, schemas, service_spec};
+use crate::api_types::stacks::{
+    DeployChange, DeployCheckRequest, DeployCheckResponse, DeployStep, StepRejection,
+};
+use crate::app::payloads::{
+    create_config, create_secret, update_config_labels, update_secret_labels,
+};
+use crate::app::services::{self, PullCredentials, ServiceUpdate};
+use crate::app::{App, Requester, networks, scaling};
+use crate::domain::ServiceSpec;
+use crate::state::View;
+
+/// `POST /x/v1/stacks/check`.
+pub(super) async fn check(
+    State(ctx): State<Ctx>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let request: DeployCheckRequest = serde_json::from_slice(&body)
+        .map_err(|error| Error::bad_request(format!("invalid deployment: {error}")))?;
+    let app = ctx.app.for_dry_run().await?;
+    // With an idempotency key, all objects of a kind would get the same ID.
+    let by = Requester { key: None, ..req.by };
+    let mut rejections: Vec<StepRejection> = Vec::new();
+    for step in request.steps {
+        if rejections.last().is_some_and(|last| last.name == step.name) {
+            continue;
+        }
+        let Err(error) = Box::pin(try_step(&app, &by, &step)).await else { continue };
+        rejections.push(StepRejection { name: step.name, message: error.message });
+        // Later steps may need a network, secret or config, but never another service.
+        if !matches!(step.change, DeployChange::CreateService(_) | DeployChange::UpdateService(_)) {
+            break;
+        }
+    }
+    Ok(json(StatusCode::OK, &DeployCheckResponse { rejections }))
+}
+
+async fn try_step(app: &App, by: &Requester, step: &DeployStep) -> Result<(), Error> {
+    let (name, view) = (step.name.as_str(), app.read_to_change().await?.view);
+    let payload = |body: &Value| payloads::decode(body.to_string().as_bytes());
+    match &step.change {
+        DeployChange::CreateNetwork(body) => {
+            let body = extract::json(body.to_string().as_bytes(), schemas::NETWORK)?;
+            // The engine, not the cluster, creates networks of other drivers.
+            if network_spec::is_cluster_network(&body) {
+                networks::create(app, by, network_spec::read(body)?).await?;
+            }
+        }
+        DeployChange::CreateSecret(body) => {
+            create_secret(app, by, payload(body)?).await?;
+        }
+        DeployChange::CreateConfig(body) => {
+            create_config(app, by, payload(body)?).await?;
+        }
+        DeployChange::UpdateSecret(body) => {
+            let at = lookup::secret(&view, name)?.meta.spec_revision;
+            update_secret_labels(app, by, (name, at), payload(body)?).await?;
+        }
+        DeployChange::UpdateConfig(body) => {
+            let at = lookup::config(&view, name)?.meta.spec_revision;
+            update_config_labels(app, by, (name, at), payload(body)?).await?;
+        }
+        DeployChange::CreateService(body) => {
+            let draft = services::draft(app, by).await?;
+            services::create(app, by, &draft, decode_spec(&view, body)?).await?;
+        }
+        DeployChange::UpdateService(body) => {
+            let at = lookup::service(&view, name)?.meta.spec_revision;
+            let service = services::read_for_update(app, name, at).await?;
+            let update = ServiceUpdate {
+                spec: decode_spec(&view, body)?,
+                credentials: PullCredentials::FromCurrentSpec,
+                use_latest_build: false,
+            };
+            services::update(app, by, &service, update).await?;
+        }
+        DeployChange::SetAutoscaling(Some(policy)) => {
+            scaling::enable_autoscaling(app, by, name, policy.clone()).await?;
+        }
+        DeployChange::SetAutoscaling(None) => {
+            scaling::disable_autoscaling(app, by, name, "spec").await?;
+        }
+        DeployChange::RemoveService => services::remove(app, by, name).await?,
+    }
+    Ok(())
+}
+
+/// Decodes a spec, and fills in the IDs of its secrets and configs, which earlier steps may have created.
+fn decode_spec(view: &View, body: &Value) -> Result<ServiceSpec, Error> {
+    let mut spec: ServiceSpec = extract::typed(body.clone())?;
+    let template = &mut spec.task_template;
+    let auxiliary = template.companions.iter_mut().map(|it| &mut it.container_spec);
+    for container in auxiliary.chain([&mut template.container_spec]) {
+        for it in &mut container.secrets {
+            it.secret_id = view.secrets_named(&it.secret_name).map_or(it.secret_id, |it| it.id);
+        }
+        for it in &mut container.configs {
+            it.config_id = view.configs_named(&it.config_name).map_or(it.config_id, |it| it.id);
+        }
+    }
+    service_spec::decode(serde_json::json!(spec).to_string().as_bytes())
+}

@@ -1,0 +1,57 @@
+//! The request and response of `POST /x/v1/stacks/check`.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::domain::service::autoscale::Autoscale;
+
+/// The largest request body. The client does not check a larger deployment in advance.
+pub(crate) const MAX_CHECK_BYTES: usize = 16 << 20;
+
+/// The changes of a deployment, in the order in which the client would make them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeployCheckRequest {
+    pub(crate) steps: Vec<DeployStep>,
+}
+
+/// One change of a deployment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeployStep {
+    /// The name of the network, secret, config or service.
+    pub(crate) name: String,
+    pub(crate) change: DeployChange,
+}
+
+/// What a step does to its object. A JSON value is the request body of Docker's route for that change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum DeployChange {
+    CreateNetwork(Value),
+    CreateSecret(Value),
+    UpdateSecret(Value),
+    CreateConfig(Value),
+    UpdateConfig(Value),
+    /// Creates a service. The spec refers to secrets and configs of earlier steps by name.
+    CreateService(Value),
+    UpdateService(Value),
+    /// Sets or removes the autoscaling policy of a service.
+    SetAutoscaling(Option<Autoscale>),
+    RemoveService,
+}
+
+/// The steps of a deployment that the daemon would reject.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeployCheckResponse {
+    pub(crate) rejections: Vec<StepRejection>,
+}
+
+/// The error that a step of a deployment would get.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct StepRejection {
+    /// The name of the step's object.
+    pub(crate) name: String,
+    pub(crate) message: String,
+}

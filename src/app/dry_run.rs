@@ -1,0 +1,49 @@
+//! Dry runs: the use cases run unchanged, with all their checks, but on a private copy of the cluster state.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::{App, Error};
+use crate::domain::{Position, Revision, Service};
+use crate::state::{Change, Command, Object, Precondition, State, View, apply};
+
+/// The copy of the cluster state that a dry run reads and changes.
+#[derive(Clone, Debug)]
+pub(crate) struct DryRunState(Arc<Mutex<View>>);
+
+impl DryRunState {
+    pub(super) fn view(&self) -> View {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Applies changes as the Raft state machine would.
+    pub(super) fn apply(&self, changes: &[Change]) -> Result<Revision, Error> {
+        let mut state = self.view().scratch();
+        let revision = commit(&mut state, changes.to_vec())?;
+        // The planner frees the ports that an updated service no longer publishes, so the next change may take them.
+        let freed = changes.iter().filter_map(|change| {
+            let Change::Put { object: Object::Service(changed), .. } = change else { return None };
+            let service = Service { ports: Vec::new(), ..(**state.service(changed.id)?).clone() };
+            let object = Object::Service(Arc::new(service));
+            Some(Change::Put { object, expect: Precondition::Present })
+        });
+        let freed = freed.collect();
+        commit(&mut state, freed)?;
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = View::new(state);
+        Ok(revision)
+    }
+}
+
+fn commit(state: &mut State, changes: Vec<Change>) -> Result<Revision, Error> {
+    let command = Command { proposed_at: state.clock, request: None, changes };
+    let position = Position { index: state.position.index + 1, ..state.position };
+    Ok(apply(state, &command, position).0?)
+}
+
+impl App {
+    /// Returns an `App` whose changes go to a copy of the current state. It suits only use cases whose sole effect is a
+    /// change of the state.
+    pub(crate) async fn for_dry_run(&self) -> Result<Self, Error> {
+        let view = self.read_to_change().await?.view;
+        Ok(Self { dry_run: Some(DryRunState(Arc::new(Mutex::new(view)))), ..self.clone() })
+    }
+}

@@ -1,0 +1,139 @@
+//! `swarm stack limit`: shows and sets the quota, the domains and the backup locations of stacks.
+
+use clap::Args;
+
+use crate::api_types::stacks::DeployCheckRequest;
+use crate::cli::shell::Shell;
+use crate::cli::text::rows::{Row, TableLayout};
+use crate::domain::cluster::stack_limits::StackLimits;
+use crate::values::{UsageError, number, units};
+
+/// `swarm stack limit`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  swarm stack limit shop --cpus 4 --memory 8G --tasks 30
+  swarm stack limit shop --domain shop.example.com --backup-location s3://backups/shop
+  swarm stack limit shop --tasks none --domain none     remove two of the limits
+  swarm stack limit                                     list the limits of all stacks
+
+An option that is left out keeps its value. The stack need not exist yet.")]
+pub(crate) struct StackLimitArgs {
+    /// Stack name
+    stack: Option<String>,
+    /// The most CPUs that the stack's tasks may reserve, or 'none'
+    #[arg(long, value_name = "CPUS", requires = "stack", value_parser = cpus)]
+    cpus: Option<Quota>,
+    /// The most memory that the stack's tasks may reserve, or 'none'
+    #[arg(long, value_name = "BYTES", requires = "stack", value_parser = memory)]
+    memory: Option<Quota>,
+    /// The most tasks that the stack may run at a time, or 'none'
+    #[arg(long, value_name = "COUNT", requires = "stack", value_parser = tasks)]
+    tasks: Option<Quota>,
+    /// Allow routes only in this domain and its subdomains (repeatable; replaces the list), or 'none'
+    #[arg(long = "domain", value_name = "DOMAIN", requires = "stack")]
+    domains: Vec<String>,
+    /// Allow deployers to back up to this directory or bucket (repeatable; replaces the list), or 'none'
+    #[arg(long = "backup-location", value_name = "LOCATION", requires = "stack")]
+    backup_locations: Vec<String>,
+    /// Output format: 'table', 'table TEMPLATE', 'json', or a Go template such as '{{.Name}} {{.Tasks}}'
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<String>,
+}
+
+/// The option value that removes a limit.
+const NO_LIMIT: &str = "none";
+
+/// The value of a quota option; `None` removes the quota.
+#[derive(Clone, Copy, Debug)]
+struct Quota(Option<u64>);
+
+fn quota(text: &str, parse: fn(&str) -> Result<i64, String>) -> Result<Quota, String> {
+    if text == NO_LIMIT {
+        return Ok(Quota(None));
+    }
+    let amount = u64::try_from(parse(text)?).map_err(|_| "the quota must not be negative")?;
+    Ok(Quota(Some(amount)))
+}
+
+fn cpus(text: &str) -> Result<Quota, String> {
+    quota(text, number::cpus)
+}
+
+fn memory(text: &str) -> Result<Quota, String> {
+    quota(text, number::bytes)
+}
+
+fn tasks(text: &str) -> Result<Quota, String> {
+    quota(text, |text| text.parse().map_err(|_| "expected a whole number, or 'none'".to_owned()))
+}
+
+const LIMIT_TABLE: TableLayout = TableLayout {
+    template: "{{.Name}}\t{{.CPUs}}\t{{.Memory}}\t{{.Tasks}}\t{{.Domains}}\t{{.BackupLocations}}",
+    headings: &[
+        ("Name", "STACK"),
+        ("CPUs", "CPUS"),
+        ("Memory", "MEMORY"),
+        ("Tasks", "TASKS"),
+        ("Domains", "DOMAINS"),
+        ("BackupLocations", "BACKUP LOCATIONS"),
+    ],
+};
+
+impl StackLimitArgs {
+    /// Changes the limits that the options name, and prints the resulting limits.
+    pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
+        let cluster = shell.client.inspect_swarm().await?;
+        let mut spec = cluster.spec.clone();
+        let Some(name) = &self.stack else {
+            let rows = spec.stacks.iter().flatten().map(row).collect();
+            return LIMIT_TABLE.print(&mut shell.out, self.format.as_deref(), rows);
+        };
+        let unlimited = StackLimits { name: name.clone(), ..StackLimits::default() };
+        let before = spec.limits_of_stack(name).unwrap_or(&unlimited).clone();
+        let limits = self.applied_to(before.clone());
+        if limits != before {
+            let all = spec.stacks.get_or_insert_default();
+            all.retain(|it| it.name != *name);
+            all.extend(Some(limits.clone()).filter(|it| *it != unlimited));
+            all.sort_by(|one, other| one.name.cmp(&other.name));
+            spec.check_stack_limits().map_err(UsageError)?;
+            // An older daemon would store the limits as an unknown field, and enforce nothing.
+            let probe = DeployCheckRequest { steps: Vec::new() };
+            anyhow::ensure!(
+                shell.client.check_deploy(&probe).await?.is_some(),
+                "cannot limit stack {name}: this needs the admin role, and managers of this release"
+            );
+            shell.client.update_swarm(cluster.version, &spec, None).await?;
+        }
+        LIMIT_TABLE.print(&mut shell.out, self.format.as_deref(), vec![row(&limits)])
+    }
+
+    fn applied_to(&self, limits: StackLimits) -> StackLimits {
+        let list = |given: Vec<String>, before: Vec<String>| match given.is_empty() {
+            true => before,
+            false => given.into_iter().filter(|it| it != NO_LIMIT).collect(),
+        };
+        let domains = self.domains.iter().map(|it| it.trim_end_matches('.').to_ascii_lowercase());
+        StackLimits {
+            name: limits.name,
+            nano_cpus: self.cpus.map_or(limits.nano_cpus, |it| it.0),
+            memory_bytes: self.memory.map_or(limits.memory_bytes, |it| it.0),
+            tasks: self.tasks.map_or(limits.tasks, |it| it.0),
+            domains: list(domains.collect(), limits.domains),
+            backup_locations: list(self.backup_locations.clone(), limits.backup_locations),
+        }
+    }
+}
+
+fn row(limits: &StackLimits) -> Row {
+    let shown = |amount: Option<u64>, text: fn(i64) -> String| {
+        amount.map(|it| text(i64::try_from(it).unwrap_or(i64::MAX))).unwrap_or_default()
+    };
+    Row::default()
+        .with("Name", limits.name.as_str())
+        .with("CPUs", shown(limits.nano_cpus, units::cpus))
+        .with("Memory", shown(limits.memory_bytes, units::bytes_size))
+        .with("Tasks", shown(limits.tasks, |count| count.to_string()))
+        .with("Domains", limits.domains.join(", "))
+        .with("BackupLocations", limits.backup_locations.join(", "))
+}

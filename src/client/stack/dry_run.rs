@@ -1,0 +1,52 @@
+//! Has the daemon check a whole deployment against the caller's permissions, the stack's quota and all other rules,
+//! before the first change is made.
+
+use serde_json::json;
+
+use super::plan::{DesiredObject, ObjectKind, PlanStep, StackPlan};
+use crate::api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep};
+use crate::client::Client;
+
+/// Checks a plan in a dry run on the daemon.
+///
+/// # Errors
+/// The error lists the steps that the daemon would reject.
+pub(super) async fn check(client: &Client, stack: &str, plan: &StackPlan) -> anyhow::Result<()> {
+    let steps: Vec<_> = plan.changing_steps().flat_map(requests).collect();
+    if steps.is_empty() {
+        return Ok(());
+    }
+    let response = client.check_deploy(&DeployCheckRequest { steps }).await?;
+    let rejections = response.unwrap_or_default().rejections;
+    let lines: Vec<_> =
+        rejections.iter().map(|it| format!("{}: {}", it.name, it.message)).collect();
+    anyhow::ensure!(
+        lines.is_empty(),
+        "stack {stack} cannot be deployed, and nothing was changed:\n{}",
+        lines.join("\n")
+    );
+    Ok(())
+}
+
+/// Returns the requests that carry out a step. Removals of old secrets and configs are left out: they come last, and
+/// depend on how far the services have been updated by then.
+fn requests(step: &PlanStep) -> impl Iterator<Item = DeployStep> {
+    let body = match &step.wanted {
+        DesiredObject::Nothing => None,
+        DesiredObject::Body(body) => Some(body.clone()),
+        DesiredObject::Service(spec) => Some(json!(spec)),
+    };
+    let change = match (step.kind, body, step.present.is_some()) {
+        (ObjectKind::Service, None, _) => Some(DeployChange::RemoveService),
+        (_, None, _) => None,
+        (ObjectKind::Network, Some(body), _) => Some(DeployChange::CreateNetwork(body)),
+        (ObjectKind::Secret, Some(body), false) => Some(DeployChange::CreateSecret(body)),
+        (ObjectKind::Secret, Some(body), true) => Some(DeployChange::UpdateSecret(body)),
+        (ObjectKind::Config, Some(body), false) => Some(DeployChange::CreateConfig(body)),
+        (ObjectKind::Config, Some(body), true) => Some(DeployChange::UpdateConfig(body)),
+        (ObjectKind::Service, Some(body), false) => Some(DeployChange::CreateService(body)),
+        (ObjectKind::Service, Some(body), true) => Some(DeployChange::UpdateService(body)),
+    };
+    let scaling = step.scaling.as_ref().map(|it| DeployChange::SetAutoscaling(it.to.clone()));
+    change.into_iter().chain(scaling).map(|change| DeployStep { name: step.name.clone(), change })
+}

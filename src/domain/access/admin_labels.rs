@@ -1,0 +1,136 @@
+//! Labels that an admin has put on a team's service or its volumes, such as a backup schedule or a priority. They give no
+//! access to a host, so they do not stop the team's deployers from updating the service. Deployers can neither change
+//! nor remove them.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value, json};
+
+use crate::domain::ServiceSpec;
+use crate::domain::container::{Mount, MountKind};
+use crate::domain::labels::LabelFamily;
+
+/// The position of a label in a spec.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct LabelPosition {
+    /// The volume that has the label; `None` for a label of the service.
+    volume: Option<String>,
+    key: String,
+}
+
+impl LabelPosition {
+    fn describe(&self) -> String {
+        match &self.volume {
+            Some(volume) => format!("{} of volume {volume}", self.key),
+            None => self.key.clone(),
+        }
+    }
+}
+
+fn is_service_label(key: &str) -> bool {
+    matches!(LabelFamily::of(key), Some(LabelFamily::Priority | LabelFamily::Tolerate))
+}
+
+fn is_volume_label(key: &str) -> bool {
+    LabelFamily::of(key) == Some(LabelFamily::Backup)
+}
+
+fn labels_of(mount: &Mount) -> Option<&Map<String, Value>> {
+    mount.extra.get("VolumeOptions")?.get("Labels")?.as_object()
+}
+
+/// Returns the volume labels of a mount, and adds an empty set of them where the mount has none.
+fn labels_to_change(mount: &mut Mount) -> Option<&mut Map<String, Value>> {
+    let options = mount.extra.entry("VolumeOptions".to_owned()).or_insert(Value::Null);
+    if options.is_null() {
+        *options = json!({});
+    }
+    let labels = options.as_object_mut()?.entry("Labels").or_insert(Value::Null);
+    if labels.is_null() {
+        *labels = json!({});
+    }
+    labels.as_object_mut()
+}
+
+impl ServiceSpec {
+    fn volume_mounts(&self) -> impl Iterator<Item = &Mount> {
+        let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
+        mounts.filter(|it| it.kind == MountKind::Volume)
+    }
+
+    fn volume_mounts_to_change(&mut self) -> impl Iterator<Item = &mut Mount> {
+        let template = &mut self.task_template;
+        let auxiliary = template.companions.iter_mut().map(|it| &mut it.container_spec);
+        let containers = std::iter::once(&mut template.container_spec).chain(auxiliary);
+        containers.flat_map(|it| &mut it.mounts).filter(|it| it.kind == MountKind::Volume)
+    }
+
+    fn admin_labels(&self) -> BTreeMap<LabelPosition, String> {
+        let own = self.labels.iter().filter(|(key, _)| is_service_label(key));
+        let own = own.map(|(key, value)| (None, key, value.as_str()));
+        let of_volumes = self.volume_mounts().flat_map(|mount| {
+            let labels = labels_of(mount).into_iter().flatten();
+            labels.filter(|(key, _)| is_volume_label(key)).map(|(key, value)| {
+                (Some(mount.source.clone()), key, value.as_str().unwrap_or_default())
+            })
+        });
+        own.chain(of_volumes)
+            .map(|(volume, key, value)| {
+                (LabelPosition { volume, key: key.clone() }, value.to_owned())
+            })
+            .collect()
+    }
+
+    /// The admin's labels that `current` has and this spec lacks. A volume that is no longer mounted needs none.
+    fn omitted_admin_labels(&self, current: &Self) -> BTreeMap<LabelPosition, String> {
+        let is_mounted = |volume: &String| self.volume_mounts().any(|it| it.source == *volume);
+        let (own, mut omitted) = (self.admin_labels(), current.admin_labels());
+        omitted.retain(|it, _| !own.contains_key(it) && it.volume.as_ref().is_none_or(is_mounted));
+        omitted
+    }
+
+    /// Whether this spec lacks a label that only an admin may remove from `current`.
+    #[must_use]
+    pub fn omits_admin_labels(&self, current: &Self) -> bool {
+        !self.omitted_admin_labels(current).is_empty()
+    }
+
+    /// Copies the admin's labels that this spec omits from the service's current spec. Returns a note for the user if
+    /// there were any.
+    pub fn keep_admin_labels(&mut self, current: &Self) -> Option<String> {
+        let omitted = self.omitted_admin_labels(current);
+        for (LabelPosition { volume, key }, value) in &omitted {
+            let Some(volume) = volume else {
+                self.labels.insert(key.clone(), value.clone());
+                continue;
+            };
+            let mounts = self.volume_mounts_to_change().filter(|it| it.source == *volume);
+            for labels in mounts.filter_map(labels_to_change) {
+                labels.insert(key.clone(), value.as_str().into());
+            }
+        }
+        let kept: Vec<_> = omitted.keys().map(LabelPosition::describe).collect();
+        let (name, text) = (&self.name, kept.join(", "));
+        (!kept.is_empty())
+            .then(|| format!("service {name} keeps the labels that an admin has set: {text}"))
+    }
+
+    /// Returns the spec without the admin's labels that are the same in `current`, which is what a deployer must be
+    /// authorized for.
+    #[must_use]
+    pub fn without_admin_labels_of(&self, current: &Self) -> Self {
+        let (mut rest, known) = (self.clone(), current.admin_labels());
+        let is_known = |volume: Option<&String>, key: &String, value: Option<&str>| {
+            let position = LabelPosition { volume: volume.cloned(), key: key.clone() };
+            known.get(&position).is_some_and(|known| Some(known.as_str()) == value)
+        };
+        rest.labels.retain(|key, value| !is_known(None, key, Some(value)));
+        for mount in rest.volume_mounts_to_change().filter(|it| labels_of(it).is_some()) {
+            let volume = mount.source.clone();
+            if let Some(labels) = labels_to_change(mount) {
+                labels.retain(|key, value| !is_known(Some(&volume), key, value.as_str()));
+            }
+        }
+        rest
+    }
+}
