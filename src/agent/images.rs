@@ -126,7 +126,13 @@ mod tests {
         let mut spec = ServiceSpec { name: format!("s{number}"), ..ServiceSpec::default() };
         spec.task_template.container_spec.image = image.to_owned();
         let mount_scope = MountScope::default();
-        let version = SpecVersion { service, number: 1, spec: Arc::new(spec), mount_scope };
+        let version = SpecVersion {
+            service,
+            number: 1,
+            spec: Arc::new(spec),
+            mount_scope,
+            route_claims: crate::domain::route::RouteClaims::default(),
+        };
         let task = Task {
             id: TaskId::from_bytes([number; 16]),
             meta: Meta::default(),

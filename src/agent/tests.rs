@@ -70,6 +70,7 @@ fn set(index: u64, tasks: &[(Task, Value)]) -> AssignmentSet {
             number: 1,
             spec: Arc::new(spec),
             mount_scope: MountScope::default(),
+            route_claims: crate::domain::route::RouteClaims::default(),
         })));
     }
     set

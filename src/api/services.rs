@@ -15,6 +15,7 @@ use crate::app::admit::set_registry_auth;
 use crate::app::services::{self, PullCredentials, ServiceUpdate};
 use crate::domain::access::STACK;
 use crate::domain::service::{Service, ServiceSpec};
+use crate::health::RouteConflictWarnings;
 use crate::health::progress::progress;
 use crate::state::State as Replicated;
 
@@ -25,6 +26,7 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     let with_status = req.params.strict_bool("status")?;
     let read = ctx.read(&req).await?;
     let hides_canaries = !with_status && selects_one_stack(&filters);
+    let route_conflicts = RouteConflictWarnings::new(&read.view);
     let shown = read
         .view
         .services
@@ -32,7 +34,7 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
         .filter(|service| !service.removing && matches(&read.view, service, &filters))
         .filter(|service| !hides_canaries || !is_managed_canary(&read.view, service))
         .map(|service| {
-            let mut shown = convert::service(&read.view, service);
+            let mut shown = convert::service(&read.view, service, &route_conflicts);
             if with_status {
                 shown["ServiceStatus"] = convert::service_status(&read.view, service);
                 shown["Progress"] = progress(&read.view, service).to_string().into();
@@ -76,7 +78,7 @@ pub(super) async fn inspect(
     let with_defaults = req.params.strict_bool("insertDefaults")?;
     let read = ctx.read(&req).await?;
     let service = lookup::service(&read.view, &text)?;
-    let mut shown = convert::service(&read.view, service);
+    let mut shown = convert::service(&read.view, service, &RouteConflictWarnings::new(&read.view));
     convert::show_new_rollback(&mut shown, service, ctx.deps.env.clock.now());
     if with_defaults {
         convert::insert_defaults(&mut shown);

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::audit::Actor;
 use super::error::Error;
-use crate::domain::ServiceId;
 use crate::domain::access::{Account, AuthenticationError, Permission};
+use crate::domain::route::RouteAuthor;
+use crate::domain::{ServiceId, ServiceSpec};
 use crate::state::{Change, State};
 
 /// The authenticated identity that makes a request.
@@ -86,6 +87,15 @@ impl Caller {
             Self::Root => Ok(()),
             Self::Anonymous => Err(Error::forbidden(AuthenticationError::Nobody.to_string())),
             Self::Account(account) => state.authorize(account, changes).map_err(Error::forbidden),
+        }
+    }
+
+    /// The role in which the caller writes the routing labels of a spec.
+    pub(super) fn route_author(&self, spec: &ServiceSpec) -> RouteAuthor {
+        match self {
+            Self::Anonymous => RouteAuthor::LabelScopedDeployer,
+            Self::Root => RouteAuthor::Admin,
+            Self::Account(account) => RouteAuthor::of(account, spec),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::domain::container::RegistryAuth;
 use crate::domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use crate::domain::service::{Service, ServiceSpec, VersionNumber};
 use crate::domain::{Revision, ServiceId, SpecVersion};
+use crate::health::RouteConflictWarnings;
 use crate::raft::Store;
 use crate::state::fit::ServiceCapacity;
 use crate::state::{Change, Object, Precondition, State};
@@ -73,6 +74,7 @@ pub(crate) async fn create(
     app.propose(store, by, creation(made, leads)).await?;
     warnings.extend(image_volumes::warnings(app, view, &spec).await);
     warnings.extend(crate::health::web_port_conflicts(&store.view(), &spec));
+    warnings.extend(RouteConflictWarnings::new(&store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&store.view(), &spec));
     Ok(CreatedService { id, warnings })
 }
@@ -265,6 +267,7 @@ async fn commit_update(
     app.propose(&read.store, by, changes).await?;
     warnings.extend(image_volumes::warnings(app, &read.view, &spec).await);
     warnings.extend(crate::health::web_port_conflicts(&read.store.view(), &spec));
+    warnings.extend(RouteConflictWarnings::new(&read.store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&read.store.view(), &spec));
     Ok(warnings)
 }
@@ -349,7 +352,8 @@ fn rolled_back(
     let message = MANUAL_ROLLBACK_MESSAGE.to_owned();
     let to = (&Arc::new(spec), &*current.spec);
     let (service, version) = service.rolled_back(to, read.view.clock, message);
-    Ok((service, SpecVersion { mount_scope, ..version }))
+    let route_claims = previous.route_claims.clone();
+    Ok((service, SpecVersion { mount_scope, route_claims, ..version }))
 }
 
 /// Removes a service and its managed canary: they disappear for users at once; their tasks stop in the background.

@@ -2,18 +2,22 @@
 //! and Traefik labels on services, and each node's reverse proxy serves the resulting table. This module does no I/O.
 
 mod address;
+mod admission;
 pub mod canary;
+mod claims;
 mod cors;
 mod display;
 mod error_pages;
 mod extras;
 mod forward_auth;
 mod front_spec;
+mod host_owners;
 mod labels;
 mod middleware;
 mod native;
 mod owner;
 mod rule;
+mod services;
 mod settings;
 mod short_names;
 mod table;
@@ -27,8 +31,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use address::RouteAddress;
+pub use admission::DeployerRouteChange;
+pub use claims::{RouteAuthor, RouteClaims, RouteOrigin};
 pub use forward_auth::unrouted_auth_services;
 pub use front_spec::ProxySpec;
+pub use host_owners::host_ranks;
 pub use native::{ROUTE, ROUTE_PAGE, ROUTE_PORT};
 pub use owner::TraefikLabelOwner;
 pub use short_names::candidate_names;
@@ -44,6 +51,33 @@ pub struct RouteTable {
     pub pools: BTreeMap<String, RouteBackendPool>,
     /// The problems found in the labels.
     pub notes: Vec<RouteDiagnostic>,
+    /// The host names and addresses that routes ask for but do not get. The proxy process does not need them.
+    #[serde(skip)]
+    pub conflicts: Vec<RouteConflict>,
+}
+
+/// A host name or address that a route does not get.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RouteConflict {
+    /// The service whose route waits.
+    pub service: String,
+    /// The label that asks for the host name.
+    pub label: String,
+    /// The owner or the limit, and the next step: one sentence without a full stop.
+    pub text: String,
+    /// The reason why the route waits.
+    pub kind: RouteConflictKind,
+}
+
+/// The reason why a route does not get a host name or address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RouteConflictKind {
+    /// Another stack owns the host name.
+    HostOwned,
+    /// The host name is outside the domains to which the stack is limited.
+    OutsideDomains,
+    /// The host name is shared, but another stack serves the same address.
+    AddressServed,
 }
 
 /// An HTTP route: a matching rule, its middlewares, and the backend pool that serves it.
@@ -106,6 +140,8 @@ pub enum RouteRule {
     Any(Vec<Self>),
     /// Matches if the rule does not match.
     Not(Box<Self>),
+    /// Matches if the rule matches, and so does one of the listed rules, which describe the hosts that its service may use.
+    Restricted(Box<Self>, Vec<Self>),
 }
 
 /// A backend pool: the tasks across which a route's requests are load-balanced.

@@ -36,6 +36,7 @@ use super::container::{Healthcheck, RegistryAuth, null_default};
 use super::meta::prune_empty;
 use super::network::NetworkAttachmentSpec;
 use super::network::rule::NetworkRule;
+use super::route::RouteClaims;
 use super::task::TaskAddress;
 use super::{Extra, Labels, Meta, Nanos, ServiceId, Timestamp, container::ContainerSpec};
 
@@ -189,6 +190,8 @@ pub struct SpecVersion {
     pub spec: Arc<ServiceSpec>,
     /// The host paths that the version's mounts may resolve to.
     pub mount_scope: MountScope,
+    /// The author of the version's routing labels, and its claims to host names.
+    pub route_claims: RouteClaims,
 }
 
 /// A service and its recorded state. The spec itself is a [`SpecVersion`].

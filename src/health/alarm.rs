@@ -106,6 +106,8 @@ names! {
     NodeDegraded = "node-degraded", Warning, 0;
     /// Other processes on a node listen on ports that services publish.
     PortTaken = "port-taken", Warning, 0;
+    /// A route waits because its host name belongs to another stack, or is outside its stack's domains.
+    RouteConflict = "route-conflict", Warning, 0;
     /// A node's firewall drops client connections to published ports.
     VisitorsDropped = "visitors-dropped", Warning, 0;
     /// A node's encrypted networks do not work.
@@ -171,6 +173,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(super::registries::alarms(state));
         found.extend(super::routes::alarms(state, facts.now));
         found.extend(super::web_ports::alarms(state));
+        found.extend(super::route_conflicts::alarms(state));
         found.extend(rotation(state));
         found.extend(state.cluster.iter().flat_map(|cluster| super::alerts::alarms(cluster)));
         found.extend(super::image_volumes::alarms(state));

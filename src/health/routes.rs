@@ -56,6 +56,12 @@ pub fn routes(state: &State, now: Timestamp) -> (Vec<RouteStatus>, Vec<RouteDiag
     });
     let mut notes: Vec<RouteDiagnostic> = table.notes.iter().cloned().chain(absent).collect();
     notes.dedup();
+    notes.extend(table.conflicts.iter().map(|it| RouteDiagnostic {
+        service: it.service.clone(),
+        label: it.label.clone(),
+        text: it.text.clone(),
+        drops_route: true,
+    }));
     notes.extend(super::web_ports::notes(state));
     (rows.collect(), notes)
 }

@@ -255,7 +255,9 @@ fn roll_back(
     let earlier = plan.service.previous.and_then(|it| pass.view.spec(plan.service.id, it));
     let mount_scope = earlier.map(|it| it.mount_scope).unwrap_or_default();
     let (service, version) = plan.service.rolled_back((spec, &plan.spec), pass.now, message);
-    let version = SpecVersion { mount_scope, ..version };
+    let route_claims = earlier.map(|it| it.route_claims.clone()).unwrap_or_default();
+    let mut version = SpecVersion { mount_scope, route_claims, ..version };
+    version.route_claims = pass.view.route_claims(&version, version.route_claims.author);
     plan.edit_service(|it| *it = service);
     plan.adopt(pass, &version);
     pass.versions.push(version);

@@ -2,6 +2,7 @@
 
 mod by_label;
 mod canary;
+mod routes;
 
 use super::{Change, Object, ObjectKey, State};
 use crate::domain::access::{
@@ -89,7 +90,8 @@ impl Authorizer<'_> {
             Object::Service(new) => self.service(new),
             Object::SpecVersion(new) => {
                 let before = state.service(new.service).and_then(|it| state.current_spec(it));
-                self.spec(&new.spec, before.map(|it| &**it))
+                self.spec(&new.spec, before.map(|it| &**it))?;
+                self.routes(new)
             }
             Object::Secret(new) => {
                 let before = state.secrets.get(&new.id).map(|it| &it.spec.labels);

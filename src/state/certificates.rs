@@ -17,13 +17,14 @@ impl State {
     pub fn routes(&self) -> RouteTable {
         let traefik = self.traefik_labels();
         let labelled = self.user_services().filter_map(|service| {
-            let spec = self.current_spec(service)?;
+            let version = self.spec(service.id, service.current)?;
+            let spec = &version.spec;
             self.resolve_canary(spec).ok()?;
             self.proxy_network(spec, traefik)?;
             let ports = service.published(spec).into_iter();
             let ports = ports.filter(|port| port.protocol == Protocol::Tcp);
             let ports: Vec<u16> = ports.map(|port| port.target_port).collect();
-            Some((&service.name, traefik.routing_labels(&spec.labels), ports))
+            Some((&service.name, self.route_table_labels(version, traefik), ports))
         });
         let labelled: Vec<_> = labelled.collect();
         let services = labelled.iter();

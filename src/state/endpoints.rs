@@ -13,6 +13,7 @@ use self::reachability::{EndpointRole, EndpointRoleResolver};
 use super::{Table, View};
 use crate::domain::certificate;
 use crate::domain::cluster::DATA_PATH_PORT;
+use crate::domain::cluster::stack_limits::StackLimits;
 use crate::domain::network::endpoint::{
     BalanceAlgorithm, Endpoint, EndpointSet, vip_port_mappings,
 };
@@ -22,8 +23,8 @@ use crate::domain::node::assignment::{AssignmentItemKey, OverlayPeer};
 use crate::domain::route::{ProxySpec, TraefikLabelOwner};
 use crate::domain::task::TaskAddress;
 use crate::domain::{
-    Config, ConfigId, Labels, Meta, Network, NetworkId, Node, NodeId, Secret, SecretId, Service,
-    ServiceId, ServiceSpec, Task, TaskId, TaskState,
+    Config, ConfigId, Format, Labels, Meta, Network, NetworkId, Node, NodeId, Secret, SecretId,
+    Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
 };
 
 /// The assignment items that several nodes share, such as endpoint sets, networks and peers, derived from one state
@@ -162,6 +163,7 @@ fn touched(view: &View, before: &View) -> BTreeSet<ServiceId> {
     let primaries = view.primaries_by_canary();
     if network_names_changed(view, before)
         || proxy_spec(view) != proxy_spec(before)
+        || route_origin_inputs(view) != route_origin_inputs(before)
         || primaries != before.primaries_by_canary()
     {
         return all_services(view, before);
@@ -198,6 +200,11 @@ fn all_services(view: &View, before: &View) -> BTreeSet<ServiceId> {
 
 fn proxy_spec(view: &View) -> Option<&ProxySpec> {
     view.cluster.as_ref()?.spec.front.as_ref()
+}
+
+/// The settings of the cluster on which the origins of all routes depend.
+fn route_origin_inputs(view: &View) -> (Format, Option<&[StackLimits]>) {
+    (view.format(), view.cluster.as_ref().and_then(|it| it.spec.stacks.as_deref()))
 }
 
 /// Whether the network names in an unchanged spec may now resolve to other networks.
@@ -271,7 +278,8 @@ fn peer(view: &View, node: &Node, port: u16) -> Option<OverlayPeer> {
 }
 
 fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<EndpointSet> {
-    let Some(spec) = view.current_spec(service) else { return Vec::new() };
+    let Some(version) = view.spec(service.id, service.current) else { return Vec::new() };
+    let spec = &version.spec;
     let mut endpoints: BTreeMap<NetworkId, Vec<Endpoint>> = BTreeMap::new();
     let joined = view.networks_of(spec);
     for network in &joined {
@@ -294,7 +302,7 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
     let set = |on: (NetworkId, Vec<Endpoint>)| {
         let mut set = endpoint_set(view, service, spec, on);
         if view.resolve_canary(spec).is_ok() {
-            set.routes = traefik.routing_labels(&spec.labels);
+            set.routes = view.route_table_labels(version, traefik);
         }
         let settings = proxy_spec(view).filter(|_| !set.routes.is_empty());
         if let Some(Ok(settings)) = settings.map(serde_json::to_string) {

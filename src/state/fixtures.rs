@@ -91,7 +91,13 @@ pub(crate) fn service(number: u8, current: VersionNumber) -> Service {
 
 pub(crate) fn version(service: u8, number: VersionNumber, spec: ServiceSpec) -> SpecVersion {
     let (service, spec) = (service_id(service), Arc::new(spec));
-    SpecVersion { service, number, spec, mount_scope: MountScope::default() }
+    SpecVersion {
+        service,
+        number,
+        spec,
+        mount_scope: MountScope::default(),
+        route_claims: crate::domain::route::RouteClaims::default(),
+    }
 }
 
 pub(crate) fn task(number: u8, service: u8) -> Task {

@@ -30,6 +30,7 @@ mod payload_users;
 mod ports;
 mod quota;
 pub mod rebalance;
+mod route_claims;
 mod rows;
 mod rules;
 pub mod subnets;

@@ -171,7 +171,9 @@ fn check_spec_immutable(
     let mut like = ServiceSpec::clone(&new.spec);
     let known = &old.spec.task_template.container_spec.pull_options;
     like.task_template.container_spec.pull_options.clone_from(known);
-    let is_same = like == *old.spec && new.mount_scope == old.mount_scope;
+    let is_same = like == *old.spec
+        && new.mount_scope == old.mount_scope
+        && new.route_claims == old.route_claims;
     ensure!(is_same, "only the registry credentials of a stored spec version may change");
     Ok(())
 }

@@ -165,11 +165,14 @@ impl State {
         if runs { TraefikLabelOwner::TraefikService } else { TraefikLabelOwner::BuiltInProxy }
     }
 
-    /// Whether a service runs a Traefik, to which all of Traefik's labels then belong.
+    /// Whether a service runs a Traefik that an admin deployed, to which all of Traefik's labels then belong.
     #[must_use]
     pub fn runs_traefik(&self, service: &Service) -> bool {
-        let spec = self.current_spec(service).filter(|_| !service.removing);
-        spec.is_some_and(|it| TraefikLabelOwner::is_traefik(&it.task_template.container_spec))
+        let version = self.spec(service.id, service.current).filter(|_| !service.removing);
+        version.is_some_and(|it| {
+            it.route_claims.author.is_admin()
+                && TraefikLabelOwner::runs_traefik(&it.spec, service.replicas(&it.spec))
+        })
     }
 
     /// A version of a service's spec.

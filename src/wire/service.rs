@@ -11,6 +11,7 @@ use super::parts::{
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
 use crate::domain::admission::MountScope;
+use crate::domain::route::RouteClaims;
 use crate::domain::secret::Sensitive;
 use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
 use crate::domain::service::instance::{ExternalInstance, InstanceHealth};
@@ -280,6 +281,11 @@ impl From<&SpecVersion> for types::SpecVersion {
             number: it.number,
             spec_json: encode_json(&*it.spec),
             leads_anywhere: it.mount_scope == MountScope::Anywhere,
+            route_claims_json: if it.route_claims == RouteClaims::default() {
+                Bytes::new()
+            } else {
+                encode_json(&it.route_claims)
+            },
         }
     }
 }
@@ -296,6 +302,11 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
                 MountScope::Anywhere
             } else {
                 MountScope::AsJudged
+            },
+            route_claims: if it.route_claims_json.is_empty() {
+                RouteClaims::default()
+            } else {
+                json("route_claims_json", &it.route_claims_json)?
             },
         })
     }

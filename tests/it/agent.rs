@@ -206,6 +206,7 @@ fn assignments(node: NodeId, task: &Task) -> AssignmentSet {
             number: 1,
             spec: Arc::new(serde_json::from_value(spec).unwrap()),
             mount_scope: MountScope::default(),
+            route_claims: swarm::domain::route::RouteClaims::default(),
         })),
         AssignmentItem::Secret(Arc::new(Secret {
             id: SECRET,

@@ -62,6 +62,7 @@ fn set(index: u64, tasks: &[u8]) -> AssignmentSet {
         number: 1,
         spec: Arc::new(spec),
         mount_scope: MountScope::default(),
+        route_claims: crate::domain::route::RouteClaims::default(),
     })));
     set.insert(AssignmentItem::Secret(Arc::new(Secret {
         id: SecretId::from_bytes([7; 16]),

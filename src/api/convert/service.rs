@@ -22,7 +22,11 @@ use crate::state::State;
 const MIN_ROLLBACK_DISPLAY_TIME: Duration = Duration::from_secs(2);
 
 /// A service as `GET /services/{id}` shows it.
-pub(in crate::api) fn service(state: &State, service: &Service) -> Value {
+pub(in crate::api) fn service(
+    state: &State,
+    service: &Service,
+    route_conflicts: &health::RouteConflictWarnings<'_>,
+) -> Value {
     let mut members =
         common_members(service.id.to_string(), &service.meta, service.meta.spec_revision);
     let mut spec = state.current_spec(service).map_or(Value::Null, |spec| spec_json(spec));
@@ -50,6 +54,7 @@ pub(in crate::api) fn service(state: &State, service: &Service) -> Value {
     let warnings = state.current_spec(service).map(|spec| {
         let mut warnings = health::image_volume_warnings(state, spec);
         warnings.extend(spec.label_warnings());
+        warnings.extend(route_conflicts.of(spec));
         warnings
     });
     if let Some(warnings) = warnings.filter(|all| !all.is_empty()) {

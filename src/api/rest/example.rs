@@ -14,6 +14,7 @@ use crate::domain::{
     Format, Labels, Meta, Nanos, Node, NodeId, Revision, Service, ServiceId, ServiceSpec, Task,
     TaskId, TaskState, TaskStatus, Timestamp,
 };
+use crate::health::RouteConflictWarnings;
 use crate::state::{State, View};
 
 /// The id of every object in the examples, as users see it.
@@ -75,7 +76,9 @@ pub(in crate::api) fn task() -> Value {
 pub(in crate::api) fn service() -> Value {
     let (state, task) = state();
     let service = state.service(task.service);
-    service.map(|service| convert::service(&state, service)).unwrap_or_default()
+    service
+        .map(|service| convert::service(&state, service, &RouteConflictWarnings::new(&state)))
+        .unwrap_or_default()
 }
 
 pub(in crate::api) fn map() -> Value {

@@ -16,6 +16,7 @@ mod networks;
 mod objects;
 mod payload_users;
 mod policy;
+mod route_owners;
 mod serving;
 #[path = "../../../tests/support/skip.rs"]
 mod skip;

@@ -100,6 +100,7 @@ async fn undecodable_members_from_earlier_releases_are_omitted() {
         number: 2,
         spec_json: Bytes::from_static(stored),
         leads_anywhere: false,
+        route_claims_json: Bytes::new(),
     };
     let secret: Secret = crate::wire::types::Payload {
         id: id(7).to_vec().into(),

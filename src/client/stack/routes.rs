@@ -36,8 +36,7 @@ pub(super) fn add_route_notes_with_services(present: &[ApiService], plan: &mut S
             DesiredObject::Body(_) | DesiredObject::Nothing => specs.remove(&*step.name),
         };
     }
-    let mut containers = specs.values().map(|spec| &spec.task_template.container_spec);
-    let has_traefik = containers.any(TraefikLabelOwner::is_traefik);
+    let has_traefik = specs.values().any(|it| TraefikLabelOwner::runs_traefik(it, it.replicas()));
     let services = specs.iter().map(|(name, spec)| (*name, &spec.labels, tcp_ports(spec)));
     let notes = RouteTable::of(services, !has_traefik).notes;
     for step in plan.steps.iter_mut().filter(|_| !has_traefik) {

@@ -369,7 +369,13 @@ fn standalone_container_resolves_all_its_networks_from_each_address() {
         let joins = crate::domain::network::NetworkAttachmentSpec::default();
         let spec = Arc::new(crate::domain::ServiceSpec::attachment(service, ME, container, joins));
         let (number, mount_scope) = (1, crate::domain::admission::MountScope::default());
-        let version = crate::domain::SpecVersion { service, number, spec, mount_scope };
+        let version = crate::domain::SpecVersion {
+            service,
+            number,
+            spec,
+            mount_scope,
+            route_claims: crate::domain::route::RouteClaims::default(),
+        };
         set.insert(AssignmentItem::SpecVersion(Arc::new(version)));
     }
     let zone = Zone::default().next(&set, ME, &BTreeMap::new());

@@ -97,7 +97,12 @@ impl LabelFamily {
             Self::Relay | Self::Taint => &[LabelTarget::Node],
             Self::Rebalance => &[LabelTarget::Cluster],
             Self::Acme | Self::Certificate => &[LabelTarget::Secret],
-            Self::Shared => &[LabelTarget::Network, LabelTarget::Secret, LabelTarget::Config],
+            Self::Shared => &[
+                LabelTarget::Service,
+                LabelTarget::Network,
+                LabelTarget::Secret,
+                LabelTarget::Config,
+            ],
             Self::Balance
             | Self::DataGroup
             | Self::Front
@@ -174,7 +179,7 @@ impl LabelFamily {
             // `app::admit` validates these labels, because it must accept invalid values that the service already has.
             Self::Data | Self::Route => Ok(()),
             // Every value is accepted.
-            Self::DataGroup | Self::Stopped | Self::Tolerate => Ok(()),
+            Self::DataGroup | Self::Shared | Self::Stopped | Self::Tolerate => Ok(()),
             // These are not for users to set on a service.
             Self::Acme
             | Self::Backup
@@ -184,7 +189,6 @@ impl LabelFamily {
             | Self::Rebalance
             | Self::Relay
             | Self::SecretVariables
-            | Self::Shared
             | Self::SnapshotOf
             | Self::Taint
             | Self::Writable => Ok(()),

@@ -100,6 +100,7 @@ label_table! {
     Front "swarm.front" {
         FRONT = "swarm.front": "Carries the reverse proxy's settings to the nodes.",
         FRONT_OFF = "swarm.front.off": "Tells the reverse proxy that a service is scaled to zero.",
+        FRONT_ORIGIN = "swarm.front.origin": "Tells the reverse proxy a service's stack, domains and claims to host names.",
     }
     Hook "swarm.hook" {
         "swarm.hook.post-start": "A command or HTTP request that runs after the container starts.",
@@ -156,9 +157,10 @@ label_table! {
         "swarm.route.password": "Basic authentication: `name:hash` entries from `htpasswd -nB`, separated by commas.",
         ROUTE_PORT = "swarm.route.port": "The container port that gets the requests.",
         "swarm.route.proxy-protocol": "`1` or `2`: the version of the PROXY protocol that is sent to tasks.",
-        "swarm.route.redirect": "Hosts that are redirected to the first route.",
+        ROUTE_REDIRECT = "swarm.route.redirect": "Hosts that are redirected to the first route.",
         "swarm.route.request-header.NAME": "Sets a request header; an empty value removes it.",
         "swarm.route.scheme": "The protocol to the tasks: `http` (default), `https` or `h2c`.",
+        ROUTE_SHARE = "swarm.route.share": "The other stacks that may use the service's host names, separated by spaces or commas; `service:NAME` for a service outside a stack.",
         "swarm.route.sticky": "`true`: sticky sessions by a cookie.",
         "swarm.route.strip": "`true`: remove the route's path prefix from requests.",
     }
@@ -173,7 +175,7 @@ label_table! {
         SECRET_VARIABLES = "swarm.secret-variables": "The environment variables of a container that hold secrets.",
     }
     Shared "swarm.shared" {
-        SHARED = "swarm.shared": "Lets the deployers of all stacks use the network, secret or config.",
+        SHARED = "swarm.shared": "Lets the deployers of all stacks use the network, secret or config. On a service: its Traefik middlewares, and the service for forward authentication.",
     }
     SnapshotOf "swarm.snapshot-of" {
         SNAPSHOT_OF = "swarm.snapshot-of": "The volume of which this volume is a snapshot.",

@@ -17,6 +17,15 @@ fn rule_addresses(rule: &RouteRule) -> Option<Vec<String>> {
     match rule {
         RouteRule::Host(host) => Some(vec![host.clone()]),
         RouteRule::PathPrefix(path) | RouteRule::PathBelow(path) => Some(vec![path.clone()]),
+        RouteRule::Restricted(rule, allowed) => {
+            let mut hosts = Vec::new();
+            allowed.iter().for_each(|it| super::rule::hosts(it, &mut hosts));
+            let is_allowed = |address: &String| {
+                let host = address.split('/').next().unwrap_or_default();
+                matches!(host, "" | "*") || hosts.contains(&host)
+            };
+            Some(rule_addresses(rule)?.into_iter().filter(is_allowed).collect())
+        }
         RouteRule::Any(rules) => {
             let places: Option<Vec<_>> = rules.iter().map(rule_addresses).collect();
             places.map(|places| places.concat())
@@ -60,6 +69,7 @@ impl fmt::Display for RouteRule {
             Self::All(rules) => list(f, rules, " && "),
             Self::Any(rules) => list(f, rules, " || "),
             Self::Not(rule) => write!(f, "!({rule})"),
+            Self::Restricted(rule, _) => rule.fmt(f),
         }
     }
 }

@@ -1,11 +1,12 @@
 //! Parses the `swarm.route.*` labels for middlewares: access control, rate limits and headers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::labels::{Diagnostics, RoutingLabelGroup, list};
 use super::middleware::{check_user, is_valid_header};
 use super::native::addresses;
 use super::rule::is_range;
+use super::services::RoutedServices;
 use super::{Middleware, ProxyProtocolVersion, RouteAddress, forward_auth};
 
 /// The identity headers that are copied from a forward auth response by default.
@@ -17,7 +18,7 @@ const HSTS_HEADER: &str = "strict-transport-security";
 /// Builds the route's middlewares; `None` if a setting that may restrict access is invalid.
 pub(super) fn middlewares(
     settings: &mut RoutingLabelGroup,
-    all: &BTreeSet<&str>,
+    all: &RoutedServices<'_>,
     notes: &mut Diagnostics<'_>,
 ) -> Option<Vec<Middleware>> {
     type Reader = fn(&str) -> Result<Middleware, String>;

@@ -6,12 +6,14 @@ use super::labels::RoutingLabelGroup;
 use super::middleware::is_valid_header;
 use super::native::ROUTE_AUTH;
 use super::rule::{hosts, pattern};
+use super::services::RoutedServices;
 use super::short_names::{in_same_stack, resolve_service_name};
 use super::{
     BackendScheme, ForwardAuth, Middleware, PoolMember, ROUTE, ROUTE_PORT, RouteBackendPool,
     RouteDiagnostic, RouteTable, has_routing_labels,
 };
 use crate::domain::Labels;
+use crate::domain::labels::SHARED;
 
 /// Removes and parses the `forwardauth` settings.
 ///
@@ -105,18 +107,23 @@ impl ForwardAuth {
     /// Fails if the reverse proxy cannot reach the host.
     pub(super) fn resolve_service(
         &mut self,
-        all: &BTreeSet<&str>,
+        all: &RoutedServices<'_>,
         near: &str,
     ) -> Result<(), String> {
         let name = self.name().to_owned();
-        self.service = resolve_service_name(all, near, &name);
+        self.service = all.resolve(near, &name);
         self.is_foreign = self.service.as_ref().is_some_and(|it| !in_same_stack(near, it));
         if self.service.is_some() || name.contains('.') {
             return Ok(());
         }
+        let sharing = if all.get(near).is_some_and(|it| !it.is_by_admin()) {
+            format!("; in another stack, it also needs the label {SHARED} from an admin")
+        } else {
+            String::new()
+        };
         Err(format!(
             "the reverse proxy cannot find the service {name}: it needs a route, or the label \
-             {ROUTE_PORT}={}",
+             {ROUTE_PORT}={}{sharing}",
             self.port
         ))
     }
@@ -144,7 +151,7 @@ pub(super) fn add_auth_pools(table: &mut RouteTable) {
         let wild = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
         known.contains(name) || wild.is_some_and(|it| known.contains(&it))
     };
-    let RouteTable { routes, pools, notes } = table;
+    let RouteTable { routes, pools, notes, .. } = table;
     let auth_services = routes.iter().flat_map(|it| &it.middlewares).filter_map(|it| match it {
         Middleware::ForwardAuth(auth) => auth.service.as_deref(),
         _ => None,

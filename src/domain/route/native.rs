@@ -1,12 +1,13 @@
 //! The native routing labels: `swarm.route` and its settings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::address::RouteAddress;
 use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
+use super::services::{RouteNamespace, RoutedService, RoutedServices};
 use super::{
-    BackendScheme, Middleware, PoolMember, Route, RouteBackendPool, RouteTable, StickyCookie,
-    extras,
+    BackendScheme, Middleware, PoolMember, Route, RouteBackendPool, RouteRule, RouteTable,
+    StickyCookie, extras,
 };
 use crate::domain::Labels;
 
@@ -20,15 +21,15 @@ pub(super) const ROUTE_AUTH: &str = crate::domain::labels::ROUTE_AUTH;
 pub const ROUTE_PAGE: &str = crate::domain::labels::ROUTE_PAGE;
 
 const KNOWN_SETTINGS: &str = "use port, strip, redirect, password, auth, auth.headers, allow, limit, header.NAME, \
-     request-header.NAME, page, sticky, scheme or proxy-protocol";
+     request-header.NAME, page, share, sticky, scheme or proxy-protocol";
 
-/// Tracks which service owns each route address. On a conflict, the first service by name wins.
+/// Tracks which service of a stack has each route address. On a conflict, the first service by name wins.
 #[derive(Debug)]
 pub(super) struct RouteOwners<'a> {
-    /// The names of all services with routing labels.
-    pub(super) all: &'a BTreeSet<&'a str>,
-    /// The owning service, keyed by host, path and whether the route uses HTTPS.
-    pub(super) taken: BTreeMap<(String, String, bool), &'a str>,
+    /// All services with routing labels.
+    pub(super) all: &'a RoutedServices<'a>,
+    /// The owning service, keyed by its namespace and the address.
+    pub(super) taken: BTreeMap<(Option<RouteNamespace<'a>>, String), &'a str>,
 }
 
 impl<'a> RouteOwners<'a> {
@@ -48,7 +49,7 @@ impl<'a> RouteOwners<'a> {
                     continue;
                 }
             };
-            let key = (address.host.clone(), address.path.clone(), address.https);
+            let key = (self.all.get(service).map(RoutedService::namespace), address.to_string());
             match self.taken.get(&key) {
                 Some(owner) if *owner != service => {
                     notes.reject(setting, format!("{address} belongs to the service {owner}"));
@@ -69,6 +70,14 @@ pub(super) fn addresses(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty())
 }
 
+/// The rules of the valid addresses in a service's labels, including those that are redirected.
+pub(super) fn rules(labels: &Labels) -> Vec<RouteRule> {
+    let Some(own) = labels.get(ROUTE) else { return Vec::new() };
+    let redirected = labels.get(crate::domain::labels::ROUTE_REDIRECT);
+    let texts = std::iter::once(own).chain(redirected).flat_map(|text| addresses(text));
+    texts.filter_map(|text| RouteAddress::parse(text).ok()).map(|it| it.rule()).collect()
+}
+
 /// Adds the routes that a service's `swarm.route` labels define.
 pub(super) fn add<'a>(
     table: &mut RouteTable,
@@ -84,6 +93,7 @@ pub(super) fn add<'a>(
     let mut settings = RoutingLabelGroup(settings.collect());
     let value = labels.get(ROUTE).map(String::as_str);
     settings.take("page");
+    settings.take("share");
     if value.is_none() && settings.0.is_empty() {
         return;
     }

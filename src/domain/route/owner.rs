@@ -1,8 +1,8 @@
 //! Decides whether Traefik labels are served by the built-in reverse proxy or by a Traefik service in the cluster.
 
 use super::{ROUTE, has_routing_labels};
-use crate::domain::Labels;
 use crate::domain::container::ContainerSpec;
+use crate::domain::{Labels, ServiceSpec};
 
 /// The proxy that serves Traefik labels: the built-in one, or a Traefik service in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +25,14 @@ impl TraefikLabelOwner {
         let own = labels.iter().filter(|(name, _)| counts(name));
         let own: Labels = own.map(|(name, value)| (name.clone(), value.clone())).collect();
         if has_routing_labels(&own) { own } else { Labels::new() }
+    }
+
+    /// Whether a service with this spec and number of replicas keeps a Traefik running.
+    #[must_use]
+    pub fn runs_traefik(spec: &ServiceSpec, replicas: Option<u64>) -> bool {
+        replicas != Some(0)
+            && !spec.mode.is_job()
+            && Self::is_traefik(&spec.task_template.container_spec)
     }
 
     /// Whether a container runs Traefik: by its image, whatever registry that comes from, or by the

@@ -28,6 +28,7 @@ pub(super) fn hosts<'a>(rule: &'a RouteRule, found: &mut Vec<&'a str>) {
         RouteRule::All(rules) | RouteRule::Any(rules) => {
             rules.iter().for_each(|rule| hosts(rule, found));
         }
+        RouteRule::Restricted(rule, _) => hosts(rule, found),
         _ => {}
     }
 }

@@ -1,9 +1,11 @@
 //! The table of routes, computed from the labels of all services.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::canary::{self, CANARY};
+use super::host_owners::HostOwners;
+use super::services::RoutedServices;
 use super::traefik::{self, TraefikDefinitions};
 use super::{RouteDiagnostic, RouteRule, RouteTable, forward_auth, native};
 use crate::domain::Labels;
@@ -27,7 +29,7 @@ impl RouteTable {
         let mut services: Vec<_> =
             services.into_iter().filter(|(_, labels, _)| has_routing_labels(labels)).collect();
         services.sort_by_key(|(name, ..)| *name);
-        let all: BTreeSet<&str> = services.iter().map(|(name, ..)| *name).collect();
+        let all = RoutedServices::new(services.iter().map(|(name, labels, _)| (*name, *labels)));
         let mut table = Self::default();
         let mut owners = native::RouteOwners { all: &all, taken: BTreeMap::new() };
         let mut traefik_definitions = TraefikDefinitions::new(&all);
@@ -42,11 +44,12 @@ impl RouteTable {
             let port = if let [only] = *ports { Some(only) } else { None };
             native::add(&mut table, &mut owners, name, labels, port);
             pages.extend(native::page(labels).map(|page| (name, page)));
-            if traefik {
-                traefik_definitions.read(name, labels, port, &mut table.notes);
+            if let Some(service) = all.get(name).filter(|_| traefik) {
+                traefik_definitions.read(service, port, &mut table.notes);
             }
         }
         traefik_definitions.add_to(&mut table);
+        HostOwners::of(&all).enforce(&mut table);
         for route in &mut table.routes {
             route.page = pages.get(route.service.as_str()).cloned();
         }

@@ -1,19 +1,25 @@
-//! Parses the labels of Traefik 2 and 3. Any service can define routers, pools and middlewares for all to reference.
+//! Parses the labels of Traefik 2 and 3. Any service can define routers, pools and middlewares for its stack to use.
 
 mod defaults;
+mod definitions;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::defaults::{fill_defaults, is_redirect, to_https};
+use self::definitions::{Definition, Definitions};
+pub(super) use self::names::{TraefikNames, TraefikObjectKind, rule_label, rules};
 use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
 use super::native::may_have_certificate;
+use super::services::{RoutedService, RoutedServices};
 use super::settings::{RouterTls, entry_points, health_check, member, sticky};
 use super::{
-    BackendScheme, Middleware, PoolMember, Route, RouteBackendPool, RouteDiagnostic, RouteTable,
-    middleware, rule, traefik_v1,
+    Middleware, Route, RouteBackendPool, RouteDiagnostic, RouteTable, middleware, rule, traefik_v1,
 };
 use crate::domain::Labels;
 
+/// What follows the name of a router or pool in the route table.
+const SUFFIX: &str = "@traefik";
 /// The maximum nesting depth of `chain` middlewares.
 const CHAIN_MAX: usize = 8;
 /// The maximum number of middlewares that one name may expand to, which bounds nested chains.
@@ -22,28 +28,16 @@ const MIDDLEWARES_MAX: usize = 64;
 /// The Traefik routers, pools and middlewares that all services define.
 #[derive(Debug)]
 pub(super) struct TraefikDefinitions<'a> {
-    /// The names of all services with routing labels.
-    all: &'a BTreeSet<&'a str>,
-    routers: BTreeMap<String, Definition<'a>>,
-    pools: BTreeMap<String, Definition<'a>>,
-    /// File provider middlewares (`auth@file`) are also keyed by their defining service, so each stack can have its own.
-    middlewares: BTreeMap<String, Definition<'a>>,
-    /// Whether each named set of TLS options accepts clients without a certificate.
-    tls: BTreeMap<String, bool>,
-    /// A cache of the middlewares that routers have referenced, or the errors from building them.
-    built_middlewares: BTreeMap<String, Result<Vec<Middleware>, String>>,
-}
-
-/// The definition of a named Traefik router, pool or middleware.
-#[derive(Debug)]
-struct Definition<'a> {
-    settings: RoutingLabelGroup,
-    /// The names of the services that define this router, pool or middleware.
-    services: Vec<&'a str>,
-    /// Whether the services' definitions conflict, in which case none is used.
-    conflicts: bool,
-    /// The members of a pool definition.
-    members: Vec<(PoolMember, BackendScheme)>,
+    /// All services with routing labels.
+    all: &'a RoutedServices<'a>,
+    routers: Definitions<'a>,
+    pools: Definitions<'a>,
+    /// File provider middlewares (`auth@file`) are also keyed by their defining service, so each service can have its own.
+    middlewares: Definitions<'a>,
+    /// The named sets of TLS options, each with its service and whether it accepts clients without a certificate.
+    tls: Vec<(&'a RoutedService<'a>, String, bool)>,
+    /// A cache of the middlewares that routers have referenced, or the errors from building them, by name and service.
+    built_middlewares: BTreeMap<(String, &'a str), Result<Vec<Middleware>, String>>,
 }
 
 /// The Traefik routers, pools and middlewares that one service defines.
@@ -71,14 +65,14 @@ pub(super) fn is_enabled(labels: &Labels) -> bool {
 }
 
 impl<'a> TraefikDefinitions<'a> {
-    /// Creates an empty set. `all` holds the names of all services with routing labels.
-    pub(super) const fn new(all: &'a BTreeSet<&'a str>) -> Self {
+    /// Creates an empty set. `all` holds all services with routing labels.
+    pub(super) fn new(all: &'a RoutedServices<'a>) -> Self {
         Self {
             all,
-            routers: BTreeMap::new(),
-            pools: BTreeMap::new(),
-            middlewares: BTreeMap::new(),
-            tls: BTreeMap::new(),
+            routers: Definitions::default(),
+            pools: Definitions::default(),
+            middlewares: Definitions::default(),
+            tls: Vec::new(),
             built_middlewares: BTreeMap::new(),
         }
     }
@@ -86,53 +80,49 @@ impl<'a> TraefikDefinitions<'a> {
     /// Reads the Traefik labels of a service. `port` is the port on which its tasks are known to listen.
     pub(super) fn read(
         &mut self,
-        service: &'a str,
-        labels: &Labels,
+        service: &'a RoutedService<'a>,
         port: Option<u16>,
         all: &mut Vec<RouteDiagnostic>,
     ) {
-        if !is_enabled(labels) {
+        let Some(own) = ServiceTraefikDefinitions::read(service.name, service.labels, all) else {
             return;
-        }
-        let mut notes = Diagnostics { all, service, label: "" };
-        let Some(mut own) = ServiceTraefikDefinitions::of(labels, &mut notes) else { return };
-        if own.routers.is_empty() && own.pools.is_empty() {
-            traefik_v1::add(&mut own, service, &mut notes);
-        }
-        fill_defaults(&mut own, service, &mut notes);
+        };
+        let mut notes = Diagnostics { all, service: service.name, label: "" };
         for (name, mut settings) in own.pools {
-            let member = member(&mut settings, service, port, &mut notes, &name);
-            let definition = merge(&mut self.pools, service, name, &settings);
-            definition.members.push(member);
+            let member = member(&mut settings, service.name, port, &mut notes, &name);
+            self.pools.add(service, name, &settings).members.push(member);
         }
         for (name, settings) in own.routers {
-            merge(&mut self.routers, service, name, &settings);
+            self.routers.add(service, name, &settings);
         }
         for (name, settings) in own.middlewares {
             if split(&name).1.is_some() {
-                merge(&mut self.middlewares, service, defined_at(&name, service), &settings);
+                self.middlewares.add(service, defined_at(&name, service.name), &settings);
             }
-            merge(&mut self.middlewares, service, name, &settings);
+            self.middlewares.add(service, name, &settings);
         }
         for (name, options) in own.tls {
             let is_open = !options.0.keys().any(|setting| setting.starts_with("clientauth"));
-            *self.tls.entry(name).or_insert(true) &= is_open;
+            self.tls.push((service, name, is_open));
         }
     }
 
     /// Adds the routes to the table.
     pub(super) fn add_to(mut self, table: &mut RouteTable) {
-        for (name, mut router) in std::mem::take(&mut self.routers) {
-            let Some(service) = router.services.first().copied() else { continue };
-            let label = format!("traefik.http.routers.{name}");
+        let routers = std::mem::take(&mut self.routers);
+        for router in routers.iter() {
+            let label = format!("traefik.http.routers.{}", router.name);
+            let service = router.service.name;
             if router.conflicts {
-                report_conflict(&router, &label, &mut table.notes);
-                continue;
+                report_conflict(router, &label, &mut table.notes);
+            } else if routers.merged(router).next().is_some_and(|it| it.service.name == service) {
+                let mut notes = Diagnostics { all: &mut table.notes, service, label: &label };
+                let route = self.route(routers.table_name(router), router, &mut notes);
+                table.routes.extend(route);
             }
-            let mut notes = Diagnostics { all: &mut table.notes, service, label: &label };
-            let route = self.route(&name, service, &mut router.settings, &mut notes);
-            table.routes.extend(route);
         }
+        let pools: BTreeMap<_, _> =
+            self.pools.iter().map(|it| (self.pools.table_name(it), it)).collect();
         for route in &table.routes {
             let pages = route.middlewares.iter().filter_map(|it| match it {
                 Middleware::ErrorPages { pool, .. } => Some(pool),
@@ -140,24 +130,33 @@ impl<'a> TraefikDefinitions<'a> {
             });
             for name in std::iter::once(&route.pool).chain(pages) {
                 if !table.pools.contains_key(name) {
-                    let pool = self.pool(name, &mut table.notes);
-                    table.pools.insert(name.clone(), pool);
+                    let pool = pools.get(name).map(|it| self.pool(it, &mut table.notes));
+                    table.pools.insert(name.clone(), pool.unwrap_or_default());
                 }
             }
         }
     }
 
+    /// Whether each set of TLS options that a service may use accepts clients without a certificate.
+    fn tls_options(&self, user: &RoutedService<'_>) -> BTreeMap<String, bool> {
+        let mut options = BTreeMap::new();
+        for (_, name, is_open) in self.tls.iter().filter(|(service, ..)| user.may_use(service)) {
+            *options.entry(name.clone()).or_insert(true) &= *is_open;
+        }
+        options
+    }
+
     fn route(
         &mut self,
-        name: &str,
-        service: &str,
-        settings: &mut RoutingLabelGroup,
+        name: String,
+        router: &Definition<'a>,
         notes: &mut Diagnostics<'_>,
     ) -> Option<Route> {
+        let (service, settings) = (router.service, &mut router.settings.clone());
         let text = settings.take("rule").unwrap_or_default();
         let length = text.len() as u64;
         let rule = rule::parse(&text).map_err(|error| notes.reject("rule", error)).ok()?;
-        let pool = self.pool_name(&settings.take("service").unwrap_or_default());
+        let pool = self.pool_name(&settings.take("service").unwrap_or_default(), service);
         let pool = pool.map_err(|error| notes.reject("service", error)).ok()?;
         let priority = match settings.take_number::<i64>("priority") {
             Ok(Some(0) | None) => length,
@@ -177,7 +176,7 @@ impl<'a> TraefikDefinitions<'a> {
                 }
             }
         }
-        let tls = RouterTls::take(settings, &self.tls, notes)?;
+        let tls = RouterTls::take(settings, &self.tls_options(service), notes)?;
         let (http, https) = entry_points(settings, &tls, notes)?;
         settings.take("rulesyntax");
         for setting in settings.0.keys() {
@@ -189,15 +188,14 @@ impl<'a> TraefikDefinitions<'a> {
             rule::hosts(&rule, &mut hosts);
             names = hosts.into_iter().map(str::to_owned).collect();
         }
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         names.retain(|name| https && may_have_certificate(name) && seen.insert(name.clone()));
-        let (name, service) = (format!("{name}@traefik"), service.to_owned());
-        let page = None;
+        let (service, page) = (service.name.to_owned(), None);
         Some(Route { name, service, rule, priority, http, https, names, middlewares, pool, page })
     }
 
     /// Resolves a router's pool reference to its name in the table.
-    fn pool_name(&self, reference: &str) -> Result<String, String> {
+    fn pool_name(&self, reference: &str, user: &RoutedService<'_>) -> Result<String, String> {
         let name = match split(reference) {
             (name, None) => name,
             ("noop", Some("internal")) => return Ok(reference.to_owned()),
@@ -211,27 +209,26 @@ impl<'a> TraefikDefinitions<'a> {
                 return Err(unsupported_provider_message(provider, "define it by labels"));
             }
         };
-        match self.pools.get(name) {
-            None => Err(format!(
+        let pool = self.pools.find_pool(name, user)?.ok_or_else(|| {
+            format!(
                 "no service defines {name}: set \
-                 traefik.http.services.{name}.loadbalancer.server.port"
-            )),
-            Some(pool) if pool.conflicts => Err(conflict_message(pool)),
-            Some(_) => Ok(format!("{name}@traefik")),
-        }
+                 traefik.http.services.{name}.loadbalancer.server.port{}",
+                self.pools.hint_about_other_stacks(name)
+            )
+        })?;
+        Ok(self.pools.table_name(pool))
     }
 
-    fn pool(&mut self, name: &str, all: &mut Vec<RouteDiagnostic>) -> RouteBackendPool {
-        let Some(found) = name.strip_suffix("@traefik").and_then(|it| self.pools.remove_entry(it))
-        else {
-            return RouteBackendPool::default();
-        };
-        let (bare, mut definition) = found;
-        let service = definition.services.first().copied().unwrap_or_default();
-        let label = format!("traefik.http.services.{bare}");
-        let mut notes = Diagnostics { all, service, label: &label };
-        let settings = &mut definition.settings;
-        let sticky = sticky(name, settings);
+    fn pool(
+        &self,
+        definition: &Definition<'a>,
+        all: &mut Vec<RouteDiagnostic>,
+    ) -> RouteBackendPool {
+        let Definition { name, service, .. } = definition;
+        let label = format!("traefik.http.services.{name}");
+        let mut notes = Diagnostics { all, service: service.name, label: &label };
+        let settings = &mut definition.settings.clone();
+        let sticky = sticky(&format!("{name}{SUFFIX}"), settings);
         let check =
             health_check(settings).map_err(|error| notes.ignore("loadbalancer.healthcheck", error));
         if settings.take("loadbalancer.passhostheader").is_some_and(|text| !is_on(&text)) {
@@ -244,7 +241,8 @@ impl<'a> TraefikDefinitions<'a> {
             notes.ignore(setting, "this setting has no effect");
         }
         let scheme = definition.members.first().map(|(_, scheme)| *scheme).unwrap_or_default();
-        let members = definition.members.into_iter().map(|(member, _)| member).collect();
+        let members = self.pools.merged(definition).flat_map(|it| &it.members);
+        let members = members.map(|(member, _)| member.clone()).collect();
         let check = check.ok().flatten();
         RouteBackendPool { members, scheme, sticky, check, proxy_protocol: None }
     }
@@ -253,21 +251,18 @@ impl<'a> TraefikDefinitions<'a> {
     fn middleware(
         &mut self,
         reference: &str,
-        at: &str,
+        at: &RoutedService<'_>,
         all: &mut Vec<RouteDiagnostic>,
         depth: usize,
     ) -> Result<Vec<Middleware>, String> {
         let (name, provider) = split(reference);
-        let own = defined_at(reference, at);
+        let own = defined_at(reference, at.name);
         let key = match provider {
             None => name,
-            Some(_) if self.middlewares.contains_key(&own) => &own,
+            Some(_) if !self.middlewares.named(&own).is_empty() => &own,
             Some(_) => reference,
         };
-        if let Some(known) = self.built_middlewares.get(key) {
-            return known.clone();
-        }
-        let definition = match (self.middlewares.get(key), provider) {
+        let definition = match (self.middlewares.find_middleware(key, at)?, provider) {
             (Some(definition), _) => definition,
             _ if is_redirect(name) => return Ok(vec![to_https()]),
             (None, Some(provider)) => {
@@ -279,25 +274,26 @@ impl<'a> TraefikDefinitions<'a> {
                 ));
             }
             (None, None) => {
-                return Err(
-                    "no service defines this middleware, which may restrict access".to_owned()
-                );
+                let hint = self.middlewares.hint_about_other_stacks(name);
+                return Err(format!(
+                    "no service defines this middleware, which may restrict access{hint}"
+                ));
             }
         };
-        if definition.conflicts {
-            return Err(conflict_message(definition));
+        let (definer, service) = (definition.service, definition.service.name);
+        let key = (key.to_owned(), service);
+        if let Some(known) = self.built_middlewares.get(&key) {
+            return known.clone();
         }
         let mut settings = definition.settings.clone();
-        let service = definition.services.first().copied().unwrap_or_default();
         let is_chain = settings.0.contains_key("chain.middlewares");
         let label = format!("traefik.http.middlewares.{name}");
         let built = if is_chain && depth < CHAIN_MAX {
-            self.built_middlewares
-                .insert(key.to_owned(), Err("its chain includes itself".to_owned()));
+            self.built_middlewares.insert(key.clone(), Err("its chain includes itself".to_owned()));
             let mut all_parts = Vec::new();
             let parts = settings.take_list("chain.middlewares");
             let outcome = parts.iter().try_for_each(|part| {
-                all_parts.extend(self.middleware(part, at, all, depth + 1)?);
+                all_parts.extend(self.middleware(part, definer, all, depth + 1)?);
                 let fits = all_parts.len() <= MIDDLEWARES_MAX;
                 fits.then_some(()).ok_or_else(|| "its chain has too many middlewares".to_owned())
             });
@@ -307,13 +303,17 @@ impl<'a> TraefikDefinitions<'a> {
         } else {
             let made = middleware::build(&mut settings);
             made.and_then(|made| {
-                self.resolve_references(made, &mut Diagnostics { all, service, label: &label })
+                self.resolve_references(
+                    made,
+                    definer,
+                    &mut Diagnostics { all, service, label: &label },
+                )
             })
         };
         if built.is_ok() {
             middleware::report_unused(&settings, &mut Diagnostics { all, service, label: &label });
         }
-        self.built_middlewares.insert(key.to_owned(), built.clone());
+        self.built_middlewares.insert(key, built.clone());
         built
     }
 
@@ -321,13 +321,14 @@ impl<'a> TraefikDefinitions<'a> {
     fn resolve_references(
         &self,
         made: Vec<Middleware>,
+        definer: &RoutedService<'_>,
         notes: &mut Diagnostics<'_>,
     ) -> Result<Vec<Middleware>, String> {
         let mut resolved = Vec::new();
         for mut middleware in made {
             match &mut middleware {
                 Middleware::ForwardAuth(auth) => auth.resolve_service(self.all, notes.service)?,
-                Middleware::ErrorPages { pool, .. } => match self.pool_name(pool) {
+                Middleware::ErrorPages { pool, .. } => match self.pool_name(pool, definer) {
                     Ok(name) => *pool = name,
                     Err(error) => {
                         notes.ignore("errors.service", error);
@@ -343,6 +344,20 @@ impl<'a> TraefikDefinitions<'a> {
 }
 
 impl ServiceTraefikDefinitions {
+    /// Reads the definitions of a service, with Traefik's defaults; `None` if it has no Traefik labels or is disabled.
+    fn read(service: &str, labels: &Labels, all: &mut Vec<RouteDiagnostic>) -> Option<Self> {
+        if !is_enabled(labels) {
+            return None;
+        }
+        let mut notes = Diagnostics { all, service, label: "" };
+        let mut own = Self::of(labels, &mut notes)?;
+        if own.routers.is_empty() && own.pools.is_empty() {
+            traefik_v1::add(&mut own, service, &mut notes);
+        }
+        fill_defaults(&mut own, service, &mut notes);
+        Some(own)
+    }
+
     /// Groups labels by the object that they define; `None` if there are no Traefik labels.
     fn of(labels: &Labels, notes: &mut Diagnostics<'_>) -> Option<Self> {
         let mut own = Self::default();
@@ -404,30 +419,9 @@ impl ServiceTraefikDefinitions {
     }
 }
 
-fn merge<'a, 'm>(
-    all: &'m mut BTreeMap<String, Definition<'a>>,
-    service: &'a str,
-    name: String,
-    settings: &RoutingLabelGroup,
-) -> &'m mut Definition<'a> {
-    let definition = all.entry(name).or_insert_with(|| Definition {
-        settings: settings.clone(),
-        services: Vec::new(),
-        conflicts: false,
-        members: Vec::new(),
-    });
-    definition.conflicts |= definition.settings != *settings;
-    definition.services.push(service);
-    definition
-}
-
-fn conflict_message(definition: &Definition<'_>) -> String {
-    format!("{} define it differently, so it is ignored", definition.services.join(" and "))
-}
-
 fn report_conflict(definition: &Definition<'_>, label: &str, all: &mut Vec<RouteDiagnostic>) {
     for service in &definition.services {
-        Diagnostics { all, service, label }.reject("", conflict_message(definition));
+        Diagnostics { all, service: service.name, label }.reject("", definition.conflict_message());
     }
 }
 

@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::native::{self, ROUTE, ROUTE_AUTH, RouteOwners};
+use super::services::RoutedServices;
 use super::{RouteDiagnostic, RouteTable, forward_auth};
 use crate::domain::Labels;
+use crate::domain::access::NO_LABELS;
 
 /// Validates the `swarm.route` labels that a service will have. Errors that the service already had are accepted, so that
 /// it can still be scaled and updated. References to other services are accepted too, because those may be created later.
@@ -23,7 +25,7 @@ pub fn check_route_labels(wanted: &Labels, before: Option<&Labels>) -> Result<()
 
 fn label_errors(labels: &Labels) -> BTreeSet<RouteDiagnostic> {
     let auth_service = labels.get(ROUTE_AUTH).and_then(|it| forward_auth::parse(it).ok());
-    let all = auth_service.iter().map(super::ForwardAuth::name).collect();
+    let all = RoutedServices::new(auth_service.iter().map(|it| (it.name(), NO_LABELS)));
     let mut table = RouteTable::default();
     native::add(
         &mut table,

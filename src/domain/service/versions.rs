@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::{JobRun, UpdateState, UpdateStatus, VersionNumber};
 use crate::domain::admission::MountScope;
 use crate::domain::labels::{LabelFamily, TaskReplacementRule};
+use crate::domain::route::RouteClaims;
 use crate::domain::{
     Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState, Timestamp,
 };
@@ -118,8 +119,7 @@ impl Service {
     pub fn create(id: ServiceId, spec: ServiceSpec, format: Format) -> (Self, SpecVersion) {
         let job = spec.mode.is_job().then_some(JobRun::FIRST);
         let service = Self { trial: initial_health(format), job, ..Self::new(id, &spec.name, 1) };
-        let (spec, mount_scope) = (Arc::new(spec), MountScope::default());
-        (service, SpecVersion { service: id, number: 1, spec, mount_scope })
+        service.with_version(1, Arc::new(spec))
     }
 
     /// Returns the service updated to a new spec, together with the new spec version. `current` is the spec that the
@@ -216,8 +216,13 @@ impl Service {
     }
 
     fn with_version(self, number: VersionNumber, spec: Arc<ServiceSpec>) -> (Self, SpecVersion) {
-        let version =
-            SpecVersion { service: self.id, number, spec, mount_scope: MountScope::default() };
+        let version = SpecVersion {
+            service: self.id,
+            number,
+            spec,
+            mount_scope: MountScope::default(),
+            route_claims: RouteClaims::default(),
+        };
         (Self { current: number, ..self }, version)
     }
 

@@ -179,6 +179,9 @@ impl RuleMatcher {
             RouteRule::All(rules) => Self::All(all(rules)?),
             RouteRule::Any(rules) => Self::Any(all(rules)?),
             RouteRule::Not(rule) => Self::Not(Box::new(Self::new(rule)?)),
+            RouteRule::Restricted(rule, hosts) => {
+                Self::All(vec![Self::new(rule)?, Self::Any(all(hosts)?)])
+            }
         })
     }
 
@@ -231,6 +234,7 @@ fn wildcard_matches(pattern: &str, host: &str) -> bool {
 fn hosts_of(rule: &RouteRule) -> Option<Vec<String>> {
     match rule {
         RouteRule::Host(host) if host != "*" => Some(vec![host.clone()]),
+        RouteRule::Restricted(rule, _) => hosts_of(rule),
         RouteRule::All(rules) => rules.iter().filter_map(hosts_of).min_by_key(Vec::len),
         RouteRule::Any(rules) => {
             rules.iter().map(hosts_of).collect::<Option<Vec<_>>>().map(|hosts| hosts.concat())
@@ -280,7 +284,9 @@ mod tests {
         let path = |it: &str| RouteRule::PathBelow(it.to_owned());
         let red = RouteRule::HeaderRegexp("X-Team".to_owned(), "^r".to_owned());
         let query = RouteRule::Query("a b".to_owned(), "ü".to_owned());
+        let restricted = RouteRule::Restricted(Box::new(path("/own")), vec![host("*.b.test")]);
         let routes = vec![
+            route("restricted", restricted),
             route("query", query),
             route("api", RouteRule::All(vec![host("a.test"), path("/api/")])),
             route("a", host("a.test")),
@@ -294,6 +300,8 @@ mod tests {
         let cases = [
             ("https://a.test/api", "api"),
             ("https://a.test/apis", "a"),
+            ("https://a.test/own", "a"),
+            ("https://x.b.test/own", "restricted"),
             ("https://x.a.test/", "wild"),
             ("https://x.y.a.test/", "rest"),
             ("https://b.test/no", "wild"),

@@ -79,8 +79,9 @@ impl ProxyHarness {
         let others = of(&other, RouteBackendPool::default());
         let named = "http://other:80".to_owned();
         let pools = [(named, others.clone()), (shop.clone(), of(&shop, pool)), (other, others)];
-        let (routes, pools, notes) = (vec![route], pools.into(), Vec::new());
-        self.send_command(ProxyCommand::Routes(RouteTable { routes, pools, notes })).await;
+        let table =
+            RouteTable { routes: vec![route], pools: pools.into(), ..RouteTable::default() };
+        self.send_command(ProxyCommand::Routes(table)).await;
     }
 
     /// Sends a command and waits until it is applied. Returns the tasks that were reported as busy.

@@ -324,6 +324,9 @@ pub struct SpecVersion {
     /// whoever admitted it permitted every path of the hosts
     #[prost(bool, tag = "4")]
     pub leads_anywhere: bool,
+    /// as domain/route/claims writes it; empty: none are recorded
+    #[prost(bytes = "bytes", tag = "10")]
+    pub route_claims_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Task {

@@ -124,6 +124,7 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         number: 1,
         spec,
         mount_scope,
+        route_claims: swarm::domain::route::RouteClaims::default(),
     })));
     set.insert(AssignmentItem::Task(Arc::new(Task {
         id: TaskId::from_bytes([9; 16]),

@@ -156,10 +156,31 @@ fn version_health_check_encoding_is_stable() {
 fn unrestricted_mounts_encoding_is_stable() {
     let spec = std::sync::Arc::new(swarm::domain::ServiceSpec::default());
     let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), MountScope::Anywhere);
-    let version = SpecVersion { service, number: 1, spec, mount_scope };
+    let version = SpecVersion {
+        service,
+        number: 1,
+        spec,
+        mount_scope,
+        route_claims: swarm::domain::route::RouteClaims::default(),
+    };
     let object = Object::SpecVersion(std::sync::Arc::new(version));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(&[0x20, 1]), "{bytes:02x?}");
+    assert_eq!(decode_object(&bytes), Ok::<Object, _>(object));
+}
+
+/// Route claims came with format 5: a field at the end of spec versions.
+#[test]
+fn route_claims_encoding_is_stable() {
+    use swarm::domain::route::{RouteAuthor, RouteClaims};
+    let spec = std::sync::Arc::new(swarm::domain::ServiceSpec::default());
+    let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), MountScope::default());
+    let ranks = [("a.test".to_owned(), 2)].into();
+    let route_claims = RouteClaims { author: RouteAuthor::Deployer, ranks };
+    let version = SpecVersion { service, number: 1, spec, mount_scope, route_claims };
+    let object = Object::SpecVersion(std::sync::Arc::new(version));
+    let bytes = encode_object(&object);
+    assert!(bytes.ends_with(b"\x52\x2a{\"author\":\"Deployer\",\"ranks\":{\"a.test\":2}}"));
     assert_eq!(decode_object(&bytes), Ok::<Object, _>(object));
 }
 

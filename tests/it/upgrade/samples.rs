@@ -169,6 +169,7 @@ fn version() -> SpecVersion {
         number: 4,
         spec: Arc::new(spec),
         mount_scope: MountScope::AsJudged,
+        route_claims: swarm::domain::route::RouteClaims::default(),
     }
 }
 

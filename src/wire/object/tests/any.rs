@@ -414,7 +414,13 @@ fn version() -> impl Strategy<Value = SpecVersion> {
     );
     let leads = prop_oneof![Just(MountScope::AsJudged), Just(MountScope::Anywhere)];
     (service_id(), any::<u64>(), spec, leads).prop_map(|(service, number, spec, mount_scope)| {
-        SpecVersion { service, number, spec: Arc::new(spec), mount_scope }
+        SpecVersion {
+            service,
+            number,
+            spec: Arc::new(spec),
+            mount_scope,
+            route_claims: crate::domain::route::RouteClaims::default(),
+        }
     })
 }
 

@@ -1,0 +1,275 @@
+//! Ownership of host names: the stack that asked for a name first keeps it, and the routes of others do not match it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::native::{self, ROUTE};
+use super::services::{RoutedService, RoutedServices};
+use super::{Route, RouteConflict, RouteConflictKind, RouteRule, RouteTable, rule, traefik};
+use crate::domain::Labels;
+use crate::domain::labels::ROUTE_SHARE;
+
+/// The name that stands for all hosts that a rule can match without naming them, such as by a regular expression.
+pub(super) const ANY_HOST: &str = "*";
+
+/// The host names and wildcards that a rule asks for.
+pub(super) fn hosts_of_rule(rule: &RouteRule) -> BTreeSet<&str> {
+    let mut named = Vec::new();
+    rule::hosts(rule, &mut named);
+    named.into_iter().chain((!is_limited_to_named_hosts(rule)).then_some(ANY_HOST)).collect()
+}
+
+fn is_limited_to_named_hosts(rule: &RouteRule) -> bool {
+    match rule {
+        RouteRule::Host(_) => true,
+        RouteRule::All(rules) => rules.iter().any(is_limited_to_named_hosts),
+        RouteRule::Any(rules) => rules.iter().all(is_limited_to_named_hosts),
+        RouteRule::Restricted(rule, _) => is_limited_to_named_hosts(rule),
+        _ => false,
+    }
+}
+
+/// The host names and wildcards that a service's labels ask for. A route that another label disables keeps its names.
+pub(super) fn claimed_hosts(service: &str, labels: &Labels) -> BTreeSet<String> {
+    let mut rules = native::rules(labels);
+    rules.extend(traefik::rules(service, labels));
+    rules.iter().flat_map(hosts_of_rule).map(str::to_owned).collect()
+}
+
+/// Computes the rank of each host name that a service's new labels ask for. A name that its stack already has keeps its
+/// rank, and a new one ranks after all other claims. `present` are the routing labels of all services before the change.
+#[must_use]
+pub fn host_ranks(
+    service: &str,
+    labels: &Labels,
+    present: &BTreeMap<String, Labels>,
+) -> BTreeMap<String, u64> {
+    let new = RoutedService::new(service, labels);
+    let present = RoutedServices::new(present.iter().map(|(name, it)| (name.as_str(), it)));
+    let owners = HostOwners::of(&present);
+    let is_own = |it: &RoutedService<'_>| {
+        it.namespace() == new.namespace()
+            || it.name == service && it.origin.stack == new.origin.stack
+    };
+    let ranks = claimed_hosts(service, labels).into_iter().map(|host| {
+        let claims = owners.claims.get(&host).map(Vec::as_slice).unwrap_or_default();
+        let held = claims.iter().find(|it| is_own(it.service)).map(|it| it.rank);
+        let last = claims.last().map_or(0, |it| it.rank);
+        (host, held.unwrap_or(last.saturating_add(1)))
+    });
+    ranks.collect()
+}
+
+/// A service's claim to a host name.
+#[derive(Clone, Copy, Debug)]
+struct HostClaim<'a> {
+    rank: u64,
+    service: &'a RoutedService<'a>,
+}
+
+/// The claims of all services to host names.
+#[derive(Debug)]
+pub(super) struct HostOwners<'a> {
+    services: &'a RoutedServices<'a>,
+    /// The claims to each host name or wildcard, the owner's first.
+    claims: BTreeMap<String, Vec<HostClaim<'a>>>,
+}
+
+impl<'a> HostOwners<'a> {
+    /// Collects the claims. A stack that is limited to domains has no claim to other names.
+    pub(super) fn of(services: &'a RoutedServices<'a>) -> Self {
+        let mut claims: BTreeMap<String, Vec<HostClaim<'a>>> = BTreeMap::new();
+        for service in services.iter() {
+            let hosts = claimed_hosts(service.name, service.labels).into_iter();
+            for host in hosts.filter(|host| service.origin.permits_host(host)) {
+                let rank = service.origin.rank(&host);
+                claims.entry(host).or_default().push(HostClaim { rank, service });
+            }
+        }
+        for claims in claims.values_mut() {
+            claims.sort_by_key(|it| (it.rank, it.service.namespace()));
+        }
+        Self { services, claims }
+    }
+
+    /// Whether any service has a claim to a host name.
+    pub(super) fn is_claimed(&self, host: &str) -> bool {
+        self.claims.contains_key(host)
+    }
+
+    /// Whether a service of the same namespace as `service` has a claim to a host name.
+    pub(super) fn is_claimed_by_namespace(&self, service: &RoutedService<'_>, host: &str) -> bool {
+        let mut claims = self.claims.get(host).into_iter().flatten();
+        claims.any(|it| it.service.namespace() == service.namespace())
+    }
+
+    /// The owner that keeps a service from using a host name; `None` if the name is free, its own, or shared with it.
+    pub(super) fn other_owner(
+        &self,
+        service: &RoutedService<'_>,
+        host: &str,
+    ) -> Option<&'a RoutedService<'a>> {
+        let claims = self.claims.get(host)?;
+        let first = claims.first()?;
+        let is_owner = |it: &&HostClaim<'_>| {
+            it.rank == 0 || it.service.namespace() == first.service.namespace()
+        };
+        let is_own = |it: &&HostClaim<'_>| it.service.namespace() == service.namespace();
+        let admits = |owner: &HostClaim<'_>| {
+            let mut own = claims.iter().filter(is_own).map(|it| it.service);
+            is_own(&owner)
+                || owner.service.shares_with(service)
+                || own.any(|it| it.is_by_admin() && it.shares_with(owner.service))
+        };
+        (!claims.iter().filter(is_owner).any(admits)).then_some(first.service)
+    }
+
+    /// The reason why a service's routes may not match a host name, if there is one.
+    fn objection(
+        &self,
+        service: &RoutedService<'_>,
+        host: &str,
+    ) -> Option<(RouteConflictKind, String)> {
+        let origin = &service.origin;
+        // An admin's rules may span all hosts, for example to redirect them. A limit to domains narrows such a rule.
+        if host == ANY_HOST && (service.is_by_admin() || !origin.domains.is_empty()) {
+            return None;
+        }
+        if !origin.permits_host(host) {
+            let (stack, domains) = (&origin.stack, origin.domains.join(", "));
+            let text = format!(
+                "the host name {host} is outside the domains of the stack {stack} ({domains}): use \
+                 a name in these domains, or ask an admin to change them with `swarm stack limit \
+                 {stack} --domain`"
+            );
+            return Some((RouteConflictKind::OutsideDomains, text));
+        }
+        let owner = self.other_owner(service, host)?;
+        Some((RouteConflictKind::HostOwned, owned_host_message(host, owner, service)))
+    }
+
+    /// Removes from the table what routes may not match, and the certificate names that belong to others.
+    pub(super) fn enforce(&self, table: &mut RouteTable) {
+        for route in std::mem::take(&mut table.routes) {
+            let Some(service) = self.services.get(&route.service) else { continue };
+            table.routes.extend(self.restrict(route, service, &mut table.conflicts));
+        }
+        self.remove_repeated_addresses(table);
+        table.conflicts.sort();
+        table.conflicts.dedup();
+    }
+
+    /// Limits a route to the hosts that its service may use; `None` if there are none.
+    fn restrict(
+        &self,
+        mut route: Route,
+        service: &RoutedService<'_>,
+        conflicts: &mut Vec<RouteConflict>,
+    ) -> Option<Route> {
+        let (mut kept, mut denied) = (Vec::new(), Vec::new());
+        for host in hosts_of_rule(&route.rule) {
+            let Some((kind, text)) = self.objection(service, host) else {
+                kept.push(host);
+                continue;
+            };
+            denied.push(host);
+            let label = traefik::rule_label(&route.name).unwrap_or_else(|| ROUTE.to_owned());
+            conflicts.push(RouteConflict { service: route.service.clone(), label, text, kind });
+        }
+        if kept.is_empty() {
+            return None;
+        }
+        let allowed: Vec<_> =
+            kept.iter().map(|host| self.allowed_hosts(service, host, &denied)).collect();
+        let is_whole =
+            denied.is_empty() && allowed.iter().all(|it| matches!(it, RouteRule::Host(_)));
+        route.names.retain(|name| {
+            let is_exempt = service.is_by_admin() && service.origin.permits_host(name);
+            !denied.contains(&name.as_str())
+                && (is_exempt || self.objection(service, name).is_none())
+        });
+        if !is_whole {
+            route.rule = RouteRule::Restricted(Box::new(route.rule), allowed);
+        }
+        Some(route)
+    }
+
+    /// The rule for the hosts that a service may match with a host name or wildcard that it is allowed to use.
+    fn allowed_hosts(&self, service: &RoutedService<'_>, host: &str, denied: &[&str]) -> RouteRule {
+        let domains = &service.origin.domains;
+        let whole = if host == ANY_HOST && !domains.is_empty() {
+            let domains: Vec<_> = domains.iter().map(|it| rule::escaped(it)).collect();
+            RouteRule::HostRegexp(format!(r"(?:^|\.)(?:{})$", domains.join("|")))
+        } else {
+            RouteRule::Host(host.to_owned())
+        };
+        if !host.starts_with('*') {
+            return whole;
+        }
+        let included = self.claims.keys().filter(|name| wildcard_includes(host, name));
+        let excluded = included.filter(|name| {
+            denied.contains(&name.as_str())
+                || !service.is_by_admin() && self.other_owner(service, name).is_some()
+        });
+        let excluded: Vec<_> = excluded.cloned().map(RouteRule::Host).collect();
+        if excluded.is_empty() {
+            return whole;
+        }
+        RouteRule::All(vec![whole, RouteRule::Not(Box::new(RouteRule::Any(excluded)))])
+    }
+
+    /// Keeps one route for each `swarm.route` address on a shared host: that of the oldest claim.
+    fn remove_repeated_addresses(&self, table: &mut RouteTable) {
+        let rank = |route: &Route| {
+            let origin = &self.services.get(&route.service)?.origin;
+            hosts_of_rule(&route.rule).first().map(|host| origin.rank(host))
+        };
+        let mut served: BTreeMap<String, String> = BTreeMap::new();
+        table.routes.sort_by_cached_key(|route| (rank(route), route.service.clone()));
+        table.routes.retain(|route| {
+            let owner = served.entry(route.name.clone()).or_insert_with(|| route.service.clone());
+            let is_first = *owner == route.service;
+            if !is_first {
+                table.conflicts.push(RouteConflict {
+                    service: route.service.clone(),
+                    label: ROUTE.to_owned(),
+                    text: format!(
+                        "{} belongs to the service {owner} until that service removes the route",
+                        route.name
+                    ),
+                    kind: RouteConflictKind::AddressServed,
+                });
+            }
+            is_first
+        });
+    }
+}
+
+/// Whether a wildcard matches the hosts of another, narrower name.
+fn wildcard_includes(wildcard: &str, name: &str) -> bool {
+    name != wildcard
+        && (wildcard == ANY_HOST || parent_wildcard(name).is_some_and(|it| it == wildcard))
+}
+
+/// The wildcard that matches a host name: `*.example.com` for `shop.example.com`.
+pub(super) fn parent_wildcard(host: &str) -> Option<String> {
+    host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
+}
+
+/// Tells the author of a service's labels who owns a host name, and how to get it.
+pub(super) fn owned_host_message(
+    host: &str,
+    owner: &RoutedService<'_>,
+    service: &RoutedService<'_>,
+) -> String {
+    let (what, advice) = if host == ANY_HOST {
+        ("routes that name no host belong".to_owned(), "name the host with Host(`…`)")
+    } else {
+        (format!("the host name {host} belongs"), "use another name")
+    };
+    format!(
+        "{what} to {}: {advice}, or have the owner remove its route or share it with the label \
+         {ROUTE_SHARE}={}",
+        owner.description(),
+        service.share_name()
+    )
+}

@@ -1,0 +1,116 @@
+//! The services from which a route table is computed, and which of them may refer to each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::claims::{RouteAuthor, RouteOrigin};
+use super::native::addresses;
+use super::short_names::resolve_service_name;
+use crate::domain::Labels;
+use crate::domain::labels::ROUTE_SHARE;
+
+/// The unit that owns host names, and within which the names of routers, pools and middlewares resolve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RouteNamespace<'a> {
+    /// A stack. The empty name stands for the services outside all stacks.
+    Stack(&'a str),
+    /// One service outside all stacks, whose routes a label-scoped role created. Such a role has no rights to the others.
+    Service(&'a str),
+}
+
+impl fmt::Display for RouteNamespace<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stack(stack) => f.write_str(stack),
+            Self::Service(service) => write!(f, "service:{service}"),
+        }
+    }
+}
+
+/// A service with routing labels.
+#[derive(Debug)]
+pub(super) struct RoutedService<'a> {
+    pub(super) name: &'a str,
+    pub(super) labels: &'a Labels,
+    pub(super) origin: RouteOrigin,
+}
+
+impl<'a> RoutedService<'a> {
+    pub(super) fn new(name: &'a str, labels: &'a Labels) -> Self {
+        Self { name, labels, origin: RouteOrigin::from_labels(labels) }
+    }
+
+    pub(super) fn namespace(&self) -> RouteNamespace<'_> {
+        let RouteOrigin { stack, claims, .. } = &self.origin;
+        if stack.is_empty() && claims.author == RouteAuthor::LabelScopedDeployer {
+            RouteNamespace::Service(self.name)
+        } else {
+            RouteNamespace::Stack(stack)
+        }
+    }
+
+    /// Whether an admin wrote the service's routing labels.
+    pub(super) const fn is_by_admin(&self) -> bool {
+        self.origin.claims.author.is_admin()
+    }
+
+    /// Whether this service's labels may use the middlewares and TLS options of another one, or authenticate with it.
+    pub(super) fn may_use(&self, other: &Self) -> bool {
+        self.namespace() == other.namespace()
+            || other.is_by_admin() && (self.is_by_admin() || other.origin.is_shared)
+    }
+
+    /// The word with which the label [`ROUTE_SHARE`] of another service names this one.
+    pub(super) fn share_name(&self) -> String {
+        match self.origin.stack.as_str() {
+            "" => RouteNamespace::Service(self.name).to_string(),
+            stack => stack.to_owned(),
+        }
+    }
+
+    /// Whether the service's label [`ROUTE_SHARE`] names another service or its stack.
+    pub(super) fn shares_with(&self, other: &Self) -> bool {
+        let named = self.labels.get(ROUTE_SHARE);
+        named.is_some_and(|text| addresses(text).any(|it| it == other.share_name()))
+    }
+
+    /// The service and its stack, for messages.
+    pub(super) fn description(&self) -> String {
+        match self.origin.stack.as_str() {
+            "" => format!("the service {}", self.name),
+            stack => format!("the stack {stack} (service {})", self.name),
+        }
+    }
+}
+
+/// All services with routing labels, by name.
+#[derive(Debug)]
+pub(super) struct RoutedServices<'a>(BTreeMap<&'a str, RoutedService<'a>>);
+
+impl<'a> RoutedServices<'a> {
+    pub(super) fn new(services: impl IntoIterator<Item = (&'a str, &'a Labels)>) -> Self {
+        let services = services.into_iter();
+        Self(services.map(|(name, labels)| (name, RoutedService::new(name, labels))).collect())
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&RoutedService<'a>> {
+        self.0.get(name)
+    }
+
+    /// The services in the order of their names.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &RoutedService<'a>> {
+        self.0.values()
+    }
+
+    /// Resolves the host of a URL in the labels of the service `near` to a service that it may use. An admin's labels can
+    /// also use a service that a deployer put into another stack, but only by its full name.
+    pub(super) fn resolve(&self, near: &str, host: &str) -> Option<String> {
+        let user = self.get(near);
+        let usable = self.iter().filter(|it| user.is_none_or(|user| user.may_use(it)));
+        let usable: BTreeSet<&str> = usable.map(|it| it.name).collect();
+        resolve_service_name(&usable, near, host).or_else(|| {
+            let named = self.get(host.strip_prefix("tasks.").unwrap_or(host))?;
+            (user?.is_by_admin() && !named.origin.stack.is_empty()).then(|| named.name.to_owned())
+        })
+    }
+}

@@ -1,0 +1,175 @@
+//! The namespaces of Traefik's routers, pools and middlewares. Each stack has its own, and a reference resolves there
+//! first. Only what admins wrote is visible across stacks.
+
+use std::collections::BTreeMap;
+
+use super::SUFFIX;
+use crate::domain::route::claims::RouteAuthor;
+use crate::domain::route::labels::RoutingLabelGroup;
+use crate::domain::route::services::RoutedService;
+use crate::domain::route::{BackendScheme, PoolMember};
+
+/// The definition of a named router, pool or middleware by the services of one namespace.
+#[derive(Clone, Debug)]
+pub(super) struct Definition<'a> {
+    pub(super) name: String,
+    pub(super) settings: RoutingLabelGroup,
+    /// The first of `services`, relative to which the definition's own references resolve.
+    pub(super) service: &'a RoutedService<'a>,
+    pub(super) services: Vec<&'a RoutedService<'a>>,
+    /// Whether the services define it differently, in which case it is not used.
+    pub(super) conflicts: bool,
+    /// The members of a pool.
+    pub(super) members: Vec<(PoolMember, BackendScheme)>,
+}
+
+impl Definition<'_> {
+    fn is_by_admins(&self) -> bool {
+        self.services.iter().all(|it| it.is_by_admin())
+    }
+
+    fn is_unrecorded(&self) -> bool {
+        self.services.iter().any(|it| it.origin.claims.author == RouteAuthor::Unrecorded)
+    }
+
+    /// Whether admins made this router or pool one with the equally named one of another stack. That takes the label
+    /// `swarm.route.share`, unless both date from when all stacks had one namespace.
+    pub(super) fn is_merged_with(&self, other: &Self) -> bool {
+        let shares =
+            |one: &Self, other: &Self| one.services.iter().any(|it| it.shares_with(other.service));
+        self.is_by_admins()
+            && other.is_by_admins()
+            && !(self.conflicts || other.conflicts)
+            && self.settings == other.settings
+            && (self.is_unrecorded() && other.is_unrecorded()
+                || shares(self, other)
+                || shares(other, self))
+    }
+
+    pub(super) fn conflict_message(&self) -> String {
+        let names: Vec<_> = self.services.iter().map(|it| it.name).collect();
+        format!("{} define it differently, so it is ignored", names.join(" and "))
+    }
+}
+
+/// All definitions of one kind: for each name, one per namespace.
+#[derive(Debug, Default)]
+pub(super) struct Definitions<'a>(BTreeMap<String, Vec<Definition<'a>>>);
+
+impl<'a> Definitions<'a> {
+    /// Adds a service's definition to that of its namespace.
+    pub(super) fn add(
+        &mut self,
+        service: &'a RoutedService<'a>,
+        name: String,
+        settings: &RoutingLabelGroup,
+    ) -> &mut Definition<'a> {
+        let all = self.0.entry(name.clone()).or_default();
+        let known = all.iter().position(|it| it.service.namespace() == service.namespace());
+        let index = known.unwrap_or_else(|| {
+            let (settings, services, members) = (settings.clone(), Vec::new(), Vec::new());
+            all.push(Definition { name, settings, service, services, conflicts: false, members });
+            all.len() - 1
+        });
+        let definition = &mut all[index];
+        definition.conflicts |= definition.settings != *settings;
+        definition.services.push(service);
+        definition
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Definition<'a>> {
+        self.0.values().flatten()
+    }
+
+    /// The definitions of a name in all namespaces.
+    pub(super) fn named(&self, name: &str) -> &[Definition<'a>] {
+        self.0.get(name).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The definition itself and those of other stacks that are merged with it.
+    pub(super) fn merged<'d>(
+        &'d self,
+        definition: &'d Definition<'a>,
+    ) -> impl Iterator<Item = &'d Definition<'a>> {
+        let all = self.named(&definition.name).iter();
+        all.filter(move |it| {
+            it.service.name == definition.service.name || it.is_merged_with(definition)
+        })
+    }
+
+    /// The unique name of a router or pool in the route table. Only one admin's definition of a name goes without its
+    /// namespace, so that no deployer can change the name of another stack's route.
+    pub(super) fn table_name(&self, definition: &Definition<'a>) -> String {
+        let Definition { name, service, .. } = definition;
+        let by_admins = self.named(name).iter().filter(|it| it.is_by_admins());
+        let first = by_admins.min_by_key(|it| !it.is_unrecorded());
+        if first.is_some_and(|it| it.service.name == service.name) {
+            format!("{name}{SUFFIX}")
+        } else {
+            format!("{name}{SUFFIX}:{}", service.namespace())
+        }
+    }
+
+    /// Resolves a reference to a pool. Only an admin's labels can use the pool of another stack.
+    pub(super) fn find_pool(
+        &self,
+        name: &str,
+        user: &RoutedService<'_>,
+    ) -> Result<Option<&Definition<'a>>, String> {
+        self.find(name, user, |_| user.is_by_admin(), Definition::is_merged_with)
+    }
+
+    /// Resolves a reference to a middleware.
+    pub(super) fn find_middleware(
+        &self,
+        name: &str,
+        user: &RoutedService<'_>,
+    ) -> Result<Option<&Definition<'a>>, String> {
+        let is_visible = |it: &Definition<'a>| it.services.iter().any(|it| user.may_use(it));
+        self.find(name, user, is_visible, |one, other| one.settings == other.settings)
+    }
+
+    /// Finds the definition in the user's namespace, or else among those that admins wrote in others. There, a shared one
+    /// takes precedence, and then one from before stacks had namespaces.
+    ///
+    /// # Errors
+    /// Fails if the definition is in conflict, or if the name is ambiguous.
+    fn find(
+        &self,
+        name: &str,
+        user: &RoutedService<'_>,
+        is_visible: impl Fn(&Definition<'a>) -> bool,
+        is_equivalent: impl Fn(&Definition<'a>, &Definition<'a>) -> bool,
+    ) -> Result<Option<&Definition<'a>>, String> {
+        let is_own = |it: &Definition<'a>| it.service.namespace() == user.namespace();
+        let precedence = |it: &Definition<'a>| {
+            let is_shared = it.services.iter().any(|it| it.origin.is_shared);
+            (is_own(it), is_shared, it.is_unrecorded())
+        };
+        let all = self.named(name).iter();
+        let mut found: Vec<_> =
+            all.filter(|it| is_own(it) || it.is_by_admins() && is_visible(it)).collect();
+        let best = found.iter().map(|it| precedence(it)).max();
+        found.retain(|it| Some(precedence(it)) == best);
+        let Some((first, others)) = found.split_first() else { return Ok(None) };
+        if let Some(conflicting) = found.iter().find(|it| it.conflicts) {
+            return Err(conflicting.conflict_message());
+        }
+        match others.iter().find(|it| !is_equivalent(first, it)) {
+            Some(other) => Err(format!(
+                "{} and {} define it in different stacks: rename one, or define it in this stack",
+                first.service.name, other.service.name
+            )),
+            None => Ok(Some(*first)),
+        }
+    }
+
+    /// The end of the message about an unresolved name, if the name exists in a stack that is out of reach.
+    pub(super) fn hint_about_other_stacks(&self, name: &str) -> &'static str {
+        if self.named(name).is_empty() {
+            ""
+        } else {
+            "; another stack has this name, but a deployer's labels apply only inside their stack"
+        }
+    }
+}

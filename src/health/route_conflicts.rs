@@ -1,0 +1,48 @@
+//! Reports routes that are not served because their host name belongs to another stack, or is outside the stack's domains.
+
+use std::cell::OnceCell;
+
+use super::{Alarm, AlarmName};
+use crate::domain::ServiceSpec;
+use crate::domain::route::{RouteConflict, RouteConflictKind, has_routing_labels};
+use crate::state::State;
+
+/// Produces the warnings about the waiting routes of services. It computes the route table at most once.
+#[derive(Debug)]
+pub struct RouteConflictWarnings<'a> {
+    state: &'a State,
+    conflicts: OnceCell<Vec<RouteConflict>>,
+}
+
+impl<'a> RouteConflictWarnings<'a> {
+    /// Prepares the warnings for a state snapshot.
+    #[must_use]
+    pub const fn new(state: &'a State) -> Self {
+        Self { state, conflicts: OnceCell::new() }
+    }
+
+    /// The warnings for the service that has this current spec.
+    #[must_use]
+    pub fn of(&self, spec: &ServiceSpec) -> Vec<String> {
+        if !has_routing_labels(&spec.labels) {
+            return Vec::new();
+        }
+        let conflicts = self.conflicts.get_or_init(|| self.state.routes().conflicts);
+        conflicts.iter().filter(|it| it.service == spec.name).map(sentence).collect()
+    }
+}
+
+fn sentence(conflict: &RouteConflict) -> String {
+    format!("a route of service {} waits: {}", conflict.service, conflict.text)
+}
+
+/// Returns an alarm for each service with a waiting route. An address on a shared host is left out: its owner has agreed
+/// to hand it over.
+pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> + use<> {
+    let conflicts = state.routes().conflicts.into_iter();
+    conflicts.filter(|it| it.kind != RouteConflictKind::AddressServed).map(|it| Alarm {
+        name: AlarmName::RouteConflict,
+        text: sentence(&it),
+        subject: it.service,
+    })
+}

@@ -1,0 +1,33 @@
+//! Authorization of routing labels: a deployer cannot take the host name of another stack, or leave the stack's domains.
+
+use super::{AuthorizationResult, Authorizer};
+use crate::domain::route::{DeployerRouteChange, RouteAuthor, TraefikLabelOwner};
+use crate::domain::{Format, SpecVersion};
+
+impl Authorizer<'_> {
+    /// Authorizes the routes of a new spec version.
+    pub(super) fn routes(&self, next: &SpecVersion) -> AuthorizationResult {
+        let (state, spec) = (self.state, &next.spec);
+        let current = state.current_version(next.service);
+        if !state.format().has(Format::ROUTE_CLAIMS)
+            || current.is_some_and(|it| state.has_same_routing(&it.spec, spec))
+        {
+            return Ok(());
+        }
+        let route_claims = state.route_claims(next, RouteAuthor::of(self.account, spec));
+        let next = SpecVersion { route_claims, ..next.clone() };
+        let labels = state.route_table_labels(&next, TraefikLabelOwner::BuiltInProxy);
+        if labels.is_empty() {
+            return Ok(());
+        }
+        let change = DeployerRouteChange {
+            service: &spec.name,
+            labels: &labels,
+            present: &state.labels_of_route_claimants(spec),
+            traefik: state.traefik_labels(),
+        };
+        change
+            .check()
+            .map_err(|text| format!("Labels: the routes of service {}: {text}", spec.name))
+    }
+}
