@@ -11,6 +11,7 @@ mod advice;
 mod calls;
 mod cluster;
 mod commands;
+mod deployers;
 mod hosts;
 mod oracle;
 mod player;
