@@ -11,10 +11,24 @@ use http::StatusCode;
 use super::context::Ctx;
 use super::error::Error;
 use crate::app::audit::Actor;
+use crate::state::View;
 
 pub(super) use calls::AuditedRequest;
 
+/// Whether a request got an audit record before it was handled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AuditProgress {
+    /// The request has a record with the result `begun`.
+    Begun,
+    /// The request has no record yet.
+    Unrecorded,
+}
+
 impl Ctx {
+    fn local_view(&self) -> Option<View> {
+        self.deps.store.borrow().as_ref().map(crate::raft::Store::view)
+    }
+
     /// Records a request that must be in the audit log before it is handled.
     ///
     /// # Errors
@@ -23,25 +37,36 @@ impl Ctx {
         &self,
         actor: &Actor,
         call: &AuditedRequest,
-    ) -> Result<(), Error> {
-        let view = self.deps.store.borrow().as_ref().map(crate::raft::Store::view);
-        let Some(event) = call.event_before_handling(view.as_ref(), actor) else { return Ok(()) };
-        if call.is_sensitive_read() {
-            self.app.audit_sensitive_read(actor, event);
-            return Ok(());
-        }
-        Ok(self.app.audit_started(actor, event).await?)
+    ) -> Result<AuditProgress, Error> {
+        let Some(event) = call.event_before_handling(self.local_view().as_ref(), actor) else {
+            return Ok(AuditProgress::Unrecorded);
+        };
+        self.app.audit_started(actor, event).await?;
+        Ok(AuditProgress::Begun)
     }
 
-    /// Records a request after its response, unless it already has an audit record.
-    pub(super) fn audit_after(&self, actor: &Actor, call: &AuditedRequest, status: StatusCode) {
+    /// Records a request after its response, unless its outcome already has an audit record.
+    pub(super) fn audit_after(
+        &self,
+        actor: &Actor,
+        call: &AuditedRequest,
+        progress: AuditProgress,
+        status: StatusCode,
+    ) {
         if actor.is_recorded() {
             return;
         }
         if status == StatusCode::FORBIDDEN && !actor.is_at_socket() {
-            self.app.audit_denied(actor, call.to_event());
-        } else if status.is_success() && call.has_side_effects() {
+            let event = call.event_before_handling(self.local_view().as_ref(), actor);
+            return self.app.audit_denied(actor, event.unwrap_or_else(|| call.to_event()));
+        }
+        if !status.is_success() || progress == AuditProgress::Begun {
+            return;
+        }
+        if call.has_side_effects() {
             self.app.audit_completed(actor, call.to_event());
+        } else if let Some(event) = call.sensitive_read_event(self.local_view().as_ref()) {
+            self.app.audit_sensitive_read(actor, event);
         }
     }
 }

@@ -19,9 +19,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum interval between two records of the same denied request, and of the same login.
 const DENIAL_DEDUP_INTERVAL: Duration = Duration::from_secs(600);
 const LOGIN_DEDUP_INTERVAL: Duration = Duration::from_secs(12 * 3_600);
-/// The maximum number of recent events kept for deduplication. Beyond it, no further events of these kinds are recorded,
-/// so that unauthenticated clients cannot flood the log.
-const MAX_RECENT_EVENTS: usize = 500;
+/// The maximum number of recent denials kept for deduplication. Beyond it, no further denials are recorded, so that
+/// unauthenticated clients cannot flood the log.
+const MAX_RECENT_DENIALS: usize = 500;
+/// The maximum number of recent logins and sensitive reads kept for deduplication. Beyond it, duplicates are recorded.
+const MAX_RECENT_ACCESSES: usize = 10_000;
 
 /// The originator of a request, as recorded in the audit log. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -61,20 +63,47 @@ impl Actor {
     }
 }
 
-/// Recently recorded audit events, each with the time until which duplicates are suppressed. Cheap to clone.
+/// Recently recorded audit events, for deduplication. Denials are kept apart, so that a flood of them hides no other
+/// event. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AuditDeduplicationCache(Arc<Mutex<BTreeMap<String, Instant>>>);
+pub(crate) struct AuditDeduplicationCache {
+    denials: RecentEvents,
+    accesses: RecentEvents,
+}
 
 impl AuditDeduplicationCache {
-    /// Whether the event should be recorded. If so, duplicates are suppressed for `interval`.
-    fn should_record(&self, what: String, now: Instant, interval: Duration) -> bool {
+    fn should_record_denial(&self, what: String, now: Instant) -> bool {
+        self.denials.insert(what, now, DENIAL_DEDUP_INTERVAL, MAX_RECENT_DENIALS) == Insertion::New
+    }
+
+    fn should_record_access(&self, what: String, now: Instant, interval: Duration) -> bool {
+        self.accesses.insert(what, now, interval, MAX_RECENT_ACCESSES) != Insertion::Duplicate
+    }
+}
+
+/// Audit events, each with the time until which duplicates are suppressed.
+#[derive(Clone, Debug, Default)]
+struct RecentEvents(Arc<Mutex<BTreeMap<String, Instant>>>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Insertion {
+    New,
+    Duplicate,
+    Full,
+}
+
+impl RecentEvents {
+    fn insert(&self, what: String, now: Instant, interval: Duration, capacity: usize) -> Insertion {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.retain(|_, until| *until > now);
-        let is_new = known.len() < MAX_RECENT_EVENTS && !known.contains_key(&what);
-        if is_new {
-            known.insert(what, now.after(interval));
+        if known.get(&what).is_some_and(|until| *until > now) {
+            return Insertion::Duplicate;
         }
-        is_new
+        known.retain(|_, until| *until > now);
+        if known.len() >= capacity {
+            return Insertion::Full;
+        }
+        known.insert(what, now.after(interval));
+        Insertion::New
     }
 }
 
@@ -90,17 +119,20 @@ impl App {
             return Vec::new();
         }
         actor.mark_recorded();
-        let record = |event| self.audit_record(view, actor, event, "done");
+        let record = |event| Change::Note {
+            text: self.complete_event(view, actor, event, "done").to_text(),
+        };
         view.audit_events(changes).into_iter().map(record).collect()
     }
 
-    fn audit_record(
+    /// Adds the actor, the manager and the result to an event.
+    fn complete_event(
         &self,
         view: &View,
         actor: &Actor,
         mut event: AuditEvent,
         result: &str,
-    ) -> Change {
+    ) -> AuditEvent {
         if event.what == "service"
             && event.stack.is_empty()
             && let Ok(service) = lookup::service(view, &event.name)
@@ -110,46 +142,34 @@ impl App {
             view.stack_of_service(service.id).clone_into(&mut event.stack);
         }
         let own = self.control.state().node.and_then(|node| view.node(node));
-        let whole = AuditEvent {
+        AuditEvent {
             who: actor.who.clone(),
             key: actor.key.clone(),
             from: actor.from.clone(),
             manager: own.map(|node| node.title()).unwrap_or_default(),
             result: result.to_owned(),
             ..event
-        };
-        Change::Note { text: whole.to_text() }
+        }
     }
 
-    /// Writes an audit record and waits until it is committed.
-    async fn write_audit_record(
-        &self,
-        actor: &Actor,
-        event: AuditEvent,
-        result: &str,
-    ) -> Result<(), Error> {
-        let store = self.store()?;
+    /// Writes an audit record in the background, without delaying the request. A record that cannot be committed now goes
+    /// to this manager's backlog.
+    fn write_audit_record_in_background(&self, actor: &Actor, event: AuditEvent, result: &str) {
+        let Ok(store) = self.store() else { return };
         let view = store.view();
         if !view.format().has(Format::AUDIT) {
-            return Ok(());
+            return;
         }
-        actor.mark_recorded();
-        let note = self.audit_record(&view, actor, event, result);
-        store.propose(None, vec![note], WRITE_TIMEOUT).await?;
-        Ok(())
-    }
-
-    /// Writes an audit record in the background, without delaying the request.
-    fn write_audit_record_in_background(
-        &self,
-        actor: &Actor,
-        event: AuditEvent,
-        result: &'static str,
-    ) {
-        let (app, actor) = (self.clone(), actor.clone());
+        let event = self.complete_event(&view, actor, event, result);
+        let (app, at) = (self.clone(), self.env.clock.now());
         self.scope.spawn("audit", async move {
-            if let Err(error) = app.write_audit_record(&actor, event, result).await {
-                tracing::debug!(%error, "failed to write an audit record");
+            let record = Change::Note { text: event.to_text() };
+            let Err(error) = store.propose(None, vec![record], WRITE_TIMEOUT).await else { return };
+            match app.dispatcher() {
+                Ok(dispatcher) => dispatcher.audit().defer(event, at),
+                Err(_) => {
+                    tracing::warn!(%error, record = event.to_text(), "cannot write an audit record")
+                }
             }
         });
     }
@@ -171,17 +191,22 @@ impl App {
         event: AuditEvent,
     ) -> Result<(), Error> {
         if actor.is_at_socket() {
-            actor.mark_recorded();
             self.write_audit_record_in_background(actor, event, "begun");
             return Ok(());
         }
-        self.write_audit_record(actor, event, "begun").await
+        let store = self.store()?;
+        let view = store.view();
+        if view.format().has(Format::AUDIT) {
+            let text = self.complete_event(&view, actor, event, "begun").to_text();
+            store.propose(None, vec![Change::Note { text }], WRITE_TIMEOUT).await?;
+        }
+        Ok(())
     }
 
     /// Records a read of sensitive data. Programs repeat such reads, so duplicates are suppressed for a while.
     pub(crate) fn audit_sensitive_read(&self, actor: &Actor, event: AuditEvent) {
-        let what = format!("look {} {} {}", actor.who, actor.from, event.what);
-        if self.recent_audit_events.should_record(
+        let what = format!("look {} {} {} {}", actor.who, actor.from, event.what, event.name);
+        if self.recent_audit_events.should_record_access(
             what,
             self.env.clock.instant(),
             DENIAL_DEDUP_INTERVAL,
@@ -198,11 +223,7 @@ impl App {
             "" => format!("stranger {}", actor.from),
             who => format!("refused {who} {} {} {}", event.action, event.what, event.name),
         };
-        if self.recent_audit_events.should_record(
-            what,
-            self.env.clock.instant(),
-            DENIAL_DEDUP_INTERVAL,
-        ) {
+        if self.recent_audit_events.should_record_denial(what, self.env.clock.instant()) {
             self.write_audit_record_in_background(actor, event, "refused");
         }
     }
@@ -210,7 +231,7 @@ impl App {
     /// Records the use of an access key as a login, suppressing duplicates for a while.
     pub(crate) fn audit_key_use(&self, actor: &Actor) {
         let what = format!("login {} {}", actor.key, actor.from);
-        if self.recent_audit_events.should_record(
+        if self.recent_audit_events.should_record_access(
             what,
             self.env.clock.instant(),
             LOGIN_DEDUP_INTERVAL,
@@ -223,11 +244,27 @@ impl App {
     pub(crate) fn audit_login(&self, actor: &Actor) {
         let event =
             AuditEvent { action: "login".into(), what: "user".into(), ..AuditEvent::default() };
-        let actor = Actor { written: Arc::default(), ..actor.clone() };
         self.write_audit_record_in_background(
-            &actor,
+            actor,
             AuditEvent { name: actor.who.clone(), ..event },
             "done",
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flood_of_denials_hides_no_login() {
+        let (cache, now) = (AuditDeduplicationCache::default(), Instant::default());
+        let recorded = (0..1_000).filter(|it| cache.should_record_denial(it.to_string(), now));
+        assert_eq!(recorded.count(), MAX_RECENT_DENIALS);
+        let login = |now| cache.should_record_access("login".to_owned(), now, LOGIN_DEDUP_INTERVAL);
+        assert_eq!(
+            [login(now), login(now), login(now.after(LOGIN_DEDUP_INTERVAL))],
+            [true, false, true]
         );
     }
 }

@@ -30,7 +30,8 @@ const MAX_RECORDS_PER_POLL: u32 = 100_000;
   swarm audit --since 30d --format json > audit.json
   swarm audit verify                                    check for missing or modified records
 
-The log records changes, logins, denied requests, exec sessions, engine requests and reads of keys."
+The log records changes, logins, denied requests, exec sessions, port-forwards, engine requests,
+and reads of logs and keys."
 )]
 pub(crate) struct AuditArgs {
     #[command(subcommand)]
@@ -78,10 +79,10 @@ struct AuditSearchArgs {
     /// Filter by stack
     #[arg(long, value_name = "STACK")]
     stack: Option<String>,
-    /// Filter by action: create, update, remove, login, exec, attach, copy, ask, see, ...
+    /// Filter by action: create, update, remove, login, exec, port-forward, logs, copy, ask, see, ...
     #[arg(long, value_name = "WORD")]
     action: Option<String>,
-    /// Filter by result: done, begun, refused
+    /// Filter by result: done, begun, refused, lost
     #[arg(long, value_name = "WORD")]
     result: Option<String>,
     /// Show records since this time, absolute or relative: 2026-01-31, 2d, 10m

@@ -1,19 +1,23 @@
 //! This manager's copy of the audit log. The replicated state holds the newest records; an async task writes them to
 //! files, and fetches missed records from other managers.
 
+mod backlog;
 mod files;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
+use backlog::{AuditBacklog, BacklogFiles};
 use files::AuditFiles;
 pub use files::AuditStorage;
 
 use super::tunnels::NodeTunnels;
-use crate::domain::access::audit::AuditRecord;
+use crate::domain::access::audit::{AuditEvent, AuditRecord};
+use crate::domain::{NodeId, Timestamp};
 use crate::env::{Env, LogThrottle, Scope};
 use crate::leader::DialManager;
 use crate::raft::Store;
@@ -28,6 +32,9 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The delay after a failure, and the number of attempts to fetch missing records from other managers.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 const MAX_FETCH_ATTEMPTS: u32 = 30;
+/// The interval between two attempts to commit the backlog, and the timeout of one.
+const BACKLOG_RETRY_DELAY: Duration = Duration::from_secs(1);
+const BACKLOG_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeouts for another manager to return records, and to verify its whole copy.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,6 +50,7 @@ pub struct AuditLog {
     tunnels: NodeTunnels,
     scope: Scope,
     files: Option<AuditFiles>,
+    backlog: watch::Sender<AuditBacklog>,
 }
 
 impl std::fmt::Debug for AuditLog {
@@ -65,17 +73,64 @@ pub struct AuditVerification {
 impl AuditLog {
     pub(super) fn start(
         storage: Option<AuditStorage>,
+        node: NodeId,
         (env, store, scope): (&Env, &Store, &Scope),
         dial: DialManager,
         tunnels: NodeTunnels,
     ) -> Self {
+        let backlog_files =
+            storage.clone().map(|storage| BacklogFiles { storage, env: env.clone() });
         let files = storage.map(|storage| AuditFiles::new(storage, env.clone()));
         let (env, store, scope) = (env.clone(), store.clone(), scope.clone());
-        let log = Self { env, store, dial, tunnels, scope, files };
+        let log =
+            Self { env, store, dial, tunnels, scope, files, backlog: watch::Sender::default() };
+        log.scope.spawn("audit backlog", log.clone().commit_backlog(backlog_files, node));
         if let Some(files) = log.files.clone() {
             log.scope.spawn("audit", log.clone().write(files));
         }
         log
+    }
+
+    /// Keeps the record of an event that could not be committed, and commits it as soon as possible.
+    pub fn defer(&self, event: AuditEvent, at: Timestamp) {
+        self.backlog.send_modify(|backlog| backlog.push(event, at));
+    }
+
+    /// Saves and commits the backlog until the scope ends. A record appears twice if an attempt with an unknown outcome
+    /// was committed.
+    async fn commit_backlog(self, files: Option<BacklogFiles>, node: NodeId) {
+        let mut changes = self.backlog.subscribe();
+        // The backlog that the files hold; `None` after a failed attempt to save it.
+        let mut saved = None;
+        if let Some(files) = files.clone() {
+            let loaded = self.scope.blocking(move || files.load()).await.unwrap_or_default();
+            saved = Some(loaded.clone());
+            self.backlog.send_modify(|backlog| backlog.prepend(loaded));
+        }
+        loop {
+            let backlog = changes.borrow_and_update().clone();
+            let is_empty = backlog.is_empty();
+            if let Some(files) = files.clone().filter(|_| saved.as_ref() != Some(&backlog)) {
+                let result = self.blocking(move || files.save(&backlog).map(|()| backlog)).await;
+                saved = result
+                    .inspect_err(|error| tracing::debug!(%error, "cannot save the audit backlog"))
+                    .ok();
+            }
+            if is_empty {
+                if changes.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            let manager = self.store.view().node(node).map(|node| node.title()).unwrap_or_default();
+            let mut batch = Vec::new();
+            self.backlog.send_modify(|backlog| batch = backlog.next_batch(manager));
+            let count = batch.len();
+            match self.store.propose(None, batch, BACKLOG_COMMIT_TIMEOUT).await {
+                Ok(_) => self.backlog.send_modify(|backlog| backlog.remove_committed(count)),
+                Err(_) => self.env.clock.sleep(BACKLOG_RETRY_DELAY).await,
+            }
+        }
     }
 
     /// Writes new records to the files until the scope ends.
@@ -235,7 +290,10 @@ impl AuditLog {
     pub async fn check(&self) -> io::Result<AuditVerification> {
         let Some(files) = self.files.clone() else { return Ok(AuditVerification::default()) };
         let view = self.store.view();
-        self.blocking(move || check(&files, &view)).await
+        let backlog_flaws = self.backlog.borrow().flaws();
+        let mut found = self.blocking(move || check(&files, &view)).await?;
+        found.flaws.extend(backlog_flaws);
+        Ok(found)
     }
 
     /// Verifies the copies of the other managers. Returns the results by address.
@@ -306,6 +364,7 @@ fn check(files: &AuditFiles, view: &View) -> io::Result<AuditVerification> {
                     .push(format!("record {} was modified after it was written", number - 1));
             }
         }
+        found.flaws.extend(reported_loss(&record));
         last = Some(record);
         true
     })?;
@@ -316,6 +375,7 @@ fn check(files: &AuditFiles, view: &View) -> io::Result<AuditVerification> {
             found.flaws.push(format!("record {} differs from that of the swarm", last.number));
         }
     }
+    found.flaws.extend(view.audit.range(found.last + 1..).filter_map(|(_, it)| reported_loss(it)));
     if found.last < written {
         found.flaws.push(format!(
             "records {} to {written} cannot be read: this manager gets them again with the next record",
@@ -324,6 +384,17 @@ fn check(files: &AuditFiles, view: &View) -> io::Result<AuditVerification> {
         files.invalidate_tail();
     }
     Ok(found)
+}
+
+/// Returns the flaw for a record that reports the loss of other records.
+fn reported_loss(record: &AuditRecord) -> Option<String> {
+    let event = Some(AuditEvent::read(&record.text)).filter(AuditEvent::is_loss)?;
+    Some(format!(
+        "{} lost records before record {} ({}) because of a full disk or a lost quorum",
+        event.manager,
+        record.number,
+        record.at.brief()
+    ))
 }
 
 fn failed(error: &io::Error) -> Status {

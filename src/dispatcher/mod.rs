@@ -136,7 +136,8 @@ pub fn start(
     let scope = scope.child("dispatcher");
     let tunnels = NodeTunnels::new(node, env.clone(), store.clone(), Arc::clone(&dial), &scope);
     let usage = UsageBroker::new(env.clone(), store.clone(), Arc::clone(&dial), tunnels.clone());
-    let audit = AuditLog::start(audit, (env, store, &scope), Arc::clone(&dial), tunnels.clone());
+    let audit =
+        AuditLog::start(audit, node, (env, store, &scope), Arc::clone(&dial), tunnels.clone());
     let shared = SessionContext {
         env: env.clone(),
         timing,

@@ -1,14 +1,19 @@
 //! The newest audit records, kept in the replicated state. All managers apply the same records and so compute the same
 //! hashes; each manager also writes them to its own files.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::State;
+use crate::domain::Timestamp;
 use crate::domain::access::audit::AuditRecord;
 
 /// The number of records kept in the state. It bounds how far a manager may fall behind while its disk is slow or while
 /// it restarts.
 const RETAINED_RECORDS: u64 = 1_000;
+/// How long a manager may take to write a committed record to its files.
+const MAX_WRITE_DELAY: Duration = Duration::from_secs(3);
 
 impl State {
     /// The newest record of the audit log.
@@ -17,6 +22,15 @@ impl State {
         // Audit records are numbered consecutively, so the last number follows from the first.
         let first = self.audit.values().next()?.number;
         self.audit.get(&(first + self.audit.len() as u64 - 1))
+    }
+
+    /// Returns the numbers of the records after `last`, if a manager should have written the first of them to its files by
+    /// now.
+    #[must_use]
+    pub fn overdue_audit_records(&self, last: u64, now: Timestamp) -> Option<RangeInclusive<u64>> {
+        let (_, next) = self.audit.range(last + 1..).next()?;
+        let is_overdue = next.number > last + 1 || now.since(next.at) > MAX_WRITE_DELAY;
+        is_overdue.then_some(last + 1..=self.last_record()?.number)
     }
 
     /// Adds a record to the audit log.
@@ -29,5 +43,21 @@ impl State {
         if let Some(old) = number.checked_sub(RETAINED_RECORDS) {
             self.audit.remove(&old);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_that_lacks_older_records_is_overdue() {
+        let mut state = State::default();
+        (0..RETAINED_RECORDS + 5).for_each(|_| state.record(""));
+        let (now, later) = (state.clock, state.clock.after(2 * MAX_WRITE_DELAY));
+        assert_eq!(state.overdue_audit_records(1_005, later), None);
+        assert_eq!(state.overdue_audit_records(1_003, now), None);
+        assert_eq!(state.overdue_audit_records(1_003, later), Some(1_004..=1_005));
+        assert_eq!(state.overdue_audit_records(2, now), Some(3..=1_005));
     }
 }

@@ -1,11 +1,13 @@
-//! Audit events for requests that do not change the state: exec, attach and cp, requests to engines, and reads of join
-//! tokens and the unlock key.
+//! Audit events for requests that do not change the state: exec, attach and cp, port-forwards, operations on the data
+//! of volumes, requests to engines, and reads of logs, join tokens and the unlock key.
 
 use http::{Method, Uri};
 
 use super::super::task_containers;
 use crate::app::audit::Actor;
+use crate::app::slots;
 use crate::domain::access::audit::AuditEvent;
+use crate::domain::text::url;
 use crate::state::View;
 
 /// The path suffixes of requests that read or write inside a container, each with its audit action.
@@ -16,11 +18,13 @@ const CONTAINER_ACCESS_ACTIONS: [(&str, &str); 5] = [
     ("archive", "copy"),
     ("export", "copy"),
 ];
-/// Engine requests that are only steps of another action, which has its own audit record.
-const AUXILIARY_ENGINE_REQUESTS: [&str; 6] = ["exec", "resize", "wait", "auth", "session", "grpc"];
-/// The routes that reveal a credential, each with the name of that credential.
-const SENSITIVE_READS: [(&str, &str); 2] =
-    [("/swarm", "join token"), ("/swarm/unlockkey", "unlock key")];
+/// Engine requests that are only steps of another action, which has its own audit record: by the first segment of their
+/// path, and by the last segment of a container's path.
+const AUXILIARY_ENGINE_RESOURCES: [&str; 3] = ["exec", "auth", "session"];
+const AUXILIARY_CONTAINER_ACTIONS: [&str; 2] = ["resize", "wait"];
+const PORT_FORWARD_ROUTE: &str = "/x/v1/ports/{id}/{port}";
+/// The common prefix of the routes that copy, move, back up, restore or export the data of a volume.
+const VOLUME_DATA_ROUTES: &str = "/x/v1/volumes/{name}/";
 
 /// The parts of an API request from which its audit event is derived.
 #[derive(Clone, Debug)]
@@ -37,6 +41,19 @@ fn new_event(action: &str, what: &str, name: &str) -> AuditEvent {
     let fits = |it: &char| it.is_ascii_alphanumeric() || "-_./:@".contains(*it);
     let name = name.chars().filter(fits).take(120).collect();
     AuditEvent { action, what, name, ..AuditEvent::default() }
+}
+
+/// Returns the event for an action on a container, with the name and stack of its task or service if there is one.
+fn container_event(view: Option<&View>, action: &str, name: &str) -> AuditEvent {
+    let of_service = |view: &View| {
+        let service = slots::find(view, &url::unescape(name)).ok()?.service;
+        Some((service.name.clone(), view.stack_of_service(service.id).to_owned()))
+    };
+    let known = view.and_then(|view| {
+        task_containers::task_name_and_stack(view, name).or_else(|| of_service(view))
+    });
+    let (name, stack) = known.unwrap_or_else(|| (name.to_owned(), String::new()));
+    AuditEvent { stack, ..new_event(action, "container", &name) }
 }
 
 impl AuditedRequest {
@@ -56,9 +73,46 @@ impl AuditedRequest {
         !self.is_read() && !self.is_engine_request() && !is_exempt
     }
 
-    /// Whether the request reads a credential. Such requests are often repeated, so their records are deduplicated.
-    pub(super) fn is_sensitive_read(&self) -> bool {
-        self.method == Method::GET && SENSITIVE_READS.iter().any(|(route, _)| *route == self.route)
+    /// Returns the segment of the path that stands for a parameter of the route, such as `{id}`.
+    fn parameter(&self, name: &str) -> &str {
+        let mut segments = self.route.split('/').zip(self.uri.path().split('/'));
+        segments.find(|(pattern, _)| *pattern == name).map_or("", |(_, segment)| segment)
+    }
+
+    /// Returns the path of a request to an engine, without a leading slash and an API version.
+    fn engine_path(&self) -> &str {
+        let path = self.uri.path().trim_start_matches('/');
+        if self.route.is_empty() {
+            return path;
+        }
+        // The path is x/v1/nodes/{id}/engine/…, possibly with a version before the rest.
+        let path = path.splitn(6, '/').nth(5).unwrap_or_default();
+        path.split_once('/')
+            .filter(|(first, _)| first.starts_with("v1."))
+            .map_or(path, |(_, rest)| rest)
+    }
+
+    /// Returns the event for a request that reads credentials or logs. Such requests are often repeated, so their records
+    /// are deduplicated.
+    pub(super) fn sensitive_read_event(&self, view: Option<&View>) -> Option<AuditEvent> {
+        if self.method != Method::GET {
+            return None;
+        }
+        match self.route {
+            "/swarm" => Some(new_event("see", "join token", "")),
+            "/swarm/unlockkey" => Some(new_event("see", "unlock key", "")),
+            "/x/v1/audit" => Some(new_event("see", "audit", "")),
+            "/services/{id}/logs" | "/tasks/{id}/logs" => {
+                let service =
+                    slots::find(view?, &url::unescape(self.parameter("{id}"))).ok()?.service;
+                Some(new_event("logs", "service", &service.name))
+            }
+            _ if self.is_engine_request() => {
+                let name = self.engine_path().strip_prefix("containers/")?.strip_suffix("/logs")?;
+                Some(container_event(view, "logs", name))
+            }
+            _ => None,
+        }
     }
 
     fn is_engine_request(&self) -> bool {
@@ -72,23 +126,23 @@ impl AuditedRequest {
             let word = path.trim_start_matches('/').split('/').next().unwrap_or_default();
             return new_event("ask", "engine", word);
         }
-        let words = |text: &str| -> Vec<String> {
-            let all = text.split('/').filter(|it| !matches!(*it, "" | "x" | "v1" | "api"));
-            all.map(str::to_owned).collect()
-        };
-        let (route, path) = (words(self.route), words(self.uri.path()));
-        let is_name = |it: &&String| it.starts_with('{');
-        let name = route.iter().position(|it| is_name(&it)).and_then(|index| path.get(index));
-        let kind = route.first().map(String::as_str).unwrap_or_default();
+        if self.route == PORT_FORWARD_ROUTE {
+            return new_event("port-forward", "container", self.parameter("{id}"));
+        }
+        let route: Vec<_> =
+            self.route.split('/').filter(|it| !matches!(*it, "" | "x" | "v1" | "api")).collect();
+        let is_name = |it: &&str| it.starts_with('{');
+        let name = route.iter().copied().find(is_name).map_or("", |name| self.parameter(name));
+        let kind = route.first().copied().unwrap_or_default();
         let kind = if kind == "status" { kind } else { kind.trim_end_matches('s') };
-        let last = route.iter().skip(1).rfind(|it| !is_name(it)).map(String::as_str);
+        let last = route.iter().copied().skip(1).rfind(|it| !is_name(it));
         let action = match (&self.method, last) {
             (&Method::DELETE, _) => "remove",
             (&Method::GET, _) => "see",
             (_, Some(word)) => word,
             (_, None) => "change",
         };
-        new_event(action, kind, name.map(String::as_str).unwrap_or_default())
+        new_event(action, kind, name)
     }
 
     /// Returns the event to record before the request is handled, if any. A local user could send engine requests
@@ -98,42 +152,35 @@ impl AuditedRequest {
         view: Option<&View>,
         actor: &Actor,
     ) -> Option<AuditEvent> {
-        if self.method == Method::GET
-            && let Some((_, what)) = SENSITIVE_READS.iter().find(|(route, _)| *route == self.route)
-        {
-            return Some(new_event("see", what, ""));
-        }
         if self.route == "/x/v1/backup" {
             return Some(new_event("backup", "swarm", ""));
+        }
+        if self.method == Method::POST && self.route == PORT_FORWARD_ROUTE {
+            let port: u16 = self.parameter("{port}").parse().ok()?;
+            let values = [("Port".to_owned(), port.to_string())].into();
+            return Some(AuditEvent {
+                values,
+                ..container_event(view, "port-forward", self.parameter("{id}"))
+            });
+        }
+        // These responses are streams, whose status says nothing about the outcome.
+        if self.method == Method::POST && self.route.starts_with(VOLUME_DATA_ROUTES) {
+            return Some(self.to_event());
         }
         if !self.is_engine_request() {
             return None;
         }
-        let mut path = self.uri.path().trim_start_matches('/');
-        let mut node = "";
-        if !self.route.is_empty() {
-            // /x/v1/nodes/{id}/engine/…, with a version before the rest.
-            let mut parts = path.splitn(6, '/');
-            node = parts.nth(3).unwrap_or_default();
-            path = parts.nth(1).unwrap_or_default();
-            if let Some((version, rest)) = path.split_once('/')
-                && version.starts_with("v1.")
-            {
-                path = rest;
-            }
-        }
+        let (node, path) = (self.parameter("{id}"), self.engine_path());
         let mut parts = path.splitn(3, '/');
         let [kind, name, act] = [(); 3].map(|()| parts.next().unwrap_or_default());
         let shell =
             CONTAINER_ACCESS_ACTIONS.iter().find(|(word, _)| kind == "containers" && *word == act);
         if let Some((_, action)) = shell {
-            let known = view.and_then(|view| task_containers::task_name_and_stack(view, name));
-            let (name, stack) = known.unwrap_or_else(|| (name.to_owned(), String::new()));
-            return Some(AuditEvent { stack, ..new_event(action, "container", &name) });
+            return Some(container_event(view, action, name));
         }
-        let saves = kind == "images" && (name == "get" || act == "get");
-        let is_step =
-            AUXILIARY_ENGINE_REQUESTS.contains(&kind) || AUXILIARY_ENGINE_REQUESTS.contains(&act);
+        let saves = kind == "images" && path.ends_with("/get");
+        let is_step = AUXILIARY_ENGINE_RESOURCES.contains(&kind)
+            || kind == "containers" && AUXILIARY_CONTAINER_ACTIONS.contains(&act);
         let is_silent = actor.is_at_socket() && self.route.is_empty();
         if is_silent || is_step || self.is_read() && !saves {
             return None;
@@ -153,7 +200,8 @@ mod tests {
         let actor = Actor::new(String::new(), String::new(), from.to_owned());
         let of =
             |it: AuditEvent| format!("{} {} {}", it.action, it.what, it.name).trim_end().to_owned();
-        call.event_before_handling(None, &actor).map(of).unwrap_or_default()
+        let event = call.event_before_handling(None, &actor);
+        event.or_else(|| call.sensitive_read_event(None)).map(of).unwrap_or_default()
     }
 
     #[test]
@@ -164,6 +212,9 @@ mod tests {
         assert_eq!(engine(Method::GET, "/containers/ab/attach/ws"), "attach container ab");
         assert_eq!(engine(Method::POST, "/exec/12/start"), "");
         assert_eq!(engine(Method::GET, "/containers/json"), "");
+        assert_eq!(engine(Method::GET, "/containers/ab/logs"), "logs container ab");
+        assert_eq!(engine(Method::GET, "/images/a/b/get"), "ask engine GET:images/a");
+        assert_eq!(engine(Method::DELETE, "/images/a/wait"), "ask engine DELETE:images/a");
         assert_eq!(engine(Method::DELETE, "/images/a"), "ask engine DELETE:images/a");
         assert_eq!(audited(Method::DELETE, "", "/images/a", "socket"), "");
         assert_eq!(audited(Method::POST, "", "/containers/ab/exec", "socket"), "exec container ab");
@@ -191,5 +242,14 @@ mod tests {
         assert_eq!(of(Method::POST, route, path), "backup volume data");
         assert_eq!(of(Method::DELETE, "/nodes/{id}", "/nodes/host-3"), "remove node host-3");
         assert_eq!(of(Method::POST, "/swarm/leave", "/swarm/leave"), "leave swarm ");
+        assert_eq!(of(Method::DELETE, "/services/{id}", "/services/api"), "remove service api");
+    }
+
+    #[test]
+    fn port_forwards_and_volume_data_are_audited_before_they_start() {
+        let port = |method| audited(method, PORT_FORWARD_ROUTE, "/x/v1/ports/db.1/5432", "socket");
+        assert_eq!([port(Method::POST), port(Method::GET)], ["port-forward container db.1", ""]);
+        let (route, path) = ("/x/v1/volumes/{name}/download", "/x/v1/volumes/data/download");
+        assert_eq!(audited(Method::POST, route, path, "10.0.0.9"), "download volume data");
     }
 }

@@ -124,6 +124,7 @@ pub(in crate::api) async fn verify(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let log = ctx.app.dispatcher()?.audit();
+    let began = ctx.deps.env.clock.now();
     let (own, others) = futures::future::join(log.check(), log.check_others()).await;
     let own = own.map_err(|error| error.to_string());
     let state = ctx.deps.control.state();
@@ -134,7 +135,13 @@ pub(in crate::api) async fn verify(
         node.map_or_else(|| addr.to_string(), |node| node.title())
     };
     let shown = |manager: String, check: Result<AuditVerification, String>| match check {
-        Ok(AuditVerification { first, last, flaws }) => {
+        Ok(AuditVerification { first, last, mut flaws }) => {
+            flaws.extend(read.view.overdue_audit_records(last, began).map(|numbers| {
+                let (from, to) = numbers.into_inner();
+                format!(
+                    "records {from} to {to} are not on this manager's disk: check its free space"
+                )
+            }));
             VerificationResponse::Checked { manager, first, last, flaws }
         }
         Err(error) => VerificationResponse::Failed { manager, error },

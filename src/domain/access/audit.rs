@@ -69,11 +69,27 @@ pub struct AuditEvent {
     /// The values of the image, replica count, ports and mounts, for each of these fields that the action changed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// The outcome of the action: `done`, `refused`, or `begun` if the outcome is unknown.
+    /// The outcome of the action: `done`, `refused`, or `begun` if the outcome is unknown. `lost` reports lost records.
     pub result: String,
 }
 
+/// The result in the record that reports the loss of other records.
+const LOST: &str = "lost";
+
 impl AuditEvent {
+    /// Returns the event by which a manager reports that it has lost audit records.
+    #[must_use]
+    pub fn loss(manager: String) -> Self {
+        let [who, action, what, result] = ["swarm", "record", "audit", LOST].map(str::to_owned);
+        Self { who, manager, action, what, result, ..Self::default() }
+    }
+
+    /// Whether the event reports the loss of audit records.
+    #[must_use]
+    pub fn is_loss(&self) -> bool {
+        self.result == LOST
+    }
+
     /// Serializes the event, truncated so that no request can fill the log.
     #[must_use]
     pub fn to_text(&self) -> String {
