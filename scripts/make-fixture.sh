@@ -36,6 +36,6 @@ sleep 1
 stop
 ' || { tail -20 "$work/log" >&2; exit 1; }
 cp "$work/backup.swarm" "$work/state/backup.swarm"
-rm -f "$work"/state/raft*/ballast "$work/state/daemon.log" "$work/state/lock"
+rm -f "$work"/state/raft*/ballast* "$work/state/daemon.log" "$work/state/lock"
 tar -C "$work/state" --sort=name --owner=0 --group=0 -czf "$out" .
 ls -la "$out"

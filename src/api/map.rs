@@ -25,7 +25,7 @@ use crate::api_types::map::{
     MapAlert, MapInstance, MapNode, MapRows, MapService, MapTask, MapUpdate,
 };
 use crate::app::Caller;
-use crate::domain::access::{Account, Permission};
+use crate::domain::access::{Account, NO_LABELS, Permission};
 use crate::domain::node::Role;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::instance::ExternalInstance;
@@ -45,10 +45,12 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// `GET /x/v1/map`.
 pub(super) async fn stream(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
+    // The grants of an account with a limited scope may have changed since that revision, and with them its rows.
+    let since = req.params.get("since").filter(|_| sees(&req.by.caller, NO_LABELS));
     let follower = ClusterMapStream {
         env: ctx.deps.env.clone(),
         views: read.store.watch(),
-        seen: req.params.get("since").and_then(|revision| ctx.maps.find(revision)),
+        seen: since.and_then(|revision| ctx.maps.find(revision)),
         has_begun: false,
         history: ctx.maps.clone(),
         caller: req.by.caller.clone(),
@@ -80,8 +82,10 @@ impl ClusterMapStream {
         }
         let view = self.views.borrow_and_update().clone();
         let mut line = match &self.seen {
-            None => snapshot(&view),
-            Some(seen) => changes(&view, seen),
+            Some(seen) if !has_visibility_changed(&self.caller, &view, seen) => {
+                changes(&view, seen)
+            }
+            Some(_) | None => snapshot(&view),
         };
         if let Caller::Account(account) = &self.caller {
             keep_visible(&mut line, account, &view);
@@ -110,6 +114,16 @@ fn keep_visible(line: &mut MapUpdate, account: &Account, view: &View) {
         rows.retain(|_, row| row.as_ref().is_none_or(|task| sees(&task.service)));
     }
     line.alerts = None;
+}
+
+/// Whether a service has entered or left the scope of the caller's grants.
+fn has_visibility_changed(caller: &Caller, view: &View, before: &View) -> bool {
+    let mut relabelled = view.relabelled_services(before);
+    relabelled.any(|(_, old, new)| sees(caller, old) != sees(caller, new))
+}
+
+fn sees(caller: &Caller, labels: &crate::domain::Labels) -> bool {
+    !matches!(caller, Caller::Account(account) if account.may(Permission::See, Some(labels), None).is_err())
 }
 
 /// Returns a full snapshot of the state as one line.

@@ -13,6 +13,7 @@ use super::node_control::{NodeAddresses, RecoverRequest, Recovery, RestoreReques
 use super::swarm::availability;
 use crate::api_types::cluster_backups::{PASSPHRASE_HEADER, RecoverResponse, RemovedManager};
 use crate::app::backups;
+use crate::domain::access::RecoveredAccess;
 use crate::domain::secret::Sensitive;
 use crate::domain::text::base64;
 
@@ -41,8 +42,8 @@ pub(super) async fn restore(
 ) -> Result<Response, Error> {
     let passphrase = passphrase(&headers)?;
     let availability = availability(req.params.get("availability").unwrap_or_default())?;
-    let request =
-        RestoreRequest { archive, passphrase, addresses: node_addresses(&req), availability };
+    let (addresses, access) = (node_addresses(&req), recovered_access(&req)?);
+    let request = RestoreRequest { archive, passphrase, addresses, availability, access };
     let node = ctx.deps.control.restore(request).await?;
     Ok(json(StatusCode::OK, &node.to_string()))
 }
@@ -51,7 +52,8 @@ pub(super) async fn restore(
 /// effects are returned.
 pub(super) async fn recover(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let run = if req.params.flag("dry-run") { RunMode::Dry } else { RunMode::Real };
-    let request = RecoverRequest { addresses: node_addresses(&req), run };
+    let request =
+        RecoverRequest { addresses: node_addresses(&req), run, access: recovered_access(&req)? };
     let recovery = ctx.deps.control.recover(request).await?;
     Ok(json(StatusCode::OK, &recover_response(&recovery)))
 }
@@ -65,6 +67,11 @@ pub(super) async fn set_manager_addresses(
     let managers = given.filter(|text| !text.is_empty()).map(ToOwned::to_owned).collect();
     ctx.deps.control.set_manager_addresses(managers).await?;
     Ok(StatusCode::OK.into_response())
+}
+
+fn recovered_access(req: &ApiRequest) -> Result<RecoveredAccess, Error> {
+    let keeps = req.params.strict_bool("keep-access")?;
+    Ok(if keeps { RecoveredAccess::Keep } else { RecoveredAccess::Suspend })
 }
 
 fn node_addresses(req: &ApiRequest) -> NodeAddresses {

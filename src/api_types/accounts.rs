@@ -12,6 +12,9 @@ pub(crate) struct AccountResponse {
     /// Whether this is a service account rather than a person's.
     pub(crate) program: bool,
     pub(crate) disabled: bool,
+    /// Whether a restore or recovery has disabled the account, and no admin has reviewed it since.
+    #[serde(default)]
+    pub(crate) suspended: bool,
     pub(crate) grants: Vec<RoleGrant>,
     pub(crate) keys: Vec<KeyResponse>,
 }
@@ -27,6 +30,9 @@ pub(crate) struct KeyResponse {
     pub(crate) until: String,
     /// Whether the key has expired.
     pub(crate) ended: bool,
+    /// Whether the key is still valid, but should be replaced.
+    #[serde(default)]
+    pub(crate) expires_soon: bool,
 }
 
 /// The body of `POST /x/v1/users`.
@@ -120,6 +126,9 @@ pub(crate) struct ProviderResponse {
     /// The OIDC client ID.
     pub(crate) client: String,
     pub(crate) grants: Vec<ClaimGrant>,
+    /// Whether a restore or recovery has suspended the provider's logins.
+    #[serde(default)]
+    pub(crate) suspended: bool,
 }
 
 /// The body of `POST /x/v1/providers`.
@@ -165,4 +174,7 @@ pub(crate) struct UpdateProviderRequest {
     pub(crate) grant: Option<ClaimGrant>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revoke: Option<ClaimGrant>,
+    /// Whether to end the provider's suspension.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) enable: bool,
 }

@@ -83,7 +83,9 @@ pub(crate) async fn update(
 ) -> Result<(), Error> {
     let edit = |access: &mut AccessSpec| {
         let account = access.account_mut(name)?;
-        account.disabled = request.disabled.unwrap_or(account.disabled);
+        if let Some(disabled) = request.disabled {
+            account.set_disabled(disabled);
+        }
         request.grant.clone().map_or(Ok(()), |grant| account.grant(grant))?;
         request.revoke.as_ref().map_or(Ok(()), |grant| account.revoke(grant))
     };
@@ -263,6 +265,8 @@ pub(crate) struct ProviderUpdate {
     pub(crate) secret: Option<Sensitive>,
     pub(crate) grant: Option<ClaimGrant>,
     pub(crate) revoke: Option<ClaimGrant>,
+    /// Whether to end the provider's suspension.
+    pub(crate) enable: bool,
 }
 
 /// Updates an identity provider and the grants that map its claims to roles or accounts.
@@ -283,6 +287,7 @@ pub(crate) async fn update_provider(
         if let Some(secret) = &request.secret {
             provider.secret = secret.clone();
         }
+        provider.suspended &= !request.enable;
         provider.check()?;
         request.grant.clone().map_or(Ok(()), |grant| provider.grant(grant))?;
         request.revoke.as_ref().map_or(Ok(()), |grant| provider.revoke(grant))

@@ -89,3 +89,19 @@ pub(crate) fn labels<'a>(
         }
     })
 }
+
+/// Returns the service that a request names, directly or by one of its tasks.
+pub(crate) fn named_service(
+    state: &State,
+    scope: PermissionScope,
+    id: &str,
+) -> Option<crate::domain::ServiceId> {
+    match scope {
+        PermissionScope::One(ResourceKind::Service) => Some(lookup::service(state, id).ok()?.id),
+        PermissionScope::One(ResourceKind::Task) => Some(lookup::task(state, id).ok()?.service),
+        PermissionScope::One(ResourceKind::Container) => {
+            Some(slots::find(state, id).ok()?.service.id)
+        }
+        _ => None,
+    }
+}

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::io::DuplexStream;
 
+use crate::domain::access::RecoveredAccess;
 use crate::domain::cluster::{CertificateAuthority, ClusterSpec, RootRotation};
 use crate::domain::node::Availability;
 use crate::domain::node::usage::{ProxyTraffic, Usage};
@@ -179,6 +180,8 @@ pub struct RestoreRequest {
     pub addresses: NodeAddresses,
     /// Whether this node runs tasks: a trial restore beside a running cluster should not.
     pub availability: Availability,
+    /// What happens to the accounts and identity providers in the backup.
+    pub access: RecoveredAccess,
 }
 
 /// Whether an action is carried out or only described.
@@ -197,6 +200,8 @@ pub struct RecoverRequest {
     pub addresses: NodeAddresses,
     /// Whether to carry out the recovery or only describe it.
     pub run: RunMode,
+    /// What happens to the accounts and identity providers if other managers may have had newer changes.
+    pub access: RecoveredAccess,
 }
 
 /// The result of recovering a cluster from a loss of quorum: the remaining manager, the Raft state that it starts from,

@@ -10,6 +10,8 @@ mod jwt;
 mod key;
 mod login;
 mod provider;
+mod revocation;
+mod suspension;
 pub mod swarm_api;
 
 use std::fmt;
@@ -26,6 +28,7 @@ pub use login::{BrowserSession, EncryptedSessionState, PendingLogin};
 pub use provider::{
     ClaimGrant, Credential, Entitlement, FederatedIdentity, IdentityProvider, is_secure_url,
 };
+pub use suspension::RecoveredAccess;
 
 use self::audit::AuditLimits;
 use super::container::null_default;
@@ -147,6 +150,9 @@ pub struct Account {
     pub program: bool,
     /// Whether an admin has disabled the account.
     pub disabled: bool,
+    /// Whether a restore or recovery has disabled the account, and no admin has reviewed it since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
     /// The account's role grants, which are additive.
     #[serde(deserialize_with = "null_default")]
     pub grants: Vec<RoleGrant>,
@@ -404,56 +410,6 @@ impl AccessSpec {
         self.accounts.push(account);
         self.accounts.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(())
-    }
-
-    /// Finds the account that owns a key, and checks that the account is enabled and the key has not expired.
-    ///
-    /// # Errors
-    /// Returns the reason why authentication failed.
-    pub fn recognise(
-        &self,
-        kind: KeyKind,
-        digest: &str,
-        now: Timestamp,
-    ) -> Result<&Account, AuthenticationError> {
-        let what = match kind {
-            KeyKind::Certificate => "certificate",
-            KeyKind::Token => "token",
-        };
-        let is_it = |key: &&AccessKey| key.kind == kind && key.digest == digest;
-        let found = |it| Account::key(it, is_it).map(|key| (it, key));
-        let Some((account, key)) = self.accounts.iter().find_map(found) else {
-            return Err(AuthenticationError::Unknown(what));
-        };
-        let name = &account.name;
-        if account.disabled {
-            return Err(AuthenticationError::Disabled(name.clone()));
-        }
-        if key.is_expired(now) {
-            let next = match kind {
-                KeyKind::Certificate => format!("`swarm user renew {name}` on a manager"),
-                KeyKind::Token => format!("`swarm token create {name}` on a manager"),
-            };
-            let next = format!("get a new one with {next}, or check the clocks");
-            let (account, until) = (name.clone(), key.until);
-            return Err(AuthenticationError::Expired { what, account, until, now, next });
-        }
-        Ok(account)
-    }
-
-    /// Whether any account or identity provider currently allows remote access.
-    #[must_use]
-    pub fn is_used(&self, now: Timestamp) -> bool {
-        let can_come = |it: &Account| {
-            !it.disabled && !it.grants.is_empty() && it.keys.iter().any(|key| !key.is_expired(now))
-        };
-        self.accounts.iter().any(can_come) || self.has_active_provider()
-    }
-}
-
-impl Account {
-    fn key(&self, is_it: impl FnMut(&&AccessKey) -> bool) -> Option<&AccessKey> {
-        self.keys.iter().find(is_it)
     }
 }
 

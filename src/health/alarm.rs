@@ -134,6 +134,8 @@ names! {
     RegistryRefuses = "registry-refuses", Warning, 0;
     /// The CA does not issue a certificate for a route's host name.
     CertificateMissing = "certificate-missing", Warning, 0;
+    /// A restore or recovery has suspended accounts or identity providers, and no admin has reviewed them yet.
+    AccessSuspended = "access-suspended", Warning, 0;
     /// A node came back with an expired certificate.
     NodeReturned = "node-returned", Warning, 0;
     /// A rotation of the root certificate waits for nodes; with all nodes connected it takes
@@ -175,6 +177,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(super::web_ports::alarms(state));
         found.extend(super::route_conflicts::alarms(state));
         found.extend(rotation(state));
+        found.extend(super::accounts::suspension_alarm(state));
         found.extend(state.cluster.iter().flat_map(|cluster| super::alerts::alarms(cluster)));
         found.extend(super::image_volumes::alarms(state));
         let others = state.nodes.values().filter(|node| Some(node.id) != facts.local.node);

@@ -3,6 +3,7 @@
 //! All functions are pure. Their inputs are this node's copy of the replicated state and its local status; `api` collects
 //! the inputs, runs the checks periodically and notifies users.
 
+mod accounts;
 pub mod alarm;
 pub mod alerts;
 mod balance;

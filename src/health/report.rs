@@ -91,7 +91,7 @@ pub struct ClusterSummary {
 /// Advice for a service that is otherwise in its desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceHint {
-    /// The name of the service, or of the host, that the hint is about.
+    /// The name of the service, host or account that the hint is about.
     pub service: String,
     /// What could be better, and how.
     pub text: String,
@@ -195,6 +195,8 @@ fn summarize(state: &State, now: Timestamp) -> ClusterSummary {
     summary.hints.extend(
         state.cluster.iter().flat_map(|it| &it.spec.former_managers).map(former_manager_hint),
     );
+    let expiring_keys = super::accounts::expiry_warnings(state, now);
+    summary.hints.extend(expiring_keys.map(|(service, text)| ServiceHint { service, text }));
     summary
 }
 

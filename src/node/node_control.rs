@@ -20,6 +20,7 @@ use crate::api::{
     Recovery, RestoreRequest, RunMode,
 };
 use crate::dns;
+use crate::domain::access::RecoveredAccess;
 use crate::domain::cluster::unlock::UnlockKeyRotation;
 use crate::domain::cluster::{CertificateAuthority, Cluster, DATA_PATH_PORT, RootRotation};
 use crate::domain::node::{Membership, Reachability, Role};
@@ -49,9 +50,9 @@ impl NodeControl for NodeHandle {
                     Some(request.listen_addr).filter(|addr| addr != address::LISTEN_DEFAULT);
                 let listen = listen.unwrap_or_default();
                 let addresses = NodeAddresses { listen, advertise: request.advertise_addr };
-                let recovery = self
-                    .force_new_cluster(RecoverRequest { addresses, run: RunMode::Real })
-                    .await?;
+                let (run, access) = (RunMode::Real, RecoveredAccess::Suspend);
+                let recovery =
+                    self.force_new_cluster(RecoverRequest { addresses, run, access }).await?;
                 return Ok(recovery.node);
             }
             let _admission = self.begin_admission().await?;

@@ -22,6 +22,7 @@ use super::worker::RunningWorker;
 use crate::api::{
     ControlError, LocalNodeState, NodeAddresses, RecoverRequest, Recovery, RestoreRequest, RunMode,
 };
+use crate::domain::access::RecoveredAccess;
 use crate::domain::cluster::{Cluster, FormerManager};
 use crate::domain::node::{ManagerStatus, Membership, NodeSpec, Role};
 use crate::domain::{Node as Machine, NodeId, RaftId, Timestamp};
@@ -44,7 +45,7 @@ impl NodeHandle {
     ) -> Result<NodeId, ControlError> {
         let Inner { env, scope, .. } = &*self.inner;
         let (listen, advertise) = resolve_addresses(&request.addresses, None)?;
-        let RestoreRequest { archive, passphrase, availability, .. } = request;
+        let RestoreRequest { archive, passphrase, availability, access, .. } = request;
         let opened = scope.blocking(move || archive::read(&archive, passphrase.expose())).await;
         let (summary, state) = opened
             .ok_or_else(|| internal("the backup could not be read"))?
@@ -64,7 +65,7 @@ impl NodeHandle {
         // valid again.
         let known = with_former_managers(&state, &cluster, (identity.node, now));
         let renewed = Cluster { worker_token: epoch.0, manager_token: epoch.0, ..known };
-        let object = Object::Cluster(Arc::new(renewed));
+        let object = Object::Cluster(Arc::new(with_recovered_access(renewed, access)));
         changes.push(Change::Put { object, expect: Precondition::Any });
         let mut record = MembershipRecord::new(cluster.id, identity.node, advertise, listen);
         record.managers = vec![advertise];
@@ -120,12 +121,15 @@ impl NodeHandle {
         let epoch = RaftId(raft::epoch(now, salvaged.term));
         let mut changes =
             single_manager_changes(&salvaged.view, running.record.node, advertise, epoch);
+        let report = report(&salvaged, running.record.node, advertise, epoch);
         if let Some(cluster) = &salvaged.view.cluster {
+            // The only manager of a cluster has every change, so it cannot have missed a revocation.
+            let access =
+                if report.removed.is_empty() { RecoveredAccess::Keep } else { request.access };
             let known = with_former_managers(&salvaged.view, cluster, (running.record.node, now));
-            let object = Object::Cluster(Arc::new(known));
+            let object = Object::Cluster(Arc::new(with_recovered_access(known, access)));
             changes.push(Change::Put { object, expect: Precondition::Any });
         }
-        let report = report(&salvaged, running.record.node, advertise, epoch);
         if request.run == RunMode::Dry {
             self.restart_manager(running).await;
             return Ok(report);
@@ -342,6 +346,14 @@ fn with_former_managers(
         let former = &mut cluster.spec.former_managers;
         former.retain(|known| known.hostname != hostname);
         former.push(FormerManager { hostname, spec, removed_at });
+    }
+    cluster
+}
+
+/// Returns the cluster object with its accounts and identity providers suspended, unless they are to be kept.
+fn with_recovered_access(mut cluster: Cluster, choice: RecoveredAccess) -> Cluster {
+    if let (Some(access), RecoveredAccess::Suspend) = (&mut cluster.spec.access, choice) {
+        access.suspend();
     }
     cluster
 }

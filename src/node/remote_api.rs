@@ -22,6 +22,8 @@ const MIN_RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum interval between two checks of the remote API port. Checks are needed even without a state change, because
 /// credentials expire and a port in use may become free.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the port stays open after the last account has lost its access, so that its clients learn the reason.
+const CLOSE_DELAY: Duration = Duration::from_secs(5);
 /// How long the remote API's server certificate is used before a new one is issued. The certificate is valid for three
 /// times as long.
 const CERTIFICATE_RENEWAL_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -39,6 +41,8 @@ struct RemoteApiListener {
     spec: RemoteApiTlsSpec,
     tls: watch::Sender<ServerTls>,
     made_at: Instant,
+    /// The time since which no account has needed the port.
+    unused_since: Option<Instant>,
     scope: Scope,
 }
 
@@ -117,7 +121,11 @@ impl RemoteApiPort {
     ) -> anyhow::Result<()> {
         let clock = &self.env.clock;
         let Some(spec) = spec else {
-            if let Some(port) = open.take() {
+            let now = clock.instant();
+            let is_due = |port: &mut RemoteApiListener| {
+                now.since(*port.unused_since.get_or_insert(now)) >= CLOSE_DELAY
+            };
+            if let Some(port) = open.take_if(is_due) {
                 port.scope.cancel();
                 tracing::info!(
                     port = self.port,
@@ -127,6 +135,7 @@ impl RemoteApiPort {
             return Ok(());
         };
         if let Some(port) = open {
+            port.unused_since = None;
             let is_old = clock.instant().since(port.made_at) > CERTIFICATE_RENEWAL_INTERVAL;
             if port.spec != spec || is_old {
                 port.tls.send_replace(remote_api_tls(&spec.root, &spec.names, clock)?);
@@ -150,7 +159,13 @@ impl RemoteApiPort {
         let serving = serve_clients(listener, config, self.env.clone(), scope.clone(), serve);
         scope.spawn("clients", serving);
         tracing::info!(port = self.port, "serving the remote API");
-        *open = Some(RemoteApiListener { spec, tls, made_at: clock.instant(), scope });
+        *open = Some(RemoteApiListener {
+            spec,
+            tls,
+            made_at: clock.instant(),
+            unused_since: None,
+            scope,
+        });
         Ok(())
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -15,7 +16,7 @@ use super::peer::{Ballot, PeerError};
 use super::replica::{LocalReplica, read_index};
 use super::space::DiskSpaceMonitor;
 use super::store::ProposeError;
-use super::types::{Raft, Snapshot, TypeConfig, Vote};
+use super::types::{Entry, Raft, Snapshot, TypeConfig, Vote};
 use crate::domain::{RaftId, RequestId};
 use crate::env::{Env, Instant};
 use crate::state::Change;
@@ -88,7 +89,7 @@ impl InboundRpcHandler {
     /// [`PeerError`].
     pub fn vote<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, PeerError>> {
         Box::pin(async move {
-            self.check_space()?;
+            self.check_space_for_entries(&[])?;
             let ballot =
                 codec::decode_message(payload).map_err(|error| self.undecodable(&error))?;
             let response = match ballot {
@@ -108,7 +109,7 @@ impl InboundRpcHandler {
             let request =
                 codec::decode_append(payload).map_err(|error| self.undecodable(&error))?;
             if !request.entries.is_empty() {
-                self.check_space()?;
+                self.check_space_for_entries(&request.entries)?;
             }
             let response =
                 self.raft.append_entries(request).await.map_err(|error| failed(&error))?;
@@ -212,6 +213,22 @@ impl InboundRpcHandler {
             });
         }
         PeerError::Refused(error.to_string())
+    }
+
+    /// Checks the space for entries, or for a vote if there are none. On a full disk, a member still takes part in
+    /// elections and accepts revocations of access.
+    fn check_space_for_entries(&self, entries: &[Entry]) -> Result<(), PeerError> {
+        let Err(error) = self.check_space() else { return Ok(()) };
+        let view = self.local.machine.views().borrow().clone();
+        let is_allowed = |entry: &Entry| match &entry.payload {
+            EntryPayload::Blank => true,
+            EntryPayload::Normal(batch) => {
+                batch.commands.iter().all(|command| view.only_revokes_access(&command.changes))
+            }
+            EntryPayload::Membership(_) => false,
+        };
+        let fits = entries.iter().all(is_allowed) && self.space.make_room_for_revocation();
+        if fits { Ok(()) } else { Err(error) }
     }
 
     fn check_space(&self) -> Result<(), PeerError> {

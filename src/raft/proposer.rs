@@ -159,10 +159,8 @@ impl Proposer {
     }
 
     async fn propose(&mut self, group: Vec<Proposal>) {
+        let group = self.refuse_for_lack_of_space(group);
         let Some(first) = group.first() else { return };
-        if let Some(reason) = self.space.space_error() {
-            return self.refuse(group, &ProposeError::NoSpace(reason));
-        }
         let term = first.term;
         let current = self.leader_term().filter(|current| term.is_none_or(|term| term == *current));
         let Some(current) = current else {
@@ -198,6 +196,18 @@ impl Proposer {
             metrics.raft_proposals.with_label(outcome_label(&outcome)).inc();
             response.send(outcome).ok();
         }
+    }
+
+    /// Refuses the proposals for which the disk has no space, and returns the others. Revocations of access are accepted
+    /// on a full disk, because they cannot wait.
+    fn refuse_for_lack_of_space(&self, group: Vec<Proposal>) -> Vec<Proposal> {
+        let Some(reason) = self.space.space_error() else { return group };
+        let view = self.machine.views().borrow().clone();
+        let (accepted, refused) = group.into_iter().partition(|proposal: &Proposal| {
+            view.only_revokes_access(&proposal.changes) && self.space.make_room_for_revocation()
+        });
+        self.refuse(refused, &ProposeError::NoSpace(reason));
+        accepted
     }
 
     fn refuse(&self, group: Vec<Proposal>, error: &ProposeError) {

@@ -4,6 +4,9 @@
 //! Below [`MIN_FREE_BYTES`], or the space that a larger snapshot needs, proposals are refused with a reason. A ballast
 //! file reserves disk space for emergencies. It is removed below [`RELEASE_BALLAST_BELOW`], so that votes, purges and an
 //! operator have space, and is created again above [`RESTORE_BALLAST_ABOVE`].
+//!
+//! Revocations of access, and the elections that they need, are accepted down to [`MIN_FREE_BYTES_FOR_REVOCATIONS`]. The
+//! program that fills the disk may also take the ballast's space, so a second file is removed only when they need it.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,6 +26,9 @@ const AMPLE_FREE_BYTES: u64 = 2 << 30;
 const RELEASE_BALLAST_BELOW: u64 = 16 << 20;
 const RESTORE_BALLAST_ABOVE: u64 = 256 << 20;
 const BALLAST_SIZE: u64 = 32 << 20;
+/// The free bytes below which not even a revocation is accepted. They leave room for a new segment of the log.
+const MIN_FREE_BYTES_FOR_REVOCATIONS: u64 = 6 << 20;
+const REVOCATION_BALLAST_SIZE: u64 = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Monitors the free space on the Raft log's disk.
@@ -31,6 +37,7 @@ pub(super) struct DiskSpaceMonitor {
     device: Arc<dyn StorageDevice>,
     dir: PathBuf,
     ballast: PathBuf,
+    revocation_ballast: PathBuf,
     space_error: Mutex<Option<String>>,
     free: AtomicU64,
 }
@@ -43,6 +50,7 @@ impl DiskSpaceMonitor {
             device,
             dir: dir.to_owned(),
             ballast,
+            revocation_ballast: dir.join("ballast-revocations"),
             space_error: Mutex::default(),
             free: AtomicU64::new(u64::MAX),
         }
@@ -55,6 +63,24 @@ impl DiskSpaceMonitor {
     /// The reason why no write is accepted now; `None` if there is enough space.
     pub(super) fn space_error(&self) -> Option<String> {
         self.space_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether a revocation of access or a vote can be written although other writes are refused. Releases the ballast
+    /// for revocations if necessary, which blocks the caller briefly.
+    pub(super) fn make_room_for_revocation(&self) -> bool {
+        let has_room = || {
+            let free = self.device.free_space(&self.dir);
+            free.is_ok_and(|free| free >= MIN_FREE_BYTES_FOR_REVOCATIONS)
+        };
+        has_room() || self.device.remove(&self.revocation_ballast).is_ok() && has_room()
+    }
+
+    fn restore_revocation_ballast(&self, free: u64, needed: u64) -> std::io::Result<()> {
+        let is_held = self.device.length(&self.revocation_ballast) == Some(REVOCATION_BALLAST_SIZE);
+        if is_held || free < needed + 2 * REVOCATION_BALLAST_SIZE {
+            return Ok(());
+        }
+        self.device.reserve_space(&self.revocation_ballast, REVOCATION_BALLAST_SIZE)
     }
 
     /// The free bytes at the last check.
@@ -105,7 +131,7 @@ impl DiskSpaceMonitor {
             }
             _ => Ok(()),
         };
-        if let Err(error) = changed {
+        if let Err(error) = changed.and_then(|()| self.restore_revocation_ballast(free, needed)) {
             tracing::warn!(%error, "cannot create or remove the ballast file that reserves disk space for the raft \
                  log");
         }
@@ -146,6 +172,17 @@ mod tests {
         assert!(!space.holds_ballast());
         space.update(1 << 40, space.needed());
         assert!(space.holds_ballast());
+    }
+
+    #[test]
+    fn ballast_for_revocations_is_kept_until_one_needs_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let space = DiskSpaceMonitor::new(dir.path(), &Env::system());
+        space.update(70 << 20, space.needed());
+        assert!(!space.revocation_ballast.exists(), "it would fill the disk");
+        space.update(100 << 20, space.needed());
+        space.update(0, space.needed());
+        assert!(space.make_room_for_revocation() && space.revocation_ballast.exists());
     }
 
     #[test]

@@ -3,6 +3,8 @@
 mod by_label;
 mod canary;
 mod routes;
+||||||| parent of 7a303969 (access: make revocations hold through restores, full disks and relabelling)
+mod revocation;
 
 use super::{Change, Object, ObjectKey, State};
 use crate::domain::access::{

@@ -256,6 +256,7 @@ fn provider(old: &IdentityProvider, new: &IdentityProvider) -> Vec<String> {
         ("Audience", old.audience == new.audience),
         ("Client", old.client == new.client),
         ("Secret", old.secret == new.secret),
+        ("Suspended", old.suspended == new.suspended),
     ];
     let settings = settings.into_iter().filter(|(_, is_same)| !is_same);
     let settings = settings.map(|(name, _)| name.to_owned());
@@ -274,7 +275,8 @@ fn account(old: &Account, new: &Account) -> Vec<String> {
         let grants = it.grants.iter().map(|grant| format!("Grant {grant}"));
         let keys = it.keys.iter().map(|key| format!("Key {}", key.id()));
         let closed = it.disabled.then(|| "Disabled".to_owned());
-        grants.chain(keys).chain(closed).collect()
+        let suspended = it.is_suspended().then(|| "Suspended".to_owned());
+        grants.chain(keys).chain(closed).chain(suspended).collect()
     };
     entry_changes(&entries(old), &entries(new))
 }

@@ -48,6 +48,7 @@ const usage = { Nodes: new Map(), Tasks: new Map() };
 let links = [];
 /** @type {Route[]} */
 let routes = [];
+let isSignedOut = false;
 /** @type {ClusterStatus | null} */
 let clusterStatus = null;
 let connectionError = "";
@@ -228,7 +229,7 @@ function formatDuration(milliseconds) {
 
 /** Renders the summary, alarms and hints of `swarm status`. */
 function renderStatus() {
-  const verdict = connectionError ? "no connection to the swarm" : clusterStatus?.Verdict ?? "connecting…";
+  const verdict = connectionError ? "no connection to the swarm" : clusterStatus?.Verdict ?? (isSignedOut ? "signed out" : "connecting…");
   if (byId("verdict").textContent !== verdict) byId("verdict").textContent = verdict;
   byId("verdict").className = connectionError || clusterStatus?.Well === false ? "bad" : clusterStatus ? "good" : "";
   const now = Date.now();
@@ -619,11 +620,15 @@ function applyMapUpdate(update) {
 const eventHandlers = {
   map: applyMapUpdate,
   status(payload) {
-    [clusterStatus, connectionError] = [payload, ""];
+    [isSignedOut, clusterStatus, connectionError] = [false, payload, ""];
     if (payload.Raft?.Leader) lastCurrentAt = Date.now();
     else lastCurrentAt ||= Date.parse(payload.Alarms.find((it) => it.Name === "no-quorum")?.Since ?? "") || 0;
   },
   lost(payload) { connectionError = payload.Error; },
+  signedOut() {
+    [isSignedOut, clusterStatus, connectionError, links, routes] = [true, null, "", [], []];
+    applyMapUpdate({ Whole: true });
+  },
   usage(payload) {
     for (const kind of /** @type {const} */ (["Nodes", "Tasks"])) {
       usage[kind] = new Map((payload[kind] ?? []).filter((it) => it.Usage.length).map((it) => [it.ID, it.Usage[it.Usage.length - 1]]));

@@ -10,6 +10,7 @@ const PAGE_TOKEN_KEY = "swarm-page";
 const POLL_INTERVALS_MS = { status: 3000, usage: 10000, links: 10000, routes: 10000 };
 /** @type {Account | null} */
 let account = null;
+let hasSessionEnded = false;
 
 /** @param {number} milliseconds */
 const sleep = (milliseconds) => new Promise((resolve) => { setTimeout(resolve, milliseconds); });
@@ -98,17 +99,39 @@ async function login(initialError) {
 }
 
 /**
+ * Returns why a session's credential was refused, or "" if the request had no session.
+ * @param {Response} response A response with status 401.
+ */
+const refusalReason = async (response) => response.headers.get("WWW-Authenticate")?.includes("invalid_token") ? errorMessage(response) : "";
+
+/**
+ * Shows that the session has ended and why, and reloads the page after the next login.
+ * @param {Response} response A response with status 401.
+ * @param {Listener} listener
+ */
+async function endSession(response, listener) {
+  if (hasSessionEnded) return;
+  listener("signedOut", null);
+  hasSessionEnded = true;
+  byId("logout").hidden = true;
+  await login(await refusalReason(response) || "the session has ended: log in again");
+  location.reload();
+}
+
+/**
  * Returns the logged-in account, after showing the login form if there is no session.
+ * @param {Listener} listener
  * @returns {Promise<Account>}
  */
-async function authenticate() {
+async function authenticate(listener) {
   storePageTokenFromUrl();
   let loginError = "";
   for (;;) {
     const response = await apiFetch("/x/v1/me");
     if (response.ok) return response.json();
     if (response.status !== 401) throw new Error(await errorMessage(response));
-    await login(loginError);
+    listener("signedOut", null);
+    await login(await refusalReason(response) || loginError);
     loginError = "the session was not saved: allow cookies for this site and log in again";
   }
 }
@@ -128,10 +151,10 @@ function showLogoutButton(accountName) {
  * @param {Listener} listener
  */
 async function poll(kind, path, listener) {
-  for (;;) {
+  while (!hasSessionEnded) {
     const response = await apiFetch(path).catch(() => null);
     if (response?.ok) listener(kind, await response.json());
-    else if (response?.status === 401) return location.reload();
+    else if (response?.status === 401) return endSession(response, listener);
     else if (kind === "status") listener("lost", { Error: response ? await errorMessage(response) : "the manager is not responding: reconnecting…" });
     await sleep(POLL_INTERVALS_MS[kind]);
   }
@@ -143,9 +166,10 @@ async function poll(kind, path, listener) {
  */
 async function streamMap(listener) {
   let revision = "";
-  for (;;) {
+  while (!hasSessionEnded) {
     try {
       const response = await apiFetch(`/x/v1/map?stale=true&since=${revision}`);
+      if (response.status === 401) return await endSession(response, listener);
       const reader = response.ok && response.body?.pipeThrough(new TextDecoderStream()).getReader();
       for (let partialLine = ""; reader;) {
         const { value, done } = await reader.read();
@@ -163,14 +187,16 @@ async function streamMap(listener) {
 }
 
 /** @type {typeof Source.subscribe} */
-export const subscribe = async (listener) => {
+export const subscribe = async (subscriber) => {
+  /** @type {Listener} Drops the responses that arrive after the session has ended. */
+  const listener = (kind, payload) => { if (!hasSessionEnded) subscriber(kind, payload); };
   try {
-    account = await authenticate();
+    account = await authenticate(listener);
     showLogoutButton(account.Name);
   } catch (failure) {
     listener("lost", { Error: /** @type {Error} */ (failure).message });
     await sleep(3000);
-    return subscribe(listener);
+    return subscribe(subscriber);
   }
   streamMap(listener);
   if (!account.Grants.some((it) => !it.Stack && !it.Label)) {

@@ -117,6 +117,8 @@ export interface Events {
   status: ClusterStatus;
   /** The connection to the cluster has failed. */
   lost: { Error: string };
+  /** There is no session, or it has ended. */
+  signedOut: null;
   usage: { Nodes?: UsageSeries[]; Tasks?: UsageSeries[] };
   links: { Links: Link[] };
   routes: { Routes: Route[] };

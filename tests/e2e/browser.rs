@@ -73,6 +73,11 @@ impl Browser {
         self.call("Emulation.setDeviceMetricsOverride", &size);
     }
 
+    /// Accepts the certificates of the lab's managers, whose CA the browser does not know.
+    pub(crate) fn accept_unknown_certificates(&mut self) {
+        self.call("Security.setIgnoreCertificateErrors", &json!({ "ignore": true }));
+    }
+
     /// Opens a page.
     pub(crate) fn open(&mut self, address: &str) {
         self.call("Page.navigate", &json!({ "url": address }));

@@ -54,9 +54,18 @@ fn full_disk_rejects_changes_with_a_clear_error_and_loses_nothing() {
         (said, names.len())
     };
     (0..5).for_each(|_| assert!(attempt().0.ok));
+    lab.swarm(1, &["user", "add", "anna", "--program"]);
+    lab.swarm(1, &["grant", "anna", "viewer"]);
+    lab.swarm(1, &["token", "create", "anna"]);
+    let key = lab.swarm(1, &["token", "ls", "--format", "{{.ID}}"]);
+    let revocations: [&[&str]; 3] = [
+        &["revoke", "anna", "viewer"],
+        &["token", "rm", "anna", &key],
+        &["user", "disable", "anna"],
+    ];
     // First too little space is left, then none. The last round also fills the space of the
     // released ballast.
-    for leave in [40, 0, 0] {
+    for (leave, revocation) in [40, 0, 0].into_iter().zip(revocations) {
         fill(&lab, 1, leave);
         let mut accepted = 0;
         lab.until("changes are refused, naming the disk", || {
@@ -68,8 +77,20 @@ fn full_disk_rejects_changes_with_a_clear_error_and_loses_nothing() {
         let listed = lab.swarm(1, &["service", "ls", "--quiet"]);
         assert_eq!(listed.lines().count(), accepted, "reads go on");
         assert_eq!(lab.all_containers(&[1, 2], "web"), before, "tasks go on");
+        lab.swarm(1, revocation);
     }
+    assert!(lab.try_swarm(1, &["user", "enable", "anna"]).err.contains("disk is full"));
+    // This record can be neither committed nor saved, so it is lost when the daemon is killed.
+    fill(&lab, 1, 0);
+    lab.swarm(1, &["service", "logs", "web"]);
+    let verify = || lab.try_swarm(1, &["audit", "verify"]);
+    lab.until("the waiting record is reported", || verify().out.contains("not committed yet"));
+    lab.until("it is marked as unsaved", || {
+        lab.exec(1, &["test", "-e", "/var/lib/swarm/raft-audit/backlog-incomplete"]).ok
+    });
+    lab.act(&["kill", "1", "daemon"]);
     assert!(lab.exec(1, &["sh", "-c", "rm /var/lib/swarm/filler-*"]).ok);
+    lab.act(&["start", "1", "daemon"]);
     lab.until("changes are accepted again", || attempt().0.ok);
     lab.act(&["kill", "1", "daemon"]);
     lab.act(&["start", "1", "daemon"]);
@@ -81,6 +102,10 @@ fn full_disk_rejects_changes_with_a_clear_error_and_loses_nothing() {
         found == names
     });
     lab.until("all is well", || lab.ready() == 2 && lab.replicas(1, "web") == "2/2");
+    let anna = lab.swarm(1, &["user", "ls", "--format", "{{.Status}} [{{.Grants}}] {{.Keys}}"]);
+    assert_eq!(anna, "disabled [] 0");
+    let verified = verify();
+    assert!(!verified.ok && verified.out.contains("host-1 lost records"), "{verified:?}");
     assert_eq!(lab.all_containers(&[1, 2], "web"), before, "no container was touched");
 }
 

@@ -6,6 +6,7 @@
 //! limit that only ends a failed test.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod access;
 mod address;
 mod attachments;
 mod backups;

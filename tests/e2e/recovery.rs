@@ -112,6 +112,9 @@ fn backup_restores_a_lost_manager_and_its_workers_reconnect() {
     let (file, key, wrong) = (path("one.swarm"), path("key"), path("wrong"));
     std::fs::write(&key, "correct horse battery\n").unwrap();
     std::fs::write(&wrong, "incorrect horse battery").unwrap();
+    lab.swarm(1, &["user", "add", "ci", "--program"]);
+    lab.swarm(1, &["grant", "ci", "viewer"]);
+    let token = format!("Authorization: Bearer {}", lab.swarm(1, &["token", "create", "ci"]));
     lab.swarm(1, &["backup", "create", "--passphrase-file", &key, &file]);
     let again = lab.try_swarm(1, &["backup", "create", "--passphrase-file", &key, &file]);
     assert!(!again.ok, "a file that is there is not replaced");
@@ -168,6 +171,14 @@ fn backup_restores_a_lost_manager_and_its_workers_reconnect() {
         lab.containers(1, "younger").is_empty()
     });
     lab.swarm(1, &["service", "scale", "web=3"]);
+
+    // The backup cannot know whether the account was removed later.
+    assert!(restored.err.contains("suspended:\n  account ci: roles: viewer"), "{restored:?}");
+    let me = || lab.outside(&["curl", "-sk", "-H", &token, "https://10.99.0.1:2376/x/v1/me"]).out;
+    lab.until("the token is refused", || me().contains("the account ci is suspended"));
+    lab.until("an alarm", || lab.try_swarm(1, &["status"]).out.contains("access-suspended"));
+    lab.swarm(1, &["user", "enable", "ci"]);
+    assert!(me().contains("viewer"), "{}", me());
 }
 
 #[test]
@@ -175,6 +186,7 @@ fn a_lost_majority_is_recovered_from_one_manager() {
     let lab = Lab::cluster(4, 3);
     lab.web(1, "web", 4, &[]);
     let before = lab.all_containers(&[1, 4], "web");
+    lab.swarm(1, &["user", "add", "ci", "--program"]);
     let refused = lab.try_swarm(1, &["recover", "--force"]);
     assert!(refused.err.contains("have a quorum"), "{refused:?}");
     lab.act(&["stop", "3"]);
@@ -195,6 +207,7 @@ fn a_lost_majority_is_recovered_from_one_manager() {
     lab.until("as it was", || refusal(&lab, 1).contains("does not have a leader"));
     let done = lab.swarm(1, &["recover", "--force"]);
     assert!(done.contains("is the only manager"), "{done}");
+    assert_eq!(lab.swarm(1, &["user", "ls", "--format", "{{.Status}}"]), "suspended");
     lab.until("it leads, and the worker is back", || lab.ready() == 2);
     lab.until("everything runs", || lab.replicas(1, "web") == "4/4");
     let after = lab.all_containers(&[1, 4], "web");

@@ -287,7 +287,7 @@ impl DiskModel {
             if inode.is_dir {
                 std::fs::create_dir(&to).unwrap();
                 self.copy_to(*ino, &to);
-            } else if name != "ballast" {
+            } else if name != "ballast" && name != "ballast-revocations" {
                 std::fs::write(&to, &inode.visible).unwrap();
             }
         }

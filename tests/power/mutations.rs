@@ -62,7 +62,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(files(&path));
-        } else if !path.ends_with("ballast") && !path.ends_with("lock") {
+        } else if !["ballast", "ballast-revocations", "lock"].iter().any(|it| path.ends_with(it)) {
             found.push(path);
         }
     }

@@ -1,14 +1,19 @@
 //! Connections from remote clients. A connection is closed, with all its streams, when the permissions of an account that
-//! used it are revoked or changed; the client then reconnects and is authorized again.
+//! used it are revoked or changed; the client then reconnects and is authorized again. It is also closed when a
+//! service leaves the scope of the grants that authorized its request, because its labels or its stack have changed.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
 use super::super::context::Ctx;
+use super::super::route_entry::AccessRule;
+use crate::app::authorization;
 use crate::domain::access::{Account, Credential};
+use crate::domain::{Labels, ServiceId};
+use crate::state::View;
 
 /// How often the accounts that use an open connection are checked again.
 const REVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,11 +29,37 @@ pub(in crate::api) struct RemoteConnection {
     pub(super) certificate: Option<String>,
     /// The credentials used on this connection, each with its account as it was at that time.
     identities: Mutex<Vec<(Credential, Account)>>,
+    /// The newest request. In HTTP/1.1, no earlier request can still have an open stream.
+    request: Mutex<Option<WatchedRequest>>,
+}
+
+/// An authorized request whose stream may still be open.
+#[derive(Debug)]
+struct WatchedRequest {
+    account: Arc<Account>,
+    rule: AccessRule,
+    /// The service that the request is about; `None` if it may concern any service.
+    service: Option<ServiceId>,
+    /// The state in which the request was last found to be authorized.
+    view: View,
+}
+
+impl WatchedRequest {
+    /// Whether the account has kept its permission for the services that the request concerns.
+    fn revalidate(&mut self, view: &View) -> bool {
+        let allows = |labels: &Labels| self.account.may(self.rule.2, Some(labels), None).is_ok();
+        let is_revoked = view.relabelled_services(&self.view).any(|(service, before, after)| {
+            self.service.is_none_or(|own| own == service) && allows(before) && !allows(after)
+        });
+        self.view = view.clone();
+        !is_revoked
+    }
 }
 
 impl RemoteConnection {
     pub(in crate::api) fn new(addr: SocketAddr, certificate: Option<&[u8]>) -> Self {
-        Self { addr, certificate: certificate.map(super::digest), identities: Mutex::default() }
+        let certificate = certificate.map(super::digest);
+        Self { addr, certificate, identities: Mutex::default(), request: Mutex::default() }
     }
 
     fn identities(&self) -> MutexGuard<'_, Vec<(Credential, Account)>> {
@@ -40,6 +71,23 @@ impl RemoteConnection {
         if !identities.iter().any(|it| it.0 == credential) {
             identities.push((credential, account.clone()));
         }
+    }
+
+    fn request(&self) -> MutexGuard<'_, Option<WatchedRequest>> {
+        self.request.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts watching a request that was authorized against `view`; `id` is its reference to the object.
+    pub(super) fn watch_request(
+        &self,
+        account: &Arc<Account>,
+        view: &View,
+        rule: AccessRule,
+        id: &str,
+    ) {
+        let service = authorization::named_service(view, rule.3, id);
+        let (account, view) = (Arc::clone(account), view.clone());
+        *self.request() = Some(WatchedRequest { account, rule, service, view });
     }
 
     /// Closes the connection when it is no longer authorized; returns once it is closed.
@@ -66,8 +114,11 @@ impl RemoteConnection {
         }
     }
 
-    /// Whether all accounts that have used the connection still have the same permissions.
+    /// Whether all accounts that have used the connection still have the same permissions, and its request is still
+    /// within them.
     fn is_still_authorized(&self, ctx: &Ctx) -> bool {
+        // The lock is taken first, so that the state is not older than the one that authorized the request.
+        let mut request = self.request();
         let view = ctx.deps.store.borrow().as_ref().map(crate::raft::Store::view);
         let Some(view) = view else { return false };
         let Some(access) = view.cluster.as_ref().and_then(|it| it.spec.access.as_ref()) else {
@@ -79,5 +130,6 @@ impl RemoteConnection {
             found.is_ok_and(|it| it.name == then.name && it.grants == then.grants)
         };
         self.identities().iter().all(stays)
+            && request.as_mut().is_none_or(|request| request.revalidate(&view))
     }
 }

@@ -178,12 +178,13 @@ async fn run_audited(
     next: Next,
 ) -> Response {
     let call = AuditedRequest::new(request.method().clone(), path, request.uri().clone());
-    if let Err(error) = ctx.audit_before(&actor, &call).await {
-        return error.into_response();
-    }
+    let progress = match ctx.audit_before(&actor, &call).await {
+        Ok(progress) => progress,
+        Err(error) => return error.into_response(),
+    };
     request.extensions_mut().insert(actor.clone());
     let response = next.run(request).await;
-    ctx.audit_after(&actor, &call, response.status());
+    ctx.audit_after(&actor, &call, progress, response.status());
     response
 }
 
@@ -261,6 +262,7 @@ async fn authenticate_and_authorize(
     if let Err(error) = rule.authorize(&view, &account, &id) {
         return Err((error.into_response(), actor));
     }
+    connection.watch_request(&account, &view, rule, &id);
     if let Err(busy) = ctx.rate_limiters.throttle_account(&account.name).await {
         return Err((busy, actor));
     }

@@ -28,6 +28,7 @@ pub(in crate::api) async fn list(
         audience: it.audience,
         client: it.client,
         grants: it.grants,
+        suspended: it.suspended,
     });
     Ok(read.json(&shown.collect::<Vec<_>>()))
 }
@@ -76,6 +77,7 @@ pub(in crate::api) async fn update(
         secret: request.secret.map(|secret| Sensitive::new(secret.as_bytes())),
         grant: request.grant,
         revoke: request.revoke,
+        enable: request.enable,
     };
     accounts::update_provider(&ctx.app, &req.by, &name, &request).await?;
     Ok(StatusCode::OK.into_response())

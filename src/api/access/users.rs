@@ -41,11 +41,13 @@ fn account(it: &Account, now: Timestamp) -> AccountResponse {
         from: key.from.to_string(),
         until: key.until.to_string(),
         ended: now > key.until,
+        expires_soon: key.expires_soon(now),
     };
     AccountResponse {
         name: it.name.clone(),
         program: it.program,
         disabled: it.disabled,
+        suspended: it.is_suspended(),
         grants: it.grants.clone(),
         keys: it.keys.iter().map(key).collect(),
     }

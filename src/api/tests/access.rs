@@ -8,7 +8,7 @@ use crate::domain::access::STACK;
 
 impl TestApi {
     /// Connects as from another machine.
-    async fn connect_remote(
+    pub(super) async fn connect_remote(
         &self,
         certificate: Option<&[u8]>,
     ) -> (hyper::client::conn::http1::SendRequest<Body>, CancellationToken) {

@@ -35,7 +35,7 @@ pub(crate) enum UserCommand {
     /// Disable one or more accounts
     #[command(after_help = "Examples:\n  swarm user disable anna")]
     Disable(AccountNames),
-    /// Enable one or more disabled accounts
+    /// Enable one or more disabled or suspended accounts
     #[command(after_help = "Examples:\n  swarm user enable anna")]
     Enable(AccountNames),
     /// Remove one or more accounts and revoke their tokens and certificates
@@ -254,10 +254,15 @@ impl UserCommand {
                 let accounts = shell.client.list_accounts().await?;
                 let rows = accounts.iter().map(|account| {
                     let grants: Vec<_> = account.grants.iter().map(ToString::to_string).collect();
+                    let status = match (account.suspended, account.disabled) {
+                        (true, _) => "suspended",
+                        (false, true) => "disabled",
+                        (false, false) => "enabled",
+                    };
                     Row::default()
                         .with("Name", account.name.as_str())
                         .with("Kind", if account.program { "program" } else { "person" })
-                        .with("Status", if account.disabled { "disabled" } else { "enabled" })
+                        .with("Status", status)
                         .with("Grants", grants.join(", "))
                         .with("Keys", account.keys.iter().filter(|key| !key.ended).count())
                 });
@@ -380,19 +385,21 @@ impl TokenCommand {
                     bail!("no such account: {name}; see `swarm user ls`");
                 }
                 let keys = wanted.iter().flat_map(|it| it.keys.iter().map(|key| (&it.name, key)));
-                let rows = keys.map(|(account, key)| {
-                    let kind = match key.kind {
-                        KeyKind::Certificate => "certificate",
-                        KeyKind::Token => "token",
-                    };
+                let rows = keys.clone().map(|(account, key)| {
                     Row::default()
                         .with("ID", key.id.as_str())
                         .with("Account", account.as_str())
-                        .with("Kind", kind)
+                        .with("Kind", key.kind.as_str())
                         .with("Until", key.until.split('.').next().unwrap_or_default())
                         .with("Status", if key.ended { "ended" } else { "valid" })
                 });
-                KEYS.print(&mut shell.out, list.format.as_deref(), rows.collect())
+                KEYS.print(&mut shell.out, list.format.as_deref(), rows.collect())?;
+                for (account, key) in keys.filter(|(_, key)| key.expires_soon) {
+                    let until = key.until.split(['.', 'Z']).next().unwrap_or_default();
+                    let warning = key.kind.expiry_warning(account, &key.id, &format!("{until}Z"));
+                    shell.out.note(format_args!("WARNING: {account}: {warning}"))?;
+                }
+                Ok(())
             }
             Self::Rm(RemoveKeyArgs { name, keys }) => {
                 for key in &keys {

@@ -30,6 +30,9 @@ pub(crate) enum ProviderCommand {
     Link(LinkArgs),
     /// Unlink an OIDC identity from an account
     Unlink(LinkArgs),
+    /// Enable one or more identity providers that a restore or recovery has suspended
+    #[command(after_help = "Examples:\n  swarm provider enable gitlab")]
+    Enable(ProviderNames),
     /// Remove one or more identity providers and revoke their logins
     #[command(visible_alias = "remove", after_help = "Examples:\n  swarm provider rm gitlab")]
     Rm(ProviderNames),
@@ -119,7 +122,7 @@ pub(crate) struct ListProvidersArgs {
     format: Option<String>,
 }
 
-/// The provider names that `swarm provider rm` operates on.
+/// The provider names that `swarm provider enable` and `rm` operate on.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ProviderNames {
     /// Provider names
@@ -153,13 +156,14 @@ pub(super) async fn update_claim_grant(
 }
 
 const PROVIDERS: TableLayout = TableLayout {
-    template: "{{.Name}}\t{{.Issuer}}\t{{.Audience}}\t{{.Client}}\t{{.Grants}}",
+    template: "{{.Name}}\t{{.Issuer}}\t{{.Audience}}\t{{.Client}}\t{{.Grants}}\t{{.Status}}",
     headings: &[
         ("Name", "NAME"),
         ("Issuer", "ISSUER"),
         ("Audience", "AUDIENCE"),
         ("Client", "CLIENT"),
         ("Grants", "GRANTS"),
+        ("Status", "STATUS"),
     ],
 };
 
@@ -190,6 +194,7 @@ impl ProviderCommand {
                         .with("Audience", it.audience.as_str())
                         .with("Client", it.client.as_str())
                         .with("Grants", grants.join("; "))
+                        .with("Status", if it.suspended { "suspended" } else { "enabled" })
                 });
                 PROVIDERS.print(&mut shell.out, list.format.as_deref(), rows.collect())
             }
@@ -211,6 +216,15 @@ impl ProviderCommand {
             Self::Unlink(LinkArgs { provider, account, claims }) => {
                 let to = Entitlement::Account(account);
                 update_claim_grant(shell, GrantChange::Revoke, &provider, claims, to).await
+            }
+            Self::Enable(ProviderNames { names }) => {
+                let request =
+                    UpdateProviderRequest { enable: true, ..UpdateProviderRequest::default() };
+                for name in &names {
+                    shell.client.update_provider(name, &request).await?;
+                    shell.out.line(name)?;
+                }
+                Ok(())
             }
             Self::Rm(ProviderNames { names }) => {
                 for name in &names {

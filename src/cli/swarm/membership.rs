@@ -168,6 +168,9 @@ impl InitArgs {
             "To add a manager to this swarm, run 'swarm join-token manager' and follow the \
              instructions.\n\n",
         )?;
+        if self.force_new_cluster {
+            super::access_review::print_access_review(shell).await?;
+        }
         if self.autolock {
             let key = shell.client.swarm_unlock_key().await?;
             admin::print_unlock_command(shell, &key.unlock_key)?;

@@ -1,5 +1,6 @@
 //! The commands for the cluster itself: create, join and leave it, and manage its tokens and settings.
 
+mod access_review;
 mod acme;
 pub(crate) mod admin;
 mod backups;

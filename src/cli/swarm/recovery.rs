@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 
+use super::access_review::print_access_review;
 use super::admin::{self, JoinRole};
 use super::backups::BackupListArgs;
 use super::membership::availability;
@@ -14,6 +15,7 @@ use crate::api_types::cluster_backups::RecoverResponse;
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::client::extensions::cluster_backups::ManagerAddresses;
+use crate::domain::access::RecoveredAccess;
 use crate::domain::node::Availability;
 use crate::values::UsageError;
 
@@ -92,7 +94,10 @@ Run this on a host that is not part of a swarm. If it has the address of an old 
 reconnect automatically; otherwise they must join again. The old managers are no longer members.
 
 This host starts the backup's services immediately, even if they still run elsewhere. With
---availability drain it runs no tasks.")]
+--availability drain it runs no tasks.
+
+Accounts and identity providers are suspended, because the backup lacks later revocations. Review
+them, then run `swarm user enable` and `swarm provider enable`.")]
 pub(crate) struct RestoreArgs {
     /// Backup file
     file: String,
@@ -103,6 +108,8 @@ pub(crate) struct RestoreArgs {
     /// Availability of this node: active, pause or drain
     #[arg(long, value_name = "WORD", default_value = "active", value_parser = availability)]
     availability: Availability,
+    #[command(flatten)]
+    access: RecoveredAccessFlag,
 }
 
 /// `swarm recover`.
@@ -124,6 +131,22 @@ pub(crate) struct RecoverArgs {
     managers: Vec<String>,
     #[command(flatten)]
     places: RecoveryAddressFlags,
+    #[command(flatten)]
+    access: RecoveredAccessFlag,
+}
+
+/// The flag that decides on the accounts and identity providers after a restore or recovery.
+#[derive(Args, Clone, Copy, Debug)]
+struct RecoveredAccessFlag {
+    /// Do not suspend accounts and identity providers; access that was revoked in the lost changes is valid again
+    #[arg(long)]
+    keep_access: bool,
+}
+
+impl RecoveredAccessFlag {
+    const fn choice(self) -> RecoveredAccess {
+        if self.keep_access { RecoveredAccess::Keep } else { RecoveredAccess::Suspend }
+    }
 }
 
 /// The advertise and listen addresses of the manager after a restore or recovery.
@@ -247,14 +270,16 @@ impl RestoreArgs {
         let (content, secret) = (read_backup(&self.file)?, self.secret.read_required()?);
         start::ensure_daemon_running(shell).await?;
         let addresses = self.places.addresses();
+        let (availability, access) = (self.availability, self.access.choice());
         let id =
-            shell.client.restore_cluster(content, &secret, addresses, self.availability).await?;
+            shell.client.restore_cluster(content, &secret, addresses, availability, access).await?;
         shell.out.text(format_args!(
             "Swarm restored: current node ({id}) is its only manager.\n\n\
              The old managers are no longer members: run `swarm leave --force` on each, then join it \
              again.\n\n"
         ))?;
-        admin::print_join_command(shell, &id, JoinRole::Manager).await
+        admin::print_join_command(shell, &id, JoinRole::Manager).await?;
+        print_access_review(shell).await
     }
 }
 
@@ -268,7 +293,8 @@ impl RecoverArgs {
                 "Manager addresses updated. Use `swarm status` to check that this node reconnects.";
             return Ok(shell.out.line(text)?);
         }
-        let recovery = shell.client.recover_cluster(self.places.addresses(), !self.force).await?;
+        let (addresses, access) = (self.places.addresses(), self.access.choice());
+        let recovery = shell.client.recover_cluster(addresses, access, !self.force).await?;
         let RecoverResponse { node, addr, last_index, last_term, committed_index, .. } = &recovery;
         let verb = if self.force { "is" } else { "would be" };
         let mut lines = vec![
@@ -298,6 +324,10 @@ impl RecoverArgs {
                 manager.hostname, manager.id
             ));
         }
+        let may_lose_changes = !recovery.removed_managers.is_empty();
+        if may_lose_changes && access == RecoveredAccess::Suspend && !self.force {
+            lines.push(" Suspended until reviewed: all accounts and identity providers (see --keep-access)".to_owned());
+        }
         shell.out.line(lines.join("\n"))?;
         if self.force {
             shell.out.text(
@@ -305,7 +335,8 @@ impl RecoverArgs {
                  leave --force`, then join. If a quorum of them starts together, they form the \
                  old swarm again, separate from this one (split brain).\n\n",
             )?;
-            return admin::print_join_command(shell, node, JoinRole::Manager).await;
+            admin::print_join_command(shell, node, JoinRole::Manager).await?;
+            return if may_lose_changes { print_access_review(shell).await } else { Ok(()) };
         }
         shell.out.text(
             "\nNothing was changed. Run this on each remaining manager; choose the one with the highest term, \

@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use crate::api_types::cluster_backups::{BackupsResponse, PASSPHRASE_HEADER, RecoverResponse};
 use crate::client::{ApiPath, Client};
+use crate::domain::access::RecoveredAccess;
 use crate::domain::node::Availability;
 use crate::domain::text::base64;
 
@@ -19,6 +20,10 @@ impl ManagerAddresses<'_> {
     fn add_to_query(self, path: ApiPath) -> ApiPath {
         path.query("advertise-addr", self.advertise).query("listen-addr", self.listen)
     }
+}
+
+fn with_access(path: ApiPath, access: RecoveredAccess) -> ApiPath {
+    path.optional_queries(&[("keep-access", (access == RecoveredAccess::Keep).then_some("true"))])
 }
 
 impl Client {
@@ -45,9 +50,10 @@ impl Client {
         passphrase: &[u8],
         addresses: ManagerAddresses<'_>,
         availability: Availability,
+        access: RecoveredAccess,
     ) -> anyhow::Result<String> {
         let path = addresses.add_to_query(ApiPath::new(["x", "v1", "restore"]));
-        let path = path.query("availability", availability.as_str());
+        let path = with_access(path, access).query("availability", availability.as_str());
         let reply = self
             .post_bytes(&path, backup, (PASSPHRASE_HEADER, &base64::encode(passphrase)))
             .await?;
@@ -59,9 +65,11 @@ impl Client {
     pub(crate) async fn recover_cluster(
         &self,
         addresses: ManagerAddresses<'_>,
+        access: RecoveredAccess,
         dry_run: bool,
     ) -> anyhow::Result<RecoverResponse> {
-        let path = addresses.add_to_query(ApiPath::new(["x", "v1", "recover"]));
+        let path =
+            with_access(addresses.add_to_query(ApiPath::new(["x", "v1", "recover"])), access);
         self.post_empty_for(&path.optional_queries(&[("dry-run", dry_run.then_some("true"))])).await
     }
 

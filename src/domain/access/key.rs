@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::{AccessSpec, Account};
 use crate::domain::Timestamp;
+
+/// How long before a key expires users are warned.
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// How long a key is still accepted after it expires, to allow for clock skew.
 pub(super) const CLOCK_SKEW_TOLERANCE: Duration = Duration::from_secs(60);
@@ -17,6 +21,36 @@ pub enum KeyKind {
     Certificate,
     /// A bearer token in the `Authorization` header.
     Token,
+}
+
+impl KeyKind {
+    /// The kind's name.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Certificate => "certificate",
+            Self::Token => "token",
+        }
+    }
+
+    /// The command that issues another key of this kind for an account.
+    #[must_use]
+    pub fn renewal_command(self, account: &str) -> String {
+        match self {
+            Self::Certificate => format!("swarm user renew {account}"),
+            Self::Token => format!("swarm token create {account}"),
+        }
+    }
+
+    /// The warning that a key of this kind expires soon, with the commands that replace it.
+    #[must_use]
+    pub fn expiry_warning(self, account: &str, id: &str, until: &str) -> String {
+        format!(
+            "the {} {id} expires at {until}: replace it with `{}`, then run `swarm token rm {account} {id}`",
+            self.as_str(),
+            self.renewal_command(account)
+        )
+    }
 }
 
 /// A client certificate or token of an account. Only its digest is stored.
@@ -40,8 +74,61 @@ impl AccessKey {
         self.digest.get(..12).unwrap_or(&self.digest)
     }
 
+    /// Whether the key is still valid, but expires within 14 days.
+    #[must_use]
+    pub fn expires_soon(&self, now: Timestamp) -> bool {
+        now <= self.until && self.until.since(now) <= EXPIRY_WARNING_PERIOD
+    }
+
     pub(super) fn is_expired(&self, now: Timestamp) -> bool {
         now > self.until.after(CLOCK_SKEW_TOLERANCE)
+    }
+}
+
+impl AccessSpec {
+    /// Finds the account that owns a key, and checks that the account is enabled and the key has not expired.
+    ///
+    /// # Errors
+    /// Returns the reason why authentication failed.
+    pub fn recognise(
+        &self,
+        kind: KeyKind,
+        digest: &str,
+        now: Timestamp,
+    ) -> Result<&Account, AuthenticationError> {
+        let what = kind.as_str();
+        let is_it = |key: &&AccessKey| key.kind == kind && key.digest == digest;
+        let found = |it| Account::key(it, is_it).map(|key| (it, key));
+        let Some((account, key)) = self.accounts.iter().find_map(found) else {
+            return Err(AuthenticationError::Unknown(what));
+        };
+        let name = &account.name;
+        account.check_enabled()?;
+        if key.is_expired(now) {
+            let renewal = kind.renewal_command(name);
+            let next = format!("get a new one with `{renewal}` on a manager, or check the clocks");
+            let (account, until) = (name.clone(), key.until);
+            return Err(AuthenticationError::Expired { what, account, until, now, next });
+        }
+        Ok(account)
+    }
+
+    /// Whether any account or identity provider needs the remote API. Suspended ones count, so that their clients get an
+    /// explanation.
+    #[must_use]
+    pub fn is_used(&self, now: Timestamp) -> bool {
+        let can_come = |it: &Account| {
+            (!it.disabled || it.suspended)
+                && !it.grants.is_empty()
+                && it.keys.iter().any(|key| !key.is_expired(now))
+        };
+        self.accounts.iter().any(can_come) || self.has_active_provider()
+    }
+}
+
+impl Account {
+    fn key(&self, is_it: impl FnMut(&&AccessKey) -> bool) -> Option<&AccessKey> {
+        self.keys.iter().find(is_it)
     }
 }
 
@@ -95,4 +182,16 @@ pub enum AuthenticationError {
     /// An admin has disabled the account.
     #[error("the account {0} is disabled: enable it with `swarm user enable {0}` on a manager")]
     Disabled(String),
+    /// A restore or recovery has suspended the account.
+    #[error(
+        "the account {0} is suspended because the swarm was restored or recovered: an admin must \
+         review its roles and keys, then run `swarm user enable {0}` on a manager"
+    )]
+    AccountSuspended(String),
+    /// A restore or recovery has suspended the identity provider.
+    #[error(
+        "the identity provider {0} is suspended because the swarm was restored or recovered: an \
+         admin must review its grants, then run `swarm provider enable {0}` on a manager"
+    )]
+    ProviderSuspended(String),
 }

@@ -72,6 +72,9 @@ pub struct IdentityProvider {
     /// The grants for this provider's identities. All matching grants apply.
     #[serde(deserialize_with = "null_default")]
     pub grants: Vec<ClaimGrant>,
+    /// Whether a restore or recovery has suspended the provider's logins, and no admin has enabled them since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
     /// Unknown JSON fields, preserved for forward compatibility.
     #[serde(flatten)]
     pub extra: Extra,
@@ -401,6 +404,9 @@ impl AccessSpec {
         let Some(provider) = provider.filter(|it| it.issuer == login.issuer) else {
             return Err(AuthenticationError::Unknown("login"));
         };
+        if provider.suspended {
+            return Err(AuthenticationError::ProviderSuspended(provider.name.clone()));
+        }
         if now > login.until.after(CLOCK_SKEW_TOLERANCE) {
             let (account, until) = (login.name.clone(), login.until);
             let next = "log in again, or check the clocks".to_owned();
@@ -417,9 +423,7 @@ impl AccessSpec {
                 Entitlement::Role(role) => vec![role.clone()],
                 Entitlement::Account(name) => {
                     let Ok(known) = self.account(name) else { continue };
-                    if known.disabled {
-                        return Err(AuthenticationError::Disabled(name.clone()));
-                    }
+                    known.check_enabled()?;
                     (account.name, account.origin) = (name.clone(), AccountOrigin::Stored);
                     known.grants.clone()
                 }

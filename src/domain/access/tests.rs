@@ -309,3 +309,57 @@ fn tokens_are_parsed_or_rejected() {
     assert!(Jwt::read(&"a".repeat(9_000)).unwrap_err().contains("9000 bytes"));
     assert!(issuer_keys(br#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#).is_err());
 }
+
+/// Returns a configuration with the viewer anna, who has the token `a`, and the provider corp for the group `dev`.
+fn account_and_provider() -> AccessSpec {
+    let mut anna = account(&[(AccessRole::Viewer, None)]);
+    anna.add_key(key("a", 90 * DAY)).unwrap();
+    let to = Entitlement::Role(RoleGrant::of(AccessRole::Viewer));
+    let grants = vec![ClaimGrant { claims: [("groups".to_owned(), "dev".to_owned())].into(), to }];
+    let corp = IdentityProvider { name: "corp".to_owned(), grants, ..IdentityProvider::default() };
+    AccessSpec { accounts: vec![anna], providers: vec![corp], ..AccessSpec::default() }
+}
+
+#[test]
+fn suspension_refuses_keys_and_logins_until_an_admin_enables_them() {
+    let (mut access, now) = (account_and_provider(), Timestamp(DAY));
+    access.add(Account { name: "gone".to_owned(), disabled: true, ..Account::default() }).unwrap();
+    let claims = json!({"sub": "7", "groups": "dev"});
+    let login = Credential::Provided(access.providers[0].login(claims.as_object().unwrap(), now));
+    let token = Credential::Key(KeyKind::Token, "a".to_owned());
+    let before = access.clone();
+    assert!(!json!(before).to_string().contains("Suspended"), "the default is not stored");
+    access.suspend();
+    let mut access: AccessSpec = serde_json::from_value(json!(access)).unwrap();
+    let refusal = |credential| access.admit(credential, now).unwrap_err().to_string();
+    assert!(refusal(&token).contains("`swarm user enable anna`"));
+    assert!(refusal(&login).contains("`swarm provider enable corp`"));
+    assert!(!access.account("gone").unwrap().is_suspended(), "it was disabled deliberately");
+    assert!(access.is_used(now), "clients get the explanation");
+    access.account_mut("anna").unwrap().set_disabled(false);
+    access.providers[0].suspended = false;
+    assert_eq!(access, before);
+}
+
+#[test]
+fn only_changes_that_take_access_away_are_revocations() {
+    let before = account_and_provider();
+    let changed = |edit: fn(&mut AccessSpec)| {
+        let mut after = before.clone();
+        edit(&mut after);
+        after
+    };
+    let revocations: [fn(&mut AccessSpec); 6] = [
+        |it| it.accounts[0].set_disabled(true),
+        |it| it.accounts[0].grants.clear(),
+        |it| it.accounts[0].keys.clear(),
+        |it| it.accounts.clear(),
+        |it| it.providers[0].grants.clear(),
+        |it| it.providers.clear(),
+    ];
+    for after in revocations.map(changed) {
+        assert!(after.only_revokes(&before) && !before.only_revokes(&after), "{after:?}");
+    }
+    assert!(!changed(|it| it.names.push("a.test".to_owned())).only_revokes(&before));
+    assert!(!changed(|it| it.accounts[0].keys[0].until.0 += 1).only_revokes(&before));
+}

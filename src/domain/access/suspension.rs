@@ -1,0 +1,49 @@
+//! The suspension of accounts and identity providers after a restore or recovery.
+//!
+//! Such a state may predate the removal of an account, a role, a key or a provider, and nothing shows which. So all
+//! remote access is suspended until an admin has reviewed it.
+
+use super::{AccessSpec, Account, AuthenticationError};
+
+/// What a restore or recovery does with the accounts and identity providers in the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecoveredAccess {
+    /// They are suspended until an admin enables them.
+    Suspend,
+    /// They work at once, because the admin knows that nothing was revoked since.
+    Keep,
+}
+
+impl AccessSpec {
+    /// Suspends all enabled accounts and all identity providers.
+    pub fn suspend(&mut self) {
+        for account in self.accounts.iter_mut().filter(|account| !account.disabled) {
+            (account.disabled, account.suspended) = (true, true);
+        }
+        for provider in &mut self.providers {
+            provider.suspended = true;
+        }
+    }
+}
+
+impl Account {
+    /// Whether the account waits for an admin's review. A manager of an older release leaves the field `suspended` set
+    /// when it enables an account.
+    #[must_use]
+    pub const fn is_suspended(&self) -> bool {
+        self.disabled && self.suspended
+    }
+
+    /// Disables or enables the account. Either decision ends a suspension.
+    pub const fn set_disabled(&mut self, disabled: bool) {
+        (self.disabled, self.suspended) = (disabled, false);
+    }
+
+    pub(super) fn check_enabled(&self) -> Result<(), AuthenticationError> {
+        match (self.disabled, self.suspended) {
+            (false, _) => Ok(()),
+            (true, false) => Err(AuthenticationError::Disabled(self.name.clone())),
+            (true, true) => Err(AuthenticationError::AccountSuspended(self.name.clone())),
+        }
+    }
+}
