@@ -2,9 +2,8 @@
 
 mod by_label;
 mod canary;
-mod routes;
-||||||| parent of 7a303969 (access: make revocations hold through restores, full disks and relabelling)
 mod revocation;
+mod routes;
 
 use super::{Change, Object, ObjectKey, State};
 use crate::domain::access::{

@@ -16,12 +16,8 @@ mod networks;
 mod objects;
 mod payload_users;
 mod policy;
-<<<<<<< HEAD
-mod route_owners;
-||||||| parent of 7a303969 (access: make revocations hold through restores, full disks and relabelling)
-=======
 mod revocation;
->>>>>>> 7a303969 (access: make revocations hold through restores, full disks and relabelling)
+mod route_owners;
 mod serving;
 #[path = "../../../tests/support/skip.rs"]
 mod skip;
