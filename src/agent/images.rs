@@ -114,7 +114,7 @@ fn compare(set: &AssignmentSet, found: &EngineImages) -> LocalImages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::admission::MountScope;
+    use crate::domain::admission::{MountScope, VolumeLimits};
     use crate::domain::node::assignment::AssignmentItem;
     use crate::domain::task::{RestartStreak, Slot};
     use crate::domain::{
@@ -131,6 +131,7 @@ mod tests {
             number: 1,
             spec: Arc::new(spec),
             mount_scope,
+            volume_limits: VolumeLimits::new(),
             route_claims: crate::domain::route::RouteClaims::default(),
         };
         let task = Task {

@@ -10,7 +10,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::domain::SpecPolicy;
-use crate::domain::admission::{MountAccess, MountScope, PathSensitivity, normalise, volume_path};
+use crate::domain::admission::{
+    MountAccess, MountScope, PathSensitivity, VolumeLimit, VolumeLimits, normalise, volume_path,
+};
 use crate::runtime::spec::{self, BindSource};
 use crate::runtime::{ContainerPlan, Error, Runtime};
 
@@ -29,6 +31,10 @@ pub struct NodePolicy {
 pub(super) struct HostPathVolume {
     name: String,
     path: String,
+    /// The access that the task's mount requests.
+    access: MountAccess,
+    /// The host paths that the author of the mount was allowed to give to the service.
+    limit: Option<VolumeLimit>,
 }
 
 /// Returns the volumes of a container plan that already exist and are backed by host paths. They need a check of their
@@ -37,12 +43,14 @@ pub(super) struct HostPathVolume {
 pub(super) async fn host_path_volumes(
     runtime: &dyn Runtime,
     plan: &ContainerPlan,
+    limits: &VolumeLimits,
 ) -> Result<Vec<HostPathVolume>, Error> {
     let mut kept = Vec::new();
-    for name in spec::volume_names(plan)? {
+    for (name, mount) in spec::named_volumes(plan)? {
         let Some(options) = runtime.volume(&name).await? else { continue };
         let path = volume_path("local", |option| options.get(option).map(String::as_str));
-        kept.extend(path.map(|path| HostPathVolume { name, path: path.to_owned() }));
+        let (access, limit) = (MountAccess::of(mount), limits.get(&mount.source).cloned());
+        kept.extend(path.map(|path| HostPathVolume { name, path: path.to_owned(), access, limit }));
     }
     Ok(kept)
 }
@@ -110,8 +118,9 @@ impl NodePolicy {
             }
             self.check_bind_source(&source.path, source.access, leads)?;
         }
-        kept.iter().try_for_each(|HostPathVolume { name, path }| {
+        kept.iter().try_for_each(|HostPathVolume { name, path, access, limit }| {
             let told = |reason| format!("existing volume {name} on this node: {reason}");
+            limit.iter().try_for_each(|limit| limit.check(path, *access)).map_err(told)?;
             self.check_bind_source(path, MountAccess::Write, leads).map_err(told)
         })
     }

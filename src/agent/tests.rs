@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 use super::*;
-use crate::domain::admission::MountScope;
+use crate::domain::admission::{MountScope, VolumeLimits};
 use crate::domain::container::RegistryAuth;
 use crate::domain::node::assignment::AssignmentItem;
 use crate::domain::secret::{PayloadSpec, Sensitive};
@@ -70,6 +70,7 @@ fn set(index: u64, tasks: &[(Task, Value)]) -> AssignmentSet {
             number: 1,
             spec: Arc::new(spec),
             mount_scope: MountScope::default(),
+            volume_limits: VolumeLimits::new(),
             route_claims: crate::domain::route::RouteClaims::default(),
         })));
     }

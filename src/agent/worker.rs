@@ -13,7 +13,7 @@ use super::attachment::AttachmentRunner;
 use super::fencing::LeaderContact;
 use super::runner::{Runner, RunnerContext};
 use super::step::{ObservedContainer, TaskGoal};
-use crate::domain::admission::MountScope;
+use crate::domain::admission::{MountScope, VolumeLimits};
 use crate::domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, TaskState};
 use crate::env::InjectedBug;
 use crate::runtime::{ContainerChangeHint, spec};
@@ -28,6 +28,8 @@ pub(super) struct TaskInputs {
     pub(super) spec: Arc<ServiceSpec>,
     /// Whether the task's mounts may resolve to host paths that the managers have not checked.
     pub(super) leads: MountScope,
+    /// The host paths that the task's existing volumes may expose.
+    pub(super) volume_limits: VolumeLimits,
     pub(super) secrets: Vec<Arc<Secret>>,
     pub(super) configs: Vec<Arc<Config>>,
 }
@@ -305,5 +307,6 @@ fn inputs(set: &AssignmentSet, task: &Arc<Task>, goal: TaskGoal) -> Option<TaskI
     } else {
         (Vec::new(), Vec::new())
     };
-    Some(TaskInputs { task: Arc::clone(task), spec, leads, secrets, configs })
+    let volume_limits = version.volume_limits.clone();
+    Some(TaskInputs { task: Arc::clone(task), spec, leads, volume_limits, secrets, configs })
 }

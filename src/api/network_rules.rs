@@ -26,12 +26,14 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     let read = ctx.read(&req).await?;
     let of = |service: &Arc<Service>| {
         let rules = read.view.own_rules(service).into_iter();
+        let admin_rules = read.view.admin_rules_of(service);
         let shown = rules.map(|rule| {
             let source = if service.rules.contains(&rule) { "command" } else { "stack file" };
             ApiRule {
                 service: service.name.clone(),
                 rule: rule.to_string(),
                 source: source.to_owned(),
+                admin_only: admin_rules.contains(&rule),
             }
         });
         shown.collect::<Vec<_>>()

@@ -12,6 +12,7 @@ use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
 use super::{convert, lookup, preserved_fields, schemas, service_spec};
 use crate::app::admit::set_registry_auth;
+use crate::app::network_rules::keep_stack_file_rules;
 use crate::app::services::{self, PullCredentials, ServiceUpdate};
 use crate::domain::access::STACK;
 use crate::domain::service::{Service, ServiceSpec};
@@ -111,8 +112,13 @@ pub(super) async fn update(
     let service = services::read_for_update(&ctx.app, &text, version).await?;
     let notes = match req.params.get("rollback") {
         None | Some("") => {
-            let update = decode_update(&ctx, service.spec(), &req, &body)?;
-            services::update(&ctx.app, &req.by, &service, update).await?
+            let mut update = decode_update(&ctx, service.spec(), &req, &body)?;
+            let mut warnings = Vec::new();
+            if !req.is_own_client {
+                warnings.extend(keep_stack_file_rules(service.spec(), &mut update.spec));
+            }
+            warnings.extend(services::update(&ctx.app, &req.by, &service, update).await?);
+            warnings
         }
         Some("previous") => services::roll_back_at_revision(&ctx.app, &req.by, &service).await?,
         Some(other) => {

@@ -17,6 +17,9 @@ pub(crate) struct ApiRule {
     pub(crate) rule: String,
     /// What has set the rule: `command` or `stack file`.
     pub(crate) source: String,
+    /// Whether an admin set the rule, so that deployers can neither remove nor override it.
+    #[serde(default)]
+    pub(crate) admin_only: bool,
 }
 
 /// The body of `POST /x/v1/services/{id}/rules`.

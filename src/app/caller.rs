@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::audit::Actor;
 use super::error::Error;
-use crate::domain::access::{Account, AuthenticationError, Permission};
+use crate::domain::access::{Account, AuthenticationError, Author, Permission};
 use crate::domain::route::RouteAuthor;
 use crate::domain::{ServiceId, ServiceSpec};
 use crate::state::{Change, State};
@@ -29,6 +29,11 @@ impl Caller {
             Self::Root => true,
             Self::Account(account) => account.is_admin(),
         }
+    }
+
+    /// The kind of author that the caller's changes have.
+    pub(super) fn author(&self) -> Author {
+        if self.is_admin() { Author::Admin } else { Author::Deployer }
     }
 
     /// Checks that the caller may send requests to an engine, which is equivalent to root access on its host.

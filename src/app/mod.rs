@@ -226,6 +226,7 @@ impl App {
             }
             return Err(refusal);
         }
+        view.record_authorship(by.caller.author(), &mut changes).map_err(Error::conflict)?;
         view.record_route_claims(&mut changes, |spec| by.caller.route_author(spec));
         view.check_quotas(&changes).map_err(Error::forbidden)?;
         if let Some(dry_run) = &self.dry_run {

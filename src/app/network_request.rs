@@ -233,6 +233,11 @@ impl NetworkDraft {
         self.subnet.is_none()
     }
 
+    /// Whether the user chose the VXLAN identifier.
+    pub(super) const fn has_chosen_vni(&self) -> bool {
+        self.vni.is_some()
+    }
+
     /// Whether the requested subnet overlaps the subnet of a network that is still being removed.
     pub(super) fn overlaps_network_in_removal(&self, state: &State) -> bool {
         let overlaps = |subnet: Subnet| {

@@ -1,11 +1,16 @@
-//! Network policy: adds and removes the rules that users manage by command rather than in stack files.
+//! Network policy: adds and removes the rules that users manage by command rather than in stack files, and keeps
+//! the rules in labels that an update must not drop.
 
 use std::sync::Arc;
 
 use super::error::Error;
 use super::{App, Read, Requester, admit, lookup};
-use crate::domain::network::rule::{NetworkRule, RULES_MAX, RulePeer, RuleVerdict};
-use crate::domain::{Format, Service};
+use crate::domain::access::stack_of;
+use crate::domain::network::rule::{
+    LABEL_RULES, NetworkRule, RULES_MAX, RulePeer, RuleVerdict, add_rules_to_labels,
+    copy_rules_label,
+};
+use crate::domain::{Format, Service, ServiceSpec};
 use crate::state::{Change, Object, Precondition, State};
 
 /// Adds a rule to the service that owns it, replacing a rule with the opposite verdict.
@@ -115,12 +120,58 @@ async fn change(
             return Err(Error::invalid(text));
         }
         let rules = next(read, service, rule.clone())?;
-        if rules == service.rules {
+        // An admin who adds a deployer's rule again takes it over.
+        let mut deployer_rules = service.deployer_rules.clone();
+        deployer_rules.retain(|it| !(by.caller.is_admin() && *it == rule && rules.contains(it)));
+        if rules == service.rules && deployer_rules == service.deployer_rules {
             return Ok(Vec::new());
         }
-        let next = Service { rules, ..(**service).clone() };
+        let next = Service { rules, deployer_rules, ..(**service).clone() };
         let expect = Precondition::SpecAt(service.meta.spec_revision);
         Ok(vec![Change::Put { object: Object::Service(Arc::new(next)), expect }])
     };
     app.change(by, decide).await
+}
+
+/// Keeps the rules of a stack's service if an update from a Docker client has none. Such a client ignores `x-allow` and
+/// `x-deny`, so the rules may still be in the stack file. Returns a warning if rules were kept.
+pub(crate) fn keep_stack_file_rules(
+    current: &ServiceSpec,
+    spec: &mut ServiceSpec,
+) -> Option<String> {
+    let rules = current.labels.get(LABEL_RULES).filter(|text| !text.trim().is_empty())?;
+    if stack_of(&current.labels).is_empty() || spec.labels.contains_key(LABEL_RULES) {
+        return None;
+    }
+    copy_rules_label(&mut spec.labels, &current.labels);
+    Some(format!(
+        "service {} keeps its network rules ({rules}), because this client does not send x-allow \
+         and x-deny: change them with `swarm stack deploy`, or set the label {LABEL_RULES} to \"\"",
+        spec.name
+    ))
+}
+
+/// Makes the rules of a spec that a deployer rolls back to agree with the admins' current rules: it gets those that an
+/// admin has added since, and loses those that an admin has removed.
+pub(super) fn keep_admin_rules_in_rollback(
+    state: &State,
+    service: &Service,
+    current: &ServiceSpec,
+    spec: &mut ServiceSpec,
+) {
+    if !state.format().has(Format::AUTHORSHIP) {
+        return;
+    }
+    let had = current.label_rules();
+    let (restored, revoked): (Vec<_>, Vec<_>) = spec
+        .label_rules()
+        .into_iter()
+        .partition(|rule| had.contains(rule) || service.deployer_rules.contains(rule));
+    if !revoked.is_empty() {
+        spec.labels.remove(LABEL_RULES);
+        if !restored.is_empty() {
+            add_rules_to_labels(&mut spec.labels, &restored);
+        }
+    }
+    spec.keep_admin_rules(current, &state.admin_rules_of(service));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::error::{Code, Error, ErrorKind};
-use super::network_request::CreateNetworkRequest;
+use super::network_request::{CreateNetworkRequest, VNI};
 use super::services::REMOVAL_TIMEOUT;
 use super::{App, Read, Requester, admit};
 use crate::domain::{Network, NetworkId};
@@ -23,6 +23,12 @@ pub(crate) async fn create(
     let id = NetworkId::from_bytes(app.generate_id("network", by, &store));
     let name = request.name.clone();
     let draft = request.draft(id)?;
+    // The identifier may be in use on the hosts. A stored network does not tell whether it was chosen or allocated.
+    if draft.has_chosen_vni() && !by.caller.is_admin() {
+        let text =
+            format!("Options: only an admin may set {VNI}: omit it to get a free identifier");
+        return Err(Error::forbidden(text));
+    }
     // The addresses of a network that was just removed become free a moment later, so creating it
     // again at once must wait.
     let mut views = store.watch();

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::error::{Code, Error};
 use super::{
-    App, Caller, Read, Requester, admit, canaries, image_volumes, instances, lookup, names, volumes,
+    App, Caller, Read, Requester, admit, canaries, image_volumes, instances, lookup, names,
+    network_rules, volumes,
 };
 use crate::domain::admission::MountScope;
 use crate::domain::container::RegistryAuth;
@@ -170,6 +171,9 @@ pub(crate) async fn update(
     let ServiceForUpdate { read: Read { view, .. }, service, current } = target;
     let ServiceUpdate { mut spec, credentials, use_latest_build } = update;
     let mut warnings = Vec::from_iter(keep_admin_labels(&by.caller, &mut spec, &current.spec));
+    if !by.caller.is_admin() {
+        warnings.extend(spec.keep_admin_rules(&current.spec, &view.admin_rules_of(service)));
+    }
     admit::resolve_engine_network_names(app, view, &mut spec).await?;
     admit::resolve(view, &mut spec)?;
     admit::check_routes(&spec, Some(&current.spec))?;
@@ -346,14 +350,18 @@ fn rolled_back(
     let current = current_version(read, service)?;
     let mut spec = ServiceSpec::clone(&previous.spec);
     keep_admin_labels(caller, &mut spec, &current.spec);
+    if !caller.is_admin() {
+        network_rules::keep_admin_rules_in_rollback(&read.view, service, &current.spec, &mut spec);
+    }
     let mount_scope = admit::admit(&read.view, &spec, Some(current))?;
     // Objects that only the previous spec used may have been removed meanwhile.
     admit::resolve(&read.view, &mut spec.clone())?;
     let message = MANUAL_ROLLBACK_MESSAGE.to_owned();
     let to = (&Arc::new(spec), &*current.spec);
     let (service, version) = service.rolled_back(to, read.view.clock, message);
+    let volume_limits = previous.volume_limits.clone();
     let route_claims = previous.route_claims.clone();
-    Ok((service, SpecVersion { mount_scope, route_claims, ..version }))
+    Ok((service, SpecVersion { mount_scope, route_claims, volume_limits, ..version }))
 }
 
 /// Removes a service and its managed canary: they disappear for users at once; their tasks stop in the background.

@@ -189,6 +189,8 @@ pub(crate) struct ApiService {
     pub(crate) stopped: Vec<String>,
     /// Whether a node has a newer image than the one that the tasks run, although the spec is unchanged.
     pub(crate) newer_image: bool,
+    /// The network policy rules that an admin has set.
+    pub(crate) admin_rules: Vec<String>,
     /// The IDs of the nodes that a global service is limited to, because it reads a volume whose current copies are
     /// there.
     pub(crate) data_nodes: Option<Vec<String>>,

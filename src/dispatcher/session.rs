@@ -275,6 +275,7 @@ impl AgentSession {
             {
                 container.listens = None;
             }
+            status.mask_credentials(view.spec(task.service, task.spec).map(|it| &*it.spec));
             sanitize(&mut status.message, MAX_TEXT_BYTES);
             sanitize(&mut status.error, MAX_TEXT_BYTES);
             if status.is_newer_than(news.get(&id).unwrap_or(&task.status)) {

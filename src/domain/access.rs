@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use deploy::{NO_LABELS, SHARED, STACK, stack_of, stack_owns_name};
+pub use deploy::{Author, NO_LABELS, SHARED, STACK, stack_of, stack_owns_name};
 pub use grant::RoleGrant;
 pub use issuer::DiscoveryDocument;
 pub use jwt::{IssuerKey, Jwt, JwtClaims, JwtValidation, SignatureKey, is_jwt, issuer_keys};

@@ -14,6 +14,7 @@ mod grant;
 mod missing_grants;
 mod paths;
 mod volume;
+mod volume_limit;
 
 use std::fmt;
 
@@ -29,6 +30,7 @@ pub use grant::{Grant, InvalidGrant};
 pub use paths::{MountAccess, MountScope, PathSensitivity, normalise};
 use paths::{covers, fixed_part, mask_templates};
 pub use volume::{mounted_path, volume_path};
+pub use volume_limit::{VolumeLimit, VolumeLimits, volume_limits};
 
 /// Capabilities that the engine gives to every container.
 const CAPABILITIES_DEFAULT: [&str; 14] = [

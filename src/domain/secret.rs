@@ -1,5 +1,6 @@
 //! Secrets and configs: small files for containers.
 
+pub mod masking;
 pub mod reference;
 
 use std::fmt;

@@ -29,7 +29,7 @@ use self::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
 pub use self::ports::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
 use self::slot_command::SlotCommand;
 use self::versions::VersionHealth;
-use super::admission::MountScope;
+use super::admission::{MountScope, VolumeLimits};
 use super::container::auxiliary::Companion;
 use super::container::resources::ResourceRequirements;
 use super::container::{Healthcheck, RegistryAuth, null_default};
@@ -190,6 +190,8 @@ pub struct SpecVersion {
     pub spec: Arc<ServiceSpec>,
     /// The host paths that the version's mounts may resolve to.
     pub mount_scope: MountScope,
+    /// The host paths that the version's named volumes may expose if they already exist on a node.
+    pub volume_limits: VolumeLimits,
     /// The author of the version's routing labels, and its claims to host names.
     pub route_claims: RouteClaims,
 }
@@ -231,6 +233,8 @@ pub struct Service {
     pub cron_history: CronJobHistory,
     /// The service's network policy rules that were set through the API, in addition to those in its labels.
     pub rules: Vec<NetworkRule>,
+    /// The rules, in the labels or in `rules`, that a deployer or operator set. All other rules count as an admin's.
+    pub deployer_rules: Vec<NetworkRule>,
 }
 
 /// One run of a job. Its tasks are those with the spec version `since` or a later one.
@@ -279,6 +283,7 @@ impl Service {
             slot_commands: Vec::new(),
             cron_history: CronJobHistory::default(),
             rules: Vec::new(),
+            deployer_rules: Vec::new(),
         }
     }
 

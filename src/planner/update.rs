@@ -24,6 +24,7 @@ use super::update_slots::{
     SlotUpdateState, classify_slots, has_served_long_enough, is_active, is_starting, policy,
     starts_first,
 };
+use crate::domain::network::rule::{LABEL_RULES, copy_rules_label};
 use crate::domain::service::policy::{FailureAction, UpdateOrder};
 use crate::domain::service::versions::{MANUAL_ROLLBACK_MESSAGE, VersionHealth, is_one_version};
 use crate::domain::service::{UpdateState, UpdateStatus};
@@ -254,9 +255,16 @@ fn roll_back(
     plan.edit_service(|service| service.trial = VersionHealth::Failed);
     let earlier = plan.service.previous.and_then(|it| pass.view.spec(plan.service.id, it));
     let mount_scope = earlier.map(|it| it.mount_scope).unwrap_or_default();
-    let (service, version) = plan.service.rolled_back((spec, &plan.spec), pass.now, message);
+    let volume_limits = earlier.map(|it| it.volume_limits.clone()).unwrap_or_default();
+    let mut spec = Arc::clone(spec);
+    // A deployer can cause a rollback, which must not undo the rules that an admin changed in a version in between.
+    let skips_versions = earlier.is_some_and(|it| it.number + 1 < plan.service.current);
+    if skips_versions && spec.labels.get(LABEL_RULES) != plan.spec.labels.get(LABEL_RULES) {
+        copy_rules_label(&mut Arc::make_mut(&mut spec).labels, &plan.spec.labels);
+    }
+    let (service, version) = plan.service.rolled_back((&spec, &plan.spec), pass.now, message);
     let route_claims = earlier.map(|it| it.route_claims.clone()).unwrap_or_default();
-    let mut version = SpecVersion { mount_scope, route_claims, ..version };
+    let mut version = SpecVersion { mount_scope, route_claims, volume_limits, ..version };
     version.route_claims = pass.view.route_claims(&version, version.route_claims.author);
     plan.edit_service(|it| *it = service);
     plan.adopt(pass, &version);

@@ -16,7 +16,7 @@ use bollard::models::{
 };
 use serde::de::DeserializeOwned;
 
-use super::template::expand;
+use super::template::{expand, expand_confidential};
 use super::{ContainerPlan, Error, NetworkPlan, group};
 use crate::domain::access::swarm_api::{SOCKET, socket};
 use crate::domain::container::{
@@ -26,7 +26,7 @@ use crate::domain::network::mac_of;
 use crate::domain::task::attachment;
 use crate::domain::text::base64;
 use crate::domain::{Extra, Nanos, Task, TaskId};
-pub use sources::{BindSource, bind_sources, volume_names, writable_mounts};
+pub use sources::{BindSource, bind_sources, named_volumes, writable_mounts};
 
 pub use crate::domain::task::LABEL_NODE;
 use crate::domain::task::LABEL_SERVICE_NAME;
@@ -76,7 +76,11 @@ pub fn address(task: &Task, spec: &crate::domain::ServiceSpec) -> Option<IpAddr>
 pub fn create_body(plan: &ContainerPlan) -> Result<ContainerCreateBody, Error> {
     let spec = &plan.spec.task_template.container_spec;
     let text = |text: &str| expand(text, plan).map_err(|error| permanent(&error));
-    let mut env = spec.env.iter().map(|line| text(line)).collect::<Result<Vec<_>, _>>()?;
+    let variable = |line: &String| {
+        let name = line.split('=').next().unwrap_or_default();
+        expand_confidential(name, line, plan).map_err(|error| permanent(&error))
+    };
+    let mut env = spec.env.iter().map(variable).collect::<Result<Vec<_>, _>>()?;
     env.extend(variables::of_secrets(plan)?);
     let hostname = text(&spec.hostname)?;
     let grace = plan.spec.stop_grace().duration().as_secs();
@@ -443,8 +447,8 @@ fn user_mount(mount: &container::Mount, plan: &ContainerPlan) -> Result<Mount, E
             }
         }
         let driver = volume.driver_config.as_mut().and_then(|driver| driver.options.as_mut());
-        for value in driver.into_iter().flat_map(|options| options.values_mut()) {
-            *value = text(value)?;
+        for (name, value) in driver.into_iter().flatten() {
+            *value = expand_confidential(name, value, plan).map_err(|error| permanent(&error))?;
         }
     }
     let source = text(&mount.source)?;

@@ -20,7 +20,7 @@ use crate::template::{ELSE, MissingFieldBehavior, Template, TemplateError};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid template {text:?}: {reason}")]
 pub struct InvalidTemplate {
-    /// The whole text of the template, or the name of the secret or config that contains it.
+    /// The whole text of the template, or the name of the variable, option, secret or config that contains it.
     pub text: String,
     /// The reason why the template cannot be expanded.
     pub reason: String,
@@ -50,6 +50,44 @@ pub fn expand(text: &str, plan: &ContainerPlan) -> Result<String, InvalidTemplat
         .map_err(wrong)
 }
 
+/// Expands a value that viewers may not read, such as that of an environment variable. An error has `name` in place of
+/// the value.
+///
+/// # Errors
+/// As [`expand`].
+pub fn expand_confidential(
+    name: &str,
+    value: &str,
+    plan: &ContainerPlan,
+) -> Result<String, InvalidTemplate> {
+    expand(value, plan).map_err(|error| InvalidTemplate::confidential(name, &error.reason))
+}
+
+impl InvalidTemplate {
+    /// The error of a template that viewers may not read. A reason is left out if it may quote the template or a value.
+    fn confidential(name: &str, reason: &str) -> Self {
+        let is_public = PUBLIC_REASONS.iter().any(|start| reason.starts_with(start));
+        let reason = if is_public {
+            reason
+        } else {
+            "it has a syntax error, an unknown function or an invalid argument; write a literal {{ as {{\"{{\"}}"
+        };
+        Self { text: name.to_owned(), reason: reason.to_owned() }
+    }
+}
+
+/// The beginnings of the reasons that quote at most the name of a field or of a file.
+const PUBLIC_REASONS: [&str; 8] = [
+    "there is no field",
+    "unclosed ",
+    "wrong arguments of",
+    "only .Service.Labels",
+    "join takes",
+    "secret target",
+    "config target",
+    "it is not valid UTF-8",
+];
+
 /// The content of a task's secret or config file: the data, expanded if the data is a template.
 ///
 /// # Errors
@@ -63,7 +101,7 @@ pub fn content<'d>(
     if !spec.is_template() {
         return Ok(data.into());
     }
-    let wrong = |TemplateError(reason)| InvalidTemplate { text: spec.name.clone(), reason };
+    let wrong = |TemplateError(reason)| InvalidTemplate::confidential(&spec.name, &reason);
     let functions = |name: &str, arguments: &[Value]| match (name, arguments) {
         ("secret" | "config" | "env", [Value::String(wanted)]) => {
             Some(payloads.find(name, wanted, plan).map(Value::from))
@@ -111,7 +149,7 @@ impl SecretsAndConfigs<'_> {
             _ => {
                 let mut lines = container.env.iter().filter_map(|line| line.split_once('='));
                 let value = lines.find(|(name, _)| *name == wanted).map_or("", |(_, value)| value);
-                return expand(value, plan).map_err(|error| TemplateError(error.to_string()));
+                return expand(value, plan).map_err(|error| TemplateError(error.reason));
             }
         };
         data.map_or_else(|| Err(TemplateError(format!("{kind} target {wanted} not found"))), text)

@@ -2,8 +2,11 @@
 
 mod by_label;
 mod canary;
+mod network_rules;
 mod revocation;
 mod routes;
+mod subnets;
+mod system_secrets;
 
 use super::{Change, Object, ObjectKey, State};
 use crate::domain::access::{
@@ -14,7 +17,7 @@ use crate::domain::service::VersionNumber;
 use crate::domain::service::placement::Constraint;
 use crate::domain::task::Slot;
 use crate::domain::volume::volume_name;
-use crate::domain::{Labels, Network, Service, ServiceId, ServiceSpec};
+use crate::domain::{Labels, Service, ServiceId, ServiceSpec};
 
 /// The result of an authorization check; the error is a user-facing message.
 type AuthorizationResult = Result<(), String>;
@@ -95,6 +98,7 @@ impl Authorizer<'_> {
                 self.routes(new)
             }
             Object::Secret(new) => {
+                self.check_secret_write(new)?;
                 let before = state.secrets.get(&new.id).map(|it| &it.spec.labels);
                 self.check_labelled_object("secret", &new.spec.name, before, &new.spec.labels)
             }
@@ -110,7 +114,7 @@ impl Authorizer<'_> {
                     before.map(|it| &it.labels),
                     &new.labels,
                 )?;
-                if before.is_none() { self.subnet(new) } else { Ok(()) }
+                if before.is_none() { self.check_subnets(new) } else { Ok(()) }
             }
             Object::Task(new) => {
                 self.require(Permission::Deploy, Some(state.labels_of_service(new.service)), None)
@@ -130,7 +134,10 @@ impl Authorizer<'_> {
     fn delete(&self, key: &ObjectKey) -> AuthorizationResult {
         let state = self.state;
         let labels = match key {
-            ObjectKey::Secret(id) => state.secrets.get(id).map(|it| &it.spec.labels),
+            ObjectKey::Secret(id) => {
+                self.check_secret_removal(*id)?;
+                state.secrets.get(id).map(|it| &it.spec.labels)
+            }
             ObjectKey::Config(id) => state.configs.get(id).map(|it| &it.spec.labels),
             ObjectKey::Node(_) => return self.require(Permission::Run, None, None),
             ObjectKey::Cluster
@@ -171,7 +178,8 @@ impl Authorizer<'_> {
         match self.spec_of(new.id, new.current) {
             Some(after) if after.name == new.name => {
                 self.spec(after, before)?;
-                self.canary(new, after)
+                self.canary(new, after)?;
+                self.check_network_rules(new, after)
             }
             _ => self.require(Permission::Admin, None, None),
         }
@@ -195,6 +203,7 @@ impl Authorizer<'_> {
                 beyond.join("; ")
             ));
         }
+        self.check_mounted_secrets(spec, before)?;
         if self.account.may(Permission::Deploy, None, None).is_ok() {
             return Ok(());
         }
@@ -287,23 +296,6 @@ impl Authorizer<'_> {
             return Err(format!("Labels: the {kind} {name} needs the label {STACK}"));
         }
         self.check_stack_prefix(kind, name, stack)
-    }
-
-    /// Authorizes a new network's subnet. Only admins may choose one outside the address pools, because every node routes
-    /// the subnet into the network, even if its addresses are in use elsewhere.
-    fn subnet(&self, network: &Network) -> AuthorizationResult {
-        let pools = self.state.cluster.iter().flat_map(|cluster| cluster.pools());
-        let mut pools = pools
-            .map(|pool| crate::domain::network::Subnet { base: pool.base, prefix: pool.prefix });
-        let (first, prefix) = (network.subnet.base, network.subnet.prefix);
-        if pools.any(|pool| pool.prefix <= prefix && pool.offset(first).is_some()) {
-            return Ok(());
-        }
-        Err(format!(
-            "IPAM: only an admin may choose the subnet {} for a network: omit it to get one \
-             automatically",
-            network.subnet
-        ))
     }
 }
 

@@ -178,7 +178,12 @@ impl EventBuilder<'_> {
         for (name, is_same) in [
             ("Autoscale", new.autoscale == before.autoscale),
             ("Instances", new.instances == before.instances),
-            ("NetworkRules", new.rules == before.rules),
+            (
+                "NetworkRules",
+                new.rules == before.rules
+                    && (new.current != before.current
+                        || new.deployer_rules == before.deployer_rules),
+            ),
             ("Places", new.slot_commands == before.slot_commands),
         ] {
             changed.extend((!is_same).then(|| name.to_owned()));

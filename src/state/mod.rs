@@ -13,6 +13,7 @@ mod apply;
 pub mod assignment;
 mod audit;
 mod audit_events;
+mod authorship;
 pub(crate) mod canary;
 mod certificates;
 mod change;

@@ -92,6 +92,7 @@ impl Object {
             (Self::Service(a), Self::Service(b)) => {
                 (a.current, a.removing, &a.name) != (b.current, b.removing, &b.name)
                     || (&a.autoscale, &a.rules) != (&b.autoscale, &b.rules)
+                    || a.deployer_rules != b.deployer_rules
             }
             (Self::Network(a), Self::Network(b)) => {
                 (a.removing, &a.name, &a.labels) != (b.removing, &b.name, &b.labels)

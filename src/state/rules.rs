@@ -173,7 +173,8 @@ fn check_spec_immutable(
     like.task_template.container_spec.pull_options.clone_from(known);
     let is_same = like == *old.spec
         && new.mount_scope == old.mount_scope
-        && new.route_claims == old.route_claims;
+        && new.route_claims == old.route_claims
+        && new.volume_limits == old.volume_limits;
     ensure!(is_same, "only the registry credentials of a stored spec version may change");
     Ok(())
 }

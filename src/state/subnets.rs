@@ -20,7 +20,7 @@ impl State {
     pub fn free_subnet(&self) -> Option<Subnet> {
         let cluster = self.cluster.as_ref()?;
         let pools: Vec<_> = cluster.pools().collect();
-        let nodes = self.nodes.values().filter_map(|node| node.status.addr).filter_map(host);
+        let nodes = self.node_addresses();
         let taken: Vec<_> =
             self.networks.values().map(|network| network.subnet).chain(nodes).collect();
         // The search starts after the default network, which is the first of its pool.
@@ -29,6 +29,15 @@ impl State {
             network.subnet.size().div_ceil(slot)
         });
         free_subnet(&pools, first + self.position.index, &taken)
+    }
+
+    /// The IPv4 addresses of all interfaces of the nodes, each as a subnet of one address.
+    pub(super) fn node_addresses(&self) -> impl Iterator<Item = Subnet> {
+        let addresses = self.nodes.values().flat_map(|node| {
+            let described = node.description.iter().flat_map(|it| &it.addresses);
+            described.copied().chain(node.status.addr)
+        });
+        addresses.filter_map(host)
     }
 
     /// A VXLAN identifier that no network has.

@@ -10,7 +10,7 @@ use super::parts::{
 };
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
-use crate::domain::admission::MountScope;
+use crate::domain::admission::{MountScope, VolumeLimits};
 use crate::domain::route::RouteClaims;
 use crate::domain::secret::Sensitive;
 use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
@@ -242,6 +242,7 @@ impl From<&Service> for types::Service {
             log: (it.cron_history != CronJobHistory::default())
                 .then(|| types::JobLog::from(&it.cron_history)),
             rules: it.rules.iter().map(ToString::to_string).collect(),
+            deployer_rules: it.deployer_rules.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -270,6 +271,7 @@ impl TryFrom<types::Service> for Service {
             slot_commands: places.collect::<Result<_, _>>()?,
             cron_history: it.log.map(CronJobHistory::from).unwrap_or_default(),
             rules: parse_all("rules", &it.rules)?,
+            deployer_rules: parse_all("deployer_rules", &it.deployer_rules)?,
         })
     }
 }
@@ -281,6 +283,11 @@ impl From<&SpecVersion> for types::SpecVersion {
             number: it.number,
             spec_json: encode_json(&*it.spec),
             leads_anywhere: it.mount_scope == MountScope::Anywhere,
+            volume_limits_json: if it.volume_limits.is_empty() {
+                Bytes::new()
+            } else {
+                encode_json(&it.volume_limits)
+            },
             route_claims_json: if it.route_claims == RouteClaims::default() {
                 Bytes::new()
             } else {
@@ -302,6 +309,11 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
                 MountScope::Anywhere
             } else {
                 MountScope::AsJudged
+            },
+            volume_limits: if it.volume_limits_json.is_empty() {
+                VolumeLimits::new()
+            } else {
+                json("volume_limits_json", &it.volume_limits_json)?
             },
             route_claims: if it.route_claims_json.is_empty() {
                 RouteClaims::default()

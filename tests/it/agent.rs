@@ -13,7 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde_json::json;
 use swarm::agent::{self, ClusterLeaveMode, Handle, OverlayDriver};
-use swarm::domain::admission::MountScope;
+use swarm::domain::admission::{MountScope, VolumeLimits};
 use swarm::domain::cluster::timing::Timing;
 use swarm::domain::network::Subnet;
 use swarm::domain::node::assignment::AssignmentItem;
@@ -206,6 +206,7 @@ fn assignments(node: NodeId, task: &Task) -> AssignmentSet {
             number: 1,
             spec: Arc::new(serde_json::from_value(spec).unwrap()),
             mount_scope: MountScope::default(),
+            volume_limits: VolumeLimits::new(),
             route_claims: swarm::domain::route::RouteClaims::default(),
         })),
         AssignmentItem::Secret(Arc::new(Secret {

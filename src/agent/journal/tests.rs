@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::domain::admission::MountScope;
+use crate::domain::admission::{MountScope, VolumeLimits};
 use crate::domain::secret::PayloadSpec;
 use crate::domain::task::{RestartStreak, Slot};
 use crate::domain::{
@@ -62,6 +62,7 @@ fn set(index: u64, tasks: &[u8]) -> AssignmentSet {
         number: 1,
         spec: Arc::new(spec),
         mount_scope: MountScope::default(),
+        volume_limits: VolumeLimits::new(),
         route_claims: crate::domain::route::RouteClaims::default(),
     })));
     set.insert(AssignmentItem::Secret(Arc::new(Secret {

@@ -229,7 +229,7 @@ impl Runner {
             biased;
             // Checking a mount may hang indefinitely if its file server is down.
             _ = ends.wait_for(|wanted| wanted.goal > TaskGoal::Run) => return,
-            permitted = self.report_if_slow(check_node_policy(&context, &plan, inputs.leads)) => permitted,
+            permitted = self.report_if_slow(check_node_policy(&context, &plan, inputs)) => permitted,
         };
         if let Err(error) = permitted {
             return self.handle_error(error).await;

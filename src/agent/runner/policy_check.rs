@@ -3,18 +3,18 @@
 use super::RunnerContext;
 use super::api_socket::await_socket;
 use crate::agent::node_policy::host_path_volumes;
-use crate::domain::admission::MountScope;
+use crate::agent::worker::TaskInputs;
 use crate::runtime::{ContainerPlan, Error};
 
 /// Checks whether the policy of this node permits the container.
 pub(super) async fn check_node_policy(
     context: &RunnerContext,
     plan: &ContainerPlan,
-    leads: MountScope,
+    inputs: &TaskInputs,
 ) -> Result<(), Error> {
     await_socket(&context.env, plan).await;
-    let kept = host_path_volumes(&*context.runtime, plan).await?;
-    let (node_policy, plan) = (context.node_policy.clone(), plan.clone());
+    let kept = host_path_volumes(&*context.runtime, plan, &inputs.volume_limits).await?;
+    let (node_policy, plan, leads) = (context.node_policy.clone(), plan.clone(), inputs.leads);
     let checked = context.scope.blocking(move || node_policy.check(&plan, &kept, leads)).await;
     let stopped = || {
         Error::Transient(

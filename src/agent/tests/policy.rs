@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
 use crate::domain::SpecPolicy;
+use crate::domain::admission::VolumeLimit;
 use crate::transport::TunnelError;
 use crate::wire::node::line_request::Kind as Asked;
 use crate::wire::node::{VolumeBackup, VolumeRestore};
@@ -127,6 +128,42 @@ async fn existing_volume_is_checked_regardless_of_mount_options() {
         data.display()
     );
     assert_eq!(rejected.error, told);
+    life.kill().await;
+}
+
+#[tokio::test]
+async fn existing_volume_must_stay_within_the_limit_of_its_mount() {
+    let world = TestNode::new();
+    let data = world.dir.path().canonicalize().unwrap().join("shared");
+    std::fs::create_dir(&data).unwrap();
+    let mut life = world.start().await;
+    let mut manager = life.manager().await;
+    let first = volume(&json!({"type": "none", "o": "bind", "device": data}));
+    let creator = (task(1, TaskState::Running), mounting("a", &first));
+    manager.assign(set(1, std::slice::from_ref(&creator))).await;
+    manager.until(&world.env, creator.0.id, TaskState::Running).await;
+    let policy = |path: &str| VolumeLimit::Policy {
+        bind_mounts: vec![path.to_owned()],
+        docker_socket: false,
+    };
+    for (number, source, limit, refusal) in [
+        (2, "kept", VolumeLimit::NoHostPaths, "only an admin may give"),
+        (3, "{{.Service.Name}}", VolumeLimit::NoHostPaths, "only an admin may give"),
+        (4, "kept", policy("/srv"), "`swarm policy allow bind-mount="),
+        (5, "kept", policy(data.to_str().unwrap()), ""),
+        (6, "plain", VolumeLimit::NoHostPaths, ""),
+    ] {
+        let spec = mounting("kept", &json!({"Type": "volume", "Source": source, "Target": "/x"}));
+        let task = task(number, TaskState::Running);
+        let mut assigned = set(number.into(), &[creator.clone(), (task.clone(), spec)]);
+        let mut version = SpecVersion::clone(assigned.spec(task.service, 1).unwrap());
+        version.volume_limits.insert(source.to_owned(), limit);
+        assigned.insert(AssignmentItem::SpecVersion(Arc::new(version)));
+        manager.assign(assigned).await;
+        let state = if refusal.is_empty() { TaskState::Running } else { TaskState::Rejected };
+        let status = manager.until(&world.env, task.id, state).await;
+        assert!(status.error.contains(refusal), "{source}: {}", status.error);
+    }
     life.kill().await;
 }
 

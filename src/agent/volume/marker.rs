@@ -150,7 +150,7 @@ pub(in crate::agent) async fn unusable_volume(
     runtime: &dyn Runtime,
     plan: &ContainerPlan,
 ) -> Result<Option<String>, Error> {
-    for name in spec::volume_names(plan)? {
+    for (name, _) in spec::named_volumes(plan)? {
         let root = match runtime.volume_dir(&name).await {
             Ok(root) => root,
             // The volume's data is not stored on this node.

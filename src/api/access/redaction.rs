@@ -1,5 +1,5 @@
 //! Redacts from responses what an account may not see: objects of other stacks, values of environment variables, driver
-//! options, config data and join tokens.
+//! options, config data, credentials in labels and join tokens.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -10,11 +10,9 @@ use super::super::error::Error;
 use super::super::route_entry::AccessRule;
 use crate::app::authorization::{self, PermissionScope, ResourceKind};
 use crate::domain::access::{Account, NO_LABELS, Permission};
+use crate::domain::secret::masking::{HIDDEN, masked_label, masked_variable};
 use crate::domain::{Labels, ServiceId};
 use crate::state::State;
-
-/// The placeholder for a redacted value.
-const HIDDEN: &str = "(hidden)";
 
 /// The fields of a cluster and of its spec that every account may see; the others may hold URLs with passwords.
 const PUBLIC_CLUSTER_FIELDS: [&str; 9] = [
@@ -128,6 +126,7 @@ fn redact_cluster(value: &mut Value) {
     if let Some(Value::Object(mut spec)) = spec {
         let expiry = spec.get("CAConfig").and_then(|it| it.get("NodeCertExpiry")).cloned();
         spec.retain(|name, _| PUBLIC_CLUSTER_SPEC_FIELDS.contains(&name.as_str()));
+        spec.values_mut().for_each(hide);
         let expiry = expiry.map(|expiry| ("NodeCertExpiry".to_owned(), expiry));
         spec.insert("CAConfig".to_owned(), Value::Object(expiry.into_iter().collect()));
         members.insert("Spec".to_owned(), Value::Object(spec));
@@ -138,7 +137,8 @@ fn redact_cluster(value: &mut Value) {
     }
 }
 
-/// Masks the values of environment variables, driver options and config data, wherever they occur in a JSON value.
+/// Masks the values of environment variables, driver options, config data and credentials in labels, wherever they
+/// occur in a JSON value.
 fn hide(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(hide),
@@ -146,14 +146,20 @@ fn hide(value: &mut Value) {
             for (name, member) in members {
                 match (name.as_str(), member) {
                     ("Env", Value::Array(all)) => all.iter_mut().for_each(|variable| {
-                        let name = variable.as_str().and_then(|it| it.split_once('='));
-                        if let Some((name, _)) = name {
-                            *variable = format!("{name}={HIDDEN}").into();
+                        if let Value::String(line) = variable {
+                            *line = masked_variable(line);
                         }
                     }),
+                    ("Labels", Value::Object(labels)) => {
+                        for (key, label) in labels {
+                            if let Value::String(text) = label {
+                                *text = masked_label(key, text);
+                            }
+                        }
+                    }
                     // The content of a config.
                     ("Data", Value::String(data)) => data.clear(),
-                    ("DriverConfig" | "LogDriver", Value::Object(driver)) => {
+                    ("Driver" | "DriverConfig" | "LogDriver", Value::Object(driver)) => {
                         let options = driver.get_mut("Options").and_then(Value::as_object_mut);
                         let options = options.into_iter().flat_map(|it| it.values_mut());
                         options.for_each(|option| *option = HIDDEN.into());

@@ -48,6 +48,10 @@ pub(in crate::api) fn service(
     if health::newer_images(state, service).next().is_some() {
         put(&mut members, "NewerImage", true.into());
     }
+    let admin_rules = state.admin_rules_of(service);
+    if !admin_rules.is_empty() {
+        put(&mut members, "AdminRules", admin_rules.iter().map(ToString::to_string).collect());
+    }
     if let Some(nodes) = state.current_spec(service).and_then(|spec| state.data_nodes(spec)) {
         put(&mut members, "DataNodes", nodes.iter().map(ToString::to_string).collect());
     }

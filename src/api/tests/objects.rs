@@ -100,6 +100,7 @@ async fn undecodable_members_from_earlier_releases_are_omitted() {
         number: 2,
         spec_json: Bytes::from_static(stored),
         leads_anywhere: false,
+        volume_limits_json: Bytes::new(),
         route_claims_json: Bytes::new(),
     };
     let secret: Secret = crate::wire::types::Payload {

@@ -67,8 +67,13 @@ pub(crate) struct PolicyTestArgs {
 }
 
 const RULES: TableLayout = TableLayout {
-    template: "{{.Service}}\t{{.Rule}}\t{{.Source}}",
-    headings: &[("Service", "SERVICE"), ("Rule", "RULE"), ("Source", "SET BY")],
+    template: "{{.Service}}\t{{.Rule}}\t{{.Source}}\t{{.AdminOnly}}",
+    headings: &[
+        ("Service", "SERVICE"),
+        ("Rule", "RULE"),
+        ("Source", "SET BY"),
+        ("AdminOnly", "ADMIN ONLY"),
+    ],
 };
 
 impl NetworkRuleArgs {
@@ -108,6 +113,7 @@ impl ListNetworkRulesArgs {
                 .with("Service", it.service.as_str())
                 .with("Rule", it.rule.as_str())
                 .with("Source", it.source.as_str())
+                .with("AdminOnly", if it.admin_only { "yes" } else { "no" })
         });
         RULES.print(&mut shell.out, self.format.as_deref(), rows.collect())
     }

@@ -8,6 +8,7 @@ use super::plan::{LABEL_FILE_REPLICAS, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY};
 use super::scaling::{LABEL_AUTOSCALE, LABEL_PREVIOUS_AUTOSCALE};
 use crate::client::image::RESOLVED_DIGEST_FIELD;
 use crate::domain::ServiceSpec;
+use crate::domain::secret::masking::is_credential_name;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::policy::UpdatePolicy;
 use crate::values::units;
@@ -27,9 +28,6 @@ const ITEM_KEY_FIELDS: [&str; 6] =
     ["Target", "File", "TargetPort", "Name", "Spread", "PathInContainer"];
 /// Prefixes that are stripped from field paths, since they add no information.
 const OMITTED_PATH_PREFIXES: [&str; 2] = ["TaskTemplate.ContainerSpec.", "TaskTemplate."];
-/// Environment variables whose names contain one of these words are redacted, since plans end up in CI logs.
-const REDACTED_NAME_PARTS: [&str; 7] =
-    ["PASS", "PW", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH"];
 
 /// Returns the fields that differ; `networks` maps network IDs to names.
 pub(super) fn changes(
@@ -53,9 +51,8 @@ pub(super) fn changes(
     let change = |field: &String| {
         let shown = |value: &String| {
             let is_variable = field.starts_with("Env.");
-            let is_secret =
-                REDACTED_NAME_PARTS.iter().any(|part| field.to_uppercase().contains(part));
-            if is_variable && is_secret { "***".to_owned() } else { value.clone() }
+            // Plans end up in CI logs.
+            if is_variable && is_credential_name(field) { "***".to_owned() } else { value.clone() }
         };
         FieldChange {
             from: from.get(field).map(shown),

@@ -60,21 +60,26 @@ pub(super) fn preserve_external_changes(
     notes
 }
 
-/// Adds the labels that an admin has set on the stack's services to the specs from the files, unless the caller is an
-/// admin and may remove them. The daemon does the same; without it here, every plan would show a difference.
+/// Adds the labels and network rules that an admin has set on the stack's services to the specs from the files, unless
+/// the caller is an admin and may remove them. The daemon does the same; without it here, every plan would show a
+/// difference.
 pub(super) async fn keep_admin_labels(
     session: &mut Session<'_>,
     stack: &mut Stack,
     present: &[reply::ApiService],
 ) -> anyhow::Result<()> {
-    let current: BTreeMap<_, _> = present.iter().map(|it| (&it.spec.name, &it.spec)).collect();
+    let current: BTreeMap<_, _> = present.iter().map(|it| (&it.spec.name, it)).collect();
     for service in stack.services.values_mut() {
         let Some(current) = current.get(&service.spec.name) else { continue };
-        if service.spec.omits_admin_labels(current)
-            && !session.client.is_admin().await?
-            && let Some(note) = service.spec.keep_admin_labels(current)
-        {
-            session.out.note(format_args!("{note}"))?;
+        let rules: Vec<_> = current.admin_rules.iter().filter_map(|it| it.parse().ok()).collect();
+        let mut kept = service.spec.clone();
+        let notes =
+            [kept.keep_admin_labels(&current.spec), kept.keep_admin_rules(&current.spec, &rules)];
+        if kept != service.spec && !session.client.is_admin().await? {
+            service.spec = kept;
+            for note in notes.into_iter().flatten() {
+                session.out.note(format_args!("{note}"))?;
+            }
         }
     }
     Ok(())

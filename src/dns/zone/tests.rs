@@ -374,6 +374,7 @@ fn standalone_container_resolves_all_its_networks_from_each_address() {
             number,
             spec,
             mount_scope,
+            volume_limits: crate::domain::admission::VolumeLimits::new(),
             route_claims: crate::domain::route::RouteClaims::default(),
         };
         set.insert(AssignmentItem::SpecVersion(Arc::new(version)));

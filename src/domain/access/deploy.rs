@@ -5,7 +5,6 @@ use serde_json::Value;
 
 use crate::domain::container::{ContainerSpec, Mount, MountKind};
 use crate::domain::labels::{LabelTarget, deployer_may_set, suggestion};
-use crate::domain::network::rule::rules_from_labels;
 use crate::domain::route::ROUTE_PAGE;
 use crate::domain::route::canary::CANARY;
 use crate::domain::service::PortConfig;
@@ -24,6 +23,15 @@ pub const NO_LABELS: &Labels = &Labels::new();
 const PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 /// Log drivers that keep logs on the node. Other drivers can send them from the host to any address.
 const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
+
+/// The kind of account that makes a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// An admin, root on a manager's socket, or the daemon itself.
+    Admin,
+    /// A deployer or an operator.
+    Deployer,
+}
 
 /// The stack of an object with these labels; "" if it belongs to none.
 #[must_use]
@@ -79,12 +87,6 @@ impl ServiceSpec {
         found.extend(labels.map(|label| match suggestion(label) {
             Some(known) => format!("Labels: the unknown label {label} (did you mean {known}?)"),
             None => format!("Labels: the label {label}"),
-        }));
-        let rules = rules_from_labels(&self.labels).unwrap_or_default();
-        found.extend(rules.iter().filter(|rule| rule.may_open_guarded_destination()).map(|rule| {
-            format!(
-                "Labels: the network rule `{rule}`, which names an address or a port of the hosts"
-            )
         }));
         // A canary receives traffic of another service, which must be in the same stack.
         let stack = stack_of(&self.labels);

@@ -83,6 +83,8 @@ impl Format {
     pub const EXTENDED_DURATIONS: Self = Self(5);
     /// The first data format version in which admins can set limits for stacks.
     pub const STACK_LIMITS: Self = Self(5);
+    /// The first data format version that records which network policy rules and volume mounts came from a deployer.
+    pub const AUTHORSHIP: Self = Self(5);
     /// The first data format version in which spec versions record the author of their routes and their host name claims.
     pub const ROUTE_CLAIMS: Self = Self(5);
     /// The newest data format version that this release supports.

@@ -154,7 +154,7 @@ label_table! {
         "swarm.route.header.NAME": "Sets a response header; an empty value removes it.",
         "swarm.route.limit": "The rate limit for each client on each node, such as `100/s`.",
         ROUTE_PAGE = "swarm.route.page": "The config with the error page that is shown while no task is ready.",
-        "swarm.route.password": "Basic authentication: `name:hash` entries from `htpasswd -nB`, separated by commas.",
+        ROUTE_PASSWORD = "swarm.route.password": "Basic authentication: `name:hash` entries from `htpasswd -nB`, separated by commas.",
         ROUTE_PORT = "swarm.route.port": "The container port that gets the requests.",
         "swarm.route.proxy-protocol": "`1` or `2`: the version of the PROXY protocol that is sent to tasks.",
         ROUTE_REDIRECT = "swarm.route.redirect": "Hosts that are redirected to the first route.",

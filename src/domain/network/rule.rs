@@ -3,6 +3,9 @@
 //! A rule belongs to the destination service, or to the source service if the destination is not a service. [`decide`]
 //! evaluates one connection; the nftables rules are generated from the same decisions.
 
+mod admin;
+mod precedence;
+
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
@@ -336,6 +339,12 @@ pub(crate) fn add_rules_to_labels(labels: &mut Labels, rules: &[NetworkRule]) {
     }
     texts.extend(labels.remove(LABEL_RULES).filter(|known| !known.is_empty()));
     labels.insert(LABEL_RULES.to_owned(), texts.join(", "));
+}
+
+/// Gives `labels` the rules label of `source`, or none if `source` has none.
+pub fn copy_rules_label(labels: &mut Labels, source: &Labels) {
+    labels.remove(LABEL_RULES);
+    labels.extend(source.get(LABEL_RULES).map(|text| (LABEL_RULES.to_owned(), text.clone())));
 }
 
 /// Parses a destination: `db`, `db:5432`, `outside:53/udp`, `192.0.2.0/24:443`.

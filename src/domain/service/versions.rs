@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::{JobRun, UpdateState, UpdateStatus, VersionNumber};
-use crate::domain::admission::MountScope;
+use crate::domain::admission::{MountScope, VolumeLimits};
 use crate::domain::labels::{LabelFamily, TaskReplacementRule};
 use crate::domain::route::RouteClaims;
 use crate::domain::{
@@ -221,6 +221,7 @@ impl Service {
             number,
             spec,
             mount_scope: MountScope::default(),
+            volume_limits: VolumeLimits::new(),
             route_claims: RouteClaims::default(),
         };
         (Self { current: number, ..self }, version)

@@ -6,7 +6,7 @@ use bollard::models::{ContainerCreateBody, MountVolumeOptions};
 
 use super::{ContainerPlan, Error, user_mount};
 use crate::domain::admission::{MountAccess, mounted_path, volume_path};
-use crate::domain::container::MountKind;
+use crate::domain::container::{Mount, MountKind};
 use crate::domain::volume::LABEL_WRITABLE;
 
 /// A path of the host that a mount refers to.
@@ -54,14 +54,14 @@ pub fn writable_mounts(body: &ContainerCreateBody) -> BTreeMap<String, u32> {
     wanted.collect()
 }
 
-/// The names of the volumes in the mounts of a task's containers, with their templates expanded.
+/// The volume mounts of a task's containers, each with the name of its volume after template expansion.
 ///
 /// # Errors
 /// [`Error::Permanent`] if a template is invalid.
-pub fn volume_names(plan: &ContainerPlan) -> Result<Vec<String>, Error> {
+pub fn named_volumes(plan: &ContainerPlan) -> Result<Vec<(String, &Mount)>, Error> {
     let mounts = plan.spec.task_template.containers().flat_map(|it| &it.mounts);
     let volumes = mounts.filter(|mount| mount.kind == MountKind::Volume);
-    let names = volumes.map(|mount| Ok(user_mount(mount, plan)?.source));
+    let names = volumes.map(|mount| Ok(user_mount(mount, plan)?.source.map(|name| (name, mount))));
     Ok(names.collect::<Result<Vec<_>, Error>>()?.into_iter().flatten().collect())
 }
 

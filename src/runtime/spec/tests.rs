@@ -445,6 +445,16 @@ fn wrong_templates_reject_the_task() {
 }
 
 #[test]
+fn template_errors_name_the_variable_and_do_not_quote_its_value() {
+    for value in ["hunter2{{", "{{hunter2}}", "{{slice \"a\" \"hunter2\"}}", "hunter2{{.Nope}}"] {
+        let env = [format!("DSN={value}")];
+        let plan = plan(json!({"TaskTemplate": {"ContainerSpec": {"Env": env}}}));
+        let error = create_body(&plan).unwrap_err().to_string();
+        assert!(error.contains("\"DSN\"") && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[test]
 fn each_reference_to_a_secret_has_a_file_of_its_own() {
     let reference = |name: &str, mode: u32| {
         json!({"SecretID": "0000000000000000000000001", "SecretName": "s",

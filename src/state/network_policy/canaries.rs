@@ -46,14 +46,20 @@ impl State {
     }
 
     /// The rules of a service that have an effect, without those that it inherits as a canary. Of a managed canary's own
-    /// rules only `deny` counts, so that it can never do more than its primary service.
+    /// rules only `deny` counts, so that it can never do more than its primary service. In any canary, a deployer's
+    /// `allow` rule has no effect if it overrides an admin's rule for the primary service.
     pub(crate) fn own_rules(&self, service: &Service) -> Vec<NetworkRule> {
         let mut rules = self.rules_of(service);
         if let Some(spec) = self.current_spec(service).filter(|it| self.primary_of(it).is_some()) {
             let is_managed = spec.managed_canary_of().is_some();
+            let inherited = self.inherited_admin_rules(spec);
+            let overrides_admin = |rule: &NetworkRule| {
+                service.deployer_rules.contains(rule)
+                    && !rule.overridden_decisions(&inherited).is_empty()
+            };
             rules.retain(|rule| {
                 rule.owning_service() == service.name
-                    && (!is_managed || rule.verdict == RuleVerdict::Deny)
+                    && (rule.verdict == RuleVerdict::Deny || !is_managed && !overrides_admin(rule))
             });
         }
         rules

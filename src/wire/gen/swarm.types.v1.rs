@@ -171,6 +171,9 @@ pub struct Service {
     /// of the network policy, as people write them
     #[prost(string, repeated, tag = "90")]
     pub rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// the rules, also those in labels, that no admin set
+    #[prost(string, repeated, tag = "91")]
+    pub deployer_rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobLog {
@@ -324,6 +327,9 @@ pub struct SpecVersion {
     /// whoever admitted it permitted every path of the hosts
     #[prost(bool, tag = "4")]
     pub leads_anywhere: bool,
+    /// empty: no volume is limited
+    #[prost(bytes = "bytes", tag = "5")]
+    pub volume_limits_json: ::prost::bytes::Bytes,
     /// as domain/route/claims writes it; empty: none are recorded
     #[prost(bytes = "bytes", tag = "10")]
     pub route_claims_json: ::prost::bytes::Bytes,

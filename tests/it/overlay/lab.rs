@@ -124,6 +124,7 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         number: 1,
         spec,
         mount_scope,
+        volume_limits: swarm::domain::admission::VolumeLimits::new(),
         route_claims: swarm::domain::route::RouteClaims::default(),
     })));
     set.insert(AssignmentItem::Task(Arc::new(Task {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use prost::Message as _;
-use swarm::domain::admission::MountScope;
+use swarm::domain::admission::{MountScope, VolumeLimits};
 use swarm::domain::network::endpoint::EndpointsChange;
 use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem};
 use swarm::domain::{NetworkId, Service, ServiceId, SpecVersion, TaskId};
@@ -161,12 +161,33 @@ fn unrestricted_mounts_encoding_is_stable() {
         number: 1,
         spec,
         mount_scope,
+        volume_limits: VolumeLimits::new(),
         route_claims: swarm::domain::route::RouteClaims::default(),
     };
     let object = Object::SpecVersion(std::sync::Arc::new(version));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(&[0x20, 1]), "{bytes:02x?}");
     assert_eq!(decode_object(&bytes), Ok::<Object, _>(object));
+}
+
+/// Authorship came with format 5: a field at the end of spec versions, and one at the end of services.
+#[test]
+fn authorship_encoding_is_stable() {
+    use swarm::domain::admission::VolumeLimit;
+    let id = ServiceId::from_bytes([2; 16]);
+    let spec = swarm::domain::ServiceSpec::default();
+    let (mut service, mut version) =
+        swarm::domain::Service::create(id, spec, swarm::domain::Format::NEWEST);
+    version.volume_limits.insert("a".to_owned(), VolumeLimit::NoHostPaths);
+    service.deployer_rules.push("deny a --to b".parse().unwrap());
+    for (object, end) in [
+        (Object::SpecVersion(version.into()), &b"\x2a\x13{\"a\":\"NoHostPaths\"}"[..]),
+        (Object::Service(service.into()), &b"\xda\x05\x0ddeny a --to b"[..]),
+    ] {
+        let bytes = encode_object(&object);
+        assert!(bytes.ends_with(end), "{bytes:02x?}");
+        assert_eq!(decode_object(&bytes), Ok::<Object, _>(object));
+    }
 }
 
 /// Route claims came with format 5: a field at the end of spec versions.
@@ -177,7 +198,14 @@ fn route_claims_encoding_is_stable() {
     let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), MountScope::default());
     let ranks = [("a.test".to_owned(), 2)].into();
     let route_claims = RouteClaims { author: RouteAuthor::Deployer, ranks };
-    let version = SpecVersion { service, number: 1, spec, mount_scope, route_claims };
+    let version = SpecVersion {
+        service,
+        number: 1,
+        spec,
+        mount_scope,
+        route_claims,
+        volume_limits: VolumeLimits::new(),
+    };
     let object = Object::SpecVersion(std::sync::Arc::new(version));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(b"\x52\x2a{\"author\":\"Deployer\",\"ranks\":{\"a.test\":2}}"));

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use serde_json::json;
-use swarm::domain::admission::MountScope;
+use swarm::domain::admission::{MountScope, VolumeLimits};
 use swarm::domain::cluster::{AddressPool, CertificateAuthority};
 use swarm::domain::network::Subnet;
 use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
@@ -159,6 +159,7 @@ fn service() -> Service {
         slot_commands: Vec::new(),
         cron_history: CronJobHistory::default(),
         rules: Vec::new(),
+        deployer_rules: Vec::new(),
     }
 }
 
@@ -169,6 +170,7 @@ fn version() -> SpecVersion {
         number: 4,
         spec: Arc::new(spec),
         mount_scope: MountScope::AsJudged,
+        volume_limits: VolumeLimits::new(),
         route_claims: swarm::domain::route::RouteClaims::default(),
     }
 }

@@ -6,7 +6,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::domain::admission::MountScope;
+use crate::domain::admission::{MountScope, VolumeLimit};
 use crate::domain::cluster::{
     AddressPool, CertificateAuthority, ClusterSpec, RootRotation, TrustBundle,
 };
@@ -330,6 +330,7 @@ fn service() -> impl Strategy<Value = Service> {
             slot_commands,
             cron_history,
             rules: vec!["allow web --to db:5432".parse().unwrap()],
+            deployer_rules: vec!["allow web --to db:5432".parse().unwrap()],
         },
     )
 }
@@ -414,12 +415,14 @@ fn version() -> impl Strategy<Value = SpecVersion> {
     );
     let leads = prop_oneof![Just(MountScope::AsJudged), Just(MountScope::Anywhere)];
     (service_id(), any::<u64>(), spec, leads).prop_map(|(service, number, spec, mount_scope)| {
+        let limit = (number % 2 == 0).then(|| ("data".to_owned(), VolumeLimit::NoHostPaths));
         SpecVersion {
             service,
             number,
             spec: Arc::new(spec),
             mount_scope,
             route_claims: crate::domain::route::RouteClaims::default(),
+            volume_limits: limit.into_iter().collect(),
         }
     })
 }

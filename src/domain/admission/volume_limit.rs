@@ -1,0 +1,112 @@
+//! Limits on the host paths that a service reaches through volumes that it mounts by name.
+//!
+//! The engine mounts an existing volume with the options that it was created with, so a plain name can stand for any path
+//! of the host. Managers cannot know every volume. They record with each spec version what its author was allowed to
+//! mount, and the node compares that with the real volume before it creates a container.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{MountAccess, MountScope, SpecPolicy, mounted_path};
+use crate::domain::access::Author;
+use crate::domain::container::{Mount, MountKind};
+use crate::domain::{ServiceSpec, SpecVersion};
+
+/// The limits of a spec version's volumes, by their names as the spec has them. Other volumes have no limit.
+pub type VolumeLimits = BTreeMap<String, VolumeLimit>;
+
+/// The host paths that an existing volume may expose to a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all_fields = "PascalCase")]
+pub enum VolumeLimit {
+    /// A deployer or operator added the mount, so the volume may expose no host path.
+    NoHostPaths,
+    /// An admin added the mount under a restricted policy, so the volume may expose what that policy permitted.
+    Policy {
+        /// The policy's [`SpecPolicy::bind_mounts`].
+        bind_mounts: Vec<String>,
+        /// The policy's [`SpecPolicy::docker_socket`].
+        docker_socket: bool,
+    },
+}
+
+impl VolumeLimit {
+    /// Checks that a volume may expose a host path.
+    ///
+    /// # Errors
+    /// Returns the reason and the next step, as text for users.
+    pub fn check(&self, path: &str, access: MountAccess) -> Result<(), String> {
+        let Self::Policy { bind_mounts, docker_socket } = self else {
+            return Err(format!(
+                "it exposes the host path {path}, which only an admin may give to a service: use \
+                 another volume name, or ask an admin to remove the mount and add it again"
+            ));
+        };
+        let (bind_mounts, docker_socket) = (bind_mounts.clone(), *docker_socket);
+        let policy = SpecPolicy { bind_mounts, docker_socket, ..SpecPolicy::nothing() };
+        policy.bind(path, access).map_err(|violation| {
+            let next_step = violation.grant.map(|grant| {
+                format!("; an admin can run `swarm policy allow {grant}` and update the service")
+            });
+            format!(
+                "{} is not permitted by the policy of the swarm{}",
+                violation.what,
+                next_step.unwrap_or_default()
+            )
+        })
+    }
+
+    /// The limit under a cluster's policy, extended by the paths of an earlier limit. `None` if every path is permitted.
+    fn of_policy(policy: &SpecPolicy, earlier: Option<&Self>) -> Option<Self> {
+        if policy.leads() == MountScope::Anywhere {
+            return None;
+        }
+        let (mut paths, mut has_socket) = (policy.bind_mounts.clone(), policy.docker_socket);
+        if let Some(Self::Policy { bind_mounts, docker_socket }) = earlier {
+            paths.extend(bind_mounts.iter().cloned());
+            has_socket |= docker_socket;
+        }
+        paths.sort_unstable();
+        paths.dedup();
+        Some(Self::Policy { bind_mounts: paths, docker_socket: has_socket })
+    }
+}
+
+/// Computes the volume limits of a new spec version. A volume that `before` already mounts keeps its limit, so that a
+/// service goes on working with what it was given, and an admin's unrelated update grants nothing that a deployer named.
+/// The limits that `new` already has are those of the version that a rollback restores.
+#[must_use]
+pub fn volume_limits(
+    new: &SpecVersion,
+    before: Option<&SpecVersion>,
+    author: Author,
+    policy: &SpecPolicy,
+) -> VolumeLimits {
+    let mut limits = VolumeLimits::new();
+    for mount in named_volumes(&new.spec) {
+        let is_covered =
+            |old: &Mount| old.source == mount.source && (mount.read_only || !old.read_only);
+        let known = before.filter(|it| named_volumes(&it.spec).any(is_covered));
+        let earlier = known.unwrap_or(new).volume_limits.get(&mount.source);
+        let declares_host_path = mounted_path(mount).is_some();
+        let limit = match (author, known, earlier) {
+            (Author::Deployer, None, _) => Some(VolumeLimit::NoHostPaths),
+            (Author::Deployer, Some(_), _) | (Author::Admin, Some(_), None) => earlier.cloned(),
+            (Author::Admin, _, Some(VolumeLimit::NoHostPaths)) if !declares_host_path => {
+                earlier.cloned()
+            }
+            (Author::Admin, _, _) => VolumeLimit::of_policy(policy, earlier),
+        };
+        // Of several mounts of one volume, the one that a deployer added decides.
+        if limits.get(&mount.source) != Some(&VolumeLimit::NoHostPaths) {
+            limits.extend(limit.map(|limit| (mount.source.clone(), limit)));
+        }
+    }
+    limits
+}
+
+fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
+    mounts.filter(|it| it.kind == MountKind::Volume && !it.source.is_empty())
+}

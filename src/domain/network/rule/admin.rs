@@ -1,0 +1,37 @@
+//! Keeps the rules that an admin set in a service's label when a deployer writes a new spec.
+
+use std::collections::BTreeSet;
+
+use super::{NetworkRule, add_rules_to_labels, copy_rules_label, rules_from_labels};
+use crate::domain::ServiceSpec;
+
+impl ServiceSpec {
+    /// The network policy rules in the spec's label. Specs with invalid rules are never accepted.
+    #[must_use]
+    pub fn label_rules(&self) -> BTreeSet<NetworkRule> {
+        rules_from_labels(&self.labels).unwrap_or_default().into_iter().collect()
+    }
+
+    /// Copies the admin's rules that this spec omits from the label of the service's current spec, so that an update
+    /// neither removes them nor fails. Returns a note for the user if there were any.
+    pub fn keep_admin_rules(
+        &mut self,
+        current: &Self,
+        admin_rules: &[NetworkRule],
+    ) -> Option<String> {
+        let (had, wanted) = (current.label_rules(), self.label_rules());
+        let omitted =
+            admin_rules.iter().filter(|rule| had.contains(rule) && !wanted.contains(rule));
+        let omitted: Vec<NetworkRule> = omitted.cloned().collect();
+        if omitted.is_empty() {
+            return None;
+        }
+        add_rules_to_labels(&mut self.labels, &omitted);
+        if self.label_rules() == had {
+            copy_rules_label(&mut self.labels, &current.labels);
+        }
+        let texts: Vec<String> = omitted.iter().map(ToString::to_string).collect();
+        let (name, texts) = (&self.name, texts.join(", "));
+        Some(format!("service {name} keeps the network rules that an admin has set: {texts}"))
+    }
+}

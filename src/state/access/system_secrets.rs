@@ -1,0 +1,97 @@
+//! Keeps deployers and operators away from the secrets with the cluster's own credentials: certificates, ACME state, the
+//! keys that ACME settings name, and the access keys of volume backups.
+
+use std::fmt;
+
+use super::{AuthorizationResult, Authorizer};
+use crate::domain::certificate::{ACME, CERTIFICATE};
+use crate::domain::secret::reference::SecretOrConfigReference;
+use crate::domain::{Secret, SecretId, ServiceSpec};
+
+/// The purpose for which the cluster itself uses a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SystemUse {
+    Certificate,
+    Acme,
+    Backups,
+}
+
+impl fmt::Display for SystemUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Certificate => "a certificate of the reverse proxy",
+            Self::Acme => "credentials for ordering certificates",
+            Self::Backups => "the credentials of a volume's backups",
+        })
+    }
+}
+
+impl Authorizer<'_> {
+    /// Authorizes the creation or update of a secret. Settings refer to secrets by name, so creating one can replace a
+    /// system secret. An update that changes nothing is allowed, because `docker stack deploy` sends one for each secret.
+    pub(super) fn check_secret_write(&self, new: &Secret) -> AuthorizationResult {
+        match self.state.secrets.get(&new.id) {
+            Some(old) if old.spec == new.spec => Ok(()),
+            Some(old) => refuse("change", old, self.system_use(old)),
+            None => refuse("create", new, self.system_use(new)),
+        }
+    }
+
+    /// Authorizes the removal of a secret.
+    pub(super) fn check_secret_removal(&self, id: SecretId) -> AuthorizationResult {
+        let secret = self.state.secrets.get(&id);
+        secret.map_or(Ok(()), |secret| refuse("remove", secret, self.system_use(secret)))
+    }
+
+    /// Authorizes the secrets of a spec's containers. A service that mounts a system secret is closed to deployers, since
+    /// a new image could read it. Only backup credentials stay with a service that already has them.
+    pub(super) fn check_mounted_secrets(
+        &self,
+        spec: &ServiceSpec,
+        before: Option<&ServiceSpec>,
+    ) -> AuthorizationResult {
+        let had: Vec<SecretId> = before.into_iter().flat_map(mounted_secrets).collect();
+        mounted_secrets(spec).filter_map(|id| self.state.secrets.get(&id)).try_for_each(|secret| {
+            let is_kept =
+                |used: &SystemUse| *used == SystemUse::Backups && had.contains(&secret.id);
+            refuse(
+                "deploy a service with",
+                secret,
+                self.system_use(secret).filter(|it| !is_kept(it)),
+            )
+        })
+    }
+
+    fn system_use(&self, secret: &Secret) -> Option<SystemUse> {
+        let (state, labels) = (self.state, &secret.spec.labels);
+        let is_named = |name: &str| name.eq_ignore_ascii_case(&secret.spec.name);
+        if labels.contains_key(CERTIFICATE) {
+            return Some(SystemUse::Certificate);
+        }
+        let acme = state.cluster.iter().filter_map(|cluster| cluster.spec.acme.as_ref());
+        if labels.contains_key(ACME) || acme.flat_map(|it| it.secrets()).any(|(it, _)| is_named(it))
+        {
+            return Some(SystemUse::Acme);
+        }
+        let services = state.services.values().filter(|service| !service.removing);
+        let specs = services.filter_map(|service| state.current_spec(service));
+        let is_for_backups = specs.flat_map(|spec| spec.payload_references()).any(|it| {
+            matches!(it, SecretOrConfigReference::BackupCredentials { secret, .. } if is_named(&secret))
+        });
+        is_for_backups.then_some(SystemUse::Backups)
+    }
+}
+
+fn mounted_secrets(spec: &ServiceSpec) -> impl Iterator<Item = SecretId> {
+    spec.task_template.containers().flat_map(|it| &it.secrets).map(|it| it.secret_id)
+}
+
+fn refuse(action: &str, secret: &Secret, system_use: Option<SystemUse>) -> AuthorizationResult {
+    system_use.map_or(Ok(()), |system_use| {
+        Err(format!(
+            "only an admin may {action} the secret {}, because it is for {system_use}: use \
+             another secret, or ask an admin",
+            secret.spec.name
+        ))
+    })
+}

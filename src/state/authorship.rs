@@ -1,0 +1,122 @@
+//! Records with each change of a service which of its network policy rules and volume mounts came from a deployer, so
+//! that what an admin set can be told apart later.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Change, Object, State};
+use crate::domain::access::Author;
+use crate::domain::admission::volume_limits;
+use crate::domain::network::rule::{NetworkRule, PolicyDecision};
+use crate::domain::{Format, Service, ServiceSpec, SpecVersion};
+
+/// The rules that a service stores with a spec: those in the labels, and those that were added by command.
+pub(super) fn stored_rules(service: &Service, spec: &ServiceSpec) -> BTreeSet<NetworkRule> {
+    spec.label_rules().into_iter().chain(service.rules.iter().cloned()).collect()
+}
+
+impl State {
+    /// The network policy rules of a service that an admin set. Rules that earlier releases stored count as an admin's.
+    #[must_use]
+    pub fn admin_rules_of(&self, service: &Service) -> Vec<NetworkRule> {
+        let spec = self.current_spec(service).filter(|_| self.format().has(Format::AUTHORSHIP));
+        let rules = spec.map(|spec| stored_rules(service, spec)).unwrap_or_default();
+        // A canary's label may hold a copy of its primary service's rules.
+        let own = rules.into_iter().filter(|rule| rule.owning_service() == service.name);
+        own.filter(|rule| !service.deployer_rules.contains(rule)).collect()
+    }
+
+    /// The admin's rules that a canary inherits from its primary service, with the canary's name in place of that
+    /// service's. Empty if the spec is not that of a canary.
+    pub(super) fn inherited_admin_rules(&self, spec: &ServiceSpec) -> Vec<NetworkRule> {
+        let Some(primary) = self.primary_of(spec).map(|it| it.service) else { return Vec::new() };
+        let rename = |name: String| if name == primary.name { spec.name.clone() } else { name };
+        self.admin_rules_of(primary).into_iter().map(|rule| rule.renamed(rename)).collect()
+    }
+
+    /// Adds the authorship of new rules and volume mounts to the services and spec versions in `changes`.
+    ///
+    /// # Errors
+    /// Fails if an admin adds a rule that a deployer's rule would override.
+    pub fn record_authorship(&self, author: Author, changes: &mut [Change]) -> Result<(), String> {
+        if !self.format().has(Format::AUTHORSHIP) {
+            return Ok(());
+        }
+        let mut versions = Vec::new();
+        for change in changes.iter_mut() {
+            if let Change::Put { object: Object::SpecVersion(version), .. } = change
+                && self.spec(version.service, version.number).is_none()
+            {
+                let policy = self.cluster.as_ref().map(|it| it.spec.spec_policy());
+                let before = self.predecessor(version);
+                let limits = volume_limits(version, before, author, &policy.unwrap_or_default());
+                Arc::make_mut(version).volume_limits = limits;
+                versions.push(Arc::clone(version));
+            }
+        }
+        for change in changes {
+            let Change::Put { object: Object::Service(service), .. } = change else { continue };
+            let new = versions.iter().find(|it| it.service == service.id);
+            let Some(version) = new.or_else(|| self.spec(service.id, service.current)) else {
+                continue;
+            };
+            let rules = self.deployer_rules_after(author, service, &version.spec)?;
+            Arc::make_mut(service).deployer_rules = rules;
+        }
+        Ok(())
+    }
+
+    /// The version whose volumes a new version inherits: the service's current one, or for a new canary that of its
+    /// primary service.
+    fn predecessor(&self, version: &SpecVersion) -> Option<&SpecVersion> {
+        let primary = || self.primary_of(&version.spec).map(|it| it.service);
+        let service = self.service(version.service).or_else(primary)?;
+        self.spec(service.id, service.current).map(Arc::as_ref)
+    }
+
+    /// The deployers' rules of a service after a change. A removed rule stays listed until the rules change again, so
+    /// that a rollback restores it as the deployer's.
+    fn deployer_rules_after(
+        &self,
+        author: Author,
+        service: &Service,
+        spec: &ServiceSpec,
+    ) -> Result<Vec<NetworkRule>, String> {
+        let old = self.service(service.id);
+        let before = old.and_then(|it| Some(stored_rules(it, self.current_spec(it)?)));
+        let (before, after) = (before.unwrap_or_default(), stored_rules(service, spec));
+        let mut owned = service.deployer_rules.clone();
+        if author == Author::Admin {
+            // An admin who adds a deployer's manual rule to the label takes it over.
+            let had = old.and_then(|it| self.current_spec(it)).map(|it| it.label_rules());
+            let (had, has) = (had.unwrap_or_default(), spec.label_rules());
+            owned
+                .retain(|rule| had.contains(rule) || !has.contains(rule) || !before.contains(rule));
+        }
+        if before == after {
+            return Ok(owned);
+        }
+        owned.retain(|rule| before.contains(rule));
+        let added: Vec<NetworkRule> = after.difference(&before).cloned().collect();
+        if author == Author::Deployer {
+            return Ok([owned, added].concat());
+        }
+        let (of_deployers, of_admins): (Vec<_>, Vec<_>) =
+            after.into_iter().partition(|rule| owned.contains(rule));
+        for rule in of_deployers {
+            for decision in rule.overridden_decisions(&of_admins) {
+                if let PolicyDecision::Rule(new) = decision
+                    && added.contains(new)
+                {
+                    return Err(format!(
+                        "a deployer gave service {} the rule `{rule}`, which would override \
+                         `{new}`: remove it first, or keep it as an exception with `swarm network \
+                         {rule}`",
+                        service.name
+                    ));
+                }
+            }
+        }
+        Ok(owned)
+    }
+}
