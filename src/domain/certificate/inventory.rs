@@ -12,6 +12,8 @@ use crate::domain::{Secret, SecretId, Timestamp};
 /// The retry delays after the first failures of an order, in minutes. Later retries wait a day.
 const RETRY_DELAY_MINUTES: [u64; 3] = [1, 10, 100];
 const MAX_BACKOFF: Duration = Duration::from_secs(24 * 3600);
+/// The shortest retry delay that a certificate's expiry can cause. Let's Encrypt allows five failed validations per hour.
+const MIN_DELAY_NEAR_EXPIRY: Duration = Duration::from_secs(15 * 60);
 /// How long an expired certificate that no route uses is kept, in case the service returns.
 const UNUSED_CERTIFICATE_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The maximum number of names per certificate (Let's Encrypt's limit).
@@ -235,13 +237,18 @@ impl CertificateInventory {
         (until, progress)
     }
 
-    /// When an order is retried: immediately if the settings changed, since that may have fixed the failure.
+    /// When an order is retried: immediately if the settings changed, since that may have fixed the failure. The delay is
+    /// at most a quarter of the time until, or since, the expiry of a certificate that the order replaces.
     fn next_try(&self, order: &AcmeOrderRecord) -> Timestamp {
-        if order.challenge_settings == self.acme.way() {
-            order.next_try()
-        } else {
-            Timestamp::default()
+        if order.challenge_settings != self.acme.way() {
+            return Timestamp::default();
         }
+        let replaced = order.names.iter().filter_map(|name| self.best(name));
+        let limits = replaced.map(|site| {
+            let distance = site.until.max(order.at).since(site.until.min(order.at));
+            order.at.after((distance / 4).max(MIN_DELAY_NEAR_EXPIRY))
+        });
+        limits.fold(order.next_try(), Timestamp::min)
     }
 
     /// The reason why no certificate can be ordered for a name.
@@ -257,7 +264,8 @@ impl CertificateInventory {
         own.filter(|site| site.from <= now && now < site.last_day()).max_by_key(|site| site.until)
     }
 
-    /// Groups the names to order: one certificate per route, without names that another group already covers.
+    /// Groups the names to order: one certificate per route, without names that another group already has. A name that a
+    /// wildcard of its group covers is left out, because Let's Encrypt refuses an order with both.
     fn name_groups(&self, wanted: &[Vec<String>], now: Timestamp) -> Vec<Vec<String>> {
         let is_ours = |name: &&String| {
             self.unorderable_reason(name).is_none() && self.user_supplied(name, now).is_none()
@@ -268,8 +276,12 @@ impl CertificateInventory {
         let mut taken = BTreeSet::new();
         let mut split = Vec::new();
         for set in sets {
-            let names: Vec<String> =
-                set.into_iter().filter(|it| taken.insert(*it)).cloned().collect();
+            let is_covered = |name: &String| {
+                let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+                wildcard.is_some_and(|it| it != *name && set.contains(&it))
+            };
+            let needed = set.iter().copied().filter(|it| !is_covered(it));
+            let names: Vec<String> = needed.filter(|it| taken.insert(*it)).cloned().collect();
             split.extend(names.chunks(NAMES_MAX).map(<[String]>::to_vec));
         }
         split

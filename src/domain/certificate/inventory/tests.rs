@@ -151,3 +151,32 @@ fn the_status_explains_a_missing_certificate() {
     assert_eq!(failed.until, None);
     assert!(matches!(state("*.test", 1).progress, CertificateProgress::Declined(_)));
 }
+
+#[test]
+fn retries_do_not_outlast_a_short_lived_certificate() {
+    let minutes = |count: u64| day(0).after(Duration::from_secs(count * 60));
+    let one_day = ProxyCertificateInfo { until: day(1), ..site(1, "a.test", 0) };
+    // The minutes of a fourth failure, and the delay after it. The certificate expires at minute 1440.
+    for (failed_at, delay) in [(1080, 90), (1430, 15), (1450, 15), (1680, 60), (10_000, 1440)] {
+        let inventory = book(vec![one_day.clone()], &[note(2, "a.test", 4, minutes(failed_at))]);
+        let plan = inventory.plan(&[names("a.test")], minutes(failed_at));
+        assert_eq!(plan, AcmePlan { step: None, again: Some(minutes(failed_at + delay)) });
+    }
+}
+
+#[test]
+fn a_name_that_a_wildcard_covers_is_not_ordered_with_it() {
+    let wanted = [names("www.a.test,*.a.test,a.test,x.y.a.test")];
+    let with_dns = |sites| {
+        let mut inventory = book(sites, &[]);
+        inventory.acme.dns = "ns.a.test".to_owned();
+        inventory
+    };
+    let ordered = "*.a.test,a.test,x.y.a.test";
+    assert_eq!(with_dns(vec![]).plan(&wanted, day(1)).step, order(ordered, None));
+    let issued = with_dns(vec![site(1, ordered, 0)]);
+    assert_eq!(issued.plan(&wanted, day(1)).step, None);
+    assert_eq!(issued.state(&wanted[0], day(1)).progress, CertificateProgress::Done);
+    let without_dns = book(vec![], &[]).plan(&wanted, day(1)).step;
+    assert_eq!(without_dns, order("a.test,www.a.test,x.y.a.test", None));
+}
