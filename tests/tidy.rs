@@ -89,6 +89,7 @@ const HOMES: &[(&str, &[&str])] = &[
         "rustls",
         &[
             "env/crypto/site_key.rs",
+            "env/crypto/task_tls.rs",
             "identity",
             "transport",
             "reverse_proxy/server",

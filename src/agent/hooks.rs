@@ -39,7 +39,7 @@ pub(super) async fn run(
             }
             HookAction::Request(probe) => match container.addr {
                 Some(addr) => {
-                    let asked = env.clock.timeout(left, probe_once(env, addr, probe)).await;
+                    let asked = env.clock.timeout(left, probe_once(addr, probe)).await;
                     asked.unwrap_or_else(|_| Err(format!("no response within {left:?}")))
                 }
                 None => {

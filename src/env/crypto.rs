@@ -7,6 +7,7 @@
 mod signature;
 mod site_key;
 mod tag;
+mod task_tls;
 
 use std::fmt;
 
@@ -18,6 +19,7 @@ use super::Entropy;
 pub use signature::verify_signature;
 pub use site_key::check_site_key;
 pub use tag::DigestKey;
+pub use task_tls::task_tls_config;
 
 /// Number of bytes that encryption adds to a message: a 12-byte nonce and a 16-byte authentication tag.
 pub const ENCRYPTION_OVERHEAD_BYTES: usize = aead::NONCE_LEN + 16;

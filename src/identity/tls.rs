@@ -192,8 +192,8 @@ pub fn pinned(root_pem: &str, clock: &Arc<dyn Clock>) -> Result<BootstrapTls, Id
 }
 
 /// A configuration that trusts any server. Only for fetching the root certificate, which is then
-/// checked against the digest in the join token, and for probes of a node's own tasks; no secret and
-/// no other request may be sent over such a connection.
+/// checked against the digest in the join token; no secret and no other request may be sent over
+/// such a connection.
 ///
 /// # Errors
 /// When TLS 1.3 is not available.

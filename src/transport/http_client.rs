@@ -1,7 +1,6 @@
 //! The HTTP client for servers that users configure: `http` and `https`, one connection per request, no redirects.
 //!
-//! Trusts the root certificates of the machine's distribution. TLS 1.3, as everywhere in this
-//! project.
+//! Trusts the root certificates of the machine's distribution. Speaks TLS 1.2 and 1.3.
 
 use std::fmt;
 use std::future::Future;

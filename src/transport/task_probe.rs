@@ -17,8 +17,7 @@ use tonic_prost::ProstCodec;
 
 use super::enroll::single_use_channel;
 use super::root_cause;
-use crate::env::Env;
-use crate::identity::unverified;
+use crate::env::crypto::task_tls_config;
 
 /// The path of the gRPC health check method.
 const HEALTH_CHECK_METHOD: &str = "/grpc.health.v1.Health/Check";
@@ -73,18 +72,16 @@ where
 /// Performs a TLS handshake with a task. Any certificate is accepted, because the address belongs to the task.
 ///
 /// # Errors
-/// When the task does not support TLS 1.3.
+/// When the task supports neither TLS 1.2 nor 1.3.
 pub async fn connect_tls_unverified(
-    env: &Env,
     stream: TcpStream,
 ) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + 'static, String> {
-    let config = unverified(&env.clock).map_err(|error| error.to_string())?.client;
-    let mut config = (*config).clone();
+    let mut config = task_tls_config().map_err(|error| error.to_string())?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let at = stream.peer_addr().map_err(|error| error.to_string())?.ip();
     let connected =
         TlsConnector::from(Arc::new(config)).connect(ServerName::from(at), stream).await;
-    connected.map_err(|error| format!("TLS 1.3 handshake failed: {}", root_cause(&error)))
+    connected.map_err(|error| format!("TLS handshake failed: {}", root_cause(&error)))
 }
 
 /// Runs a gRPC health check for one service of a program, or for the whole server if the name is empty.
@@ -128,9 +125,10 @@ mod tests {
     use hyper::body::{Frame, Incoming};
     use hyper::service::service_fn;
     use hyper_util::rt::{TokioExecutor, TokioIo};
-    use rustls::ServerConfig;
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+    use rustls::{ServerConfig, SupportedProtocolVersion, version};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
@@ -180,18 +178,19 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn a_task_may_have_any_certificate() {
-        let pem = concat!(env!("CARGO_MANIFEST_DIR"), "/src/transport/tests/webhook.pem");
+    /// Returns the text that a server with one TLS version and a self-signed X.509 version 1 certificate sends.
+    async fn read_from_tls_server(version: &'static SupportedProtocolVersion) -> String {
+        let pem = concat!(env!("CARGO_MANIFEST_DIR"), "/src/transport/tests/x509_v1.pem");
         let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(pem).unwrap().collect();
         let key = PrivateKeyDer::from_pem_file(pem).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let key = provider.key_provider.load_private_key(key).unwrap();
+        let certificate = SingleCertAndKey::from(CertifiedKey::new(chain.unwrap(), key));
         let config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&[version])
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(chain.unwrap(), key)
-            .unwrap();
+            .with_cert_resolver(Arc::new(certificate));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
         let serve = async {
@@ -203,14 +202,15 @@ mod tests {
         let ask = async {
             let stream = TcpStream::connect(at).await.unwrap();
             let mut said = String::new();
-            connect_tls_unverified(&Env::system(), stream)
-                .await
-                .unwrap()
-                .read_to_string(&mut said)
-                .await
-                .unwrap();
+            connect_tls_unverified(stream).await.unwrap().read_to_string(&mut said).await.unwrap();
             said
         };
-        assert_eq!(tokio::join!(ask, serve).0, "hello");
+        tokio::join!(ask, serve).0
+    }
+
+    #[tokio::test]
+    async fn a_task_may_have_an_x509_version_1_certificate_and_only_tls_1_2() {
+        assert_eq!(read_from_tls_server(&version::TLS12).await, "hello");
+        assert_eq!(read_from_tls_server(&version::TLS13).await, "hello");
     }
 }

@@ -269,7 +269,7 @@ impl ProbeLoop {
             };
         }
         let Some(addr) = self.task.addr else { return ProbeOutcome::Unknown };
-        let asked = self.env.clock.timeout(limit, probe_once(&self.env, addr, probe)).await;
+        let asked = self.env.clock.timeout(limit, probe_once(addr, probe)).await;
         let late = |_| {
             Err(format!(
                 "no response from {} within {limit:?}",

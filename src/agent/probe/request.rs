@@ -8,22 +8,17 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::domain::container::probe::{Probe, ProbeHandler};
-use crate::env::Env;
 use crate::transport::{HttpProbeError, connect_tls_unverified, grpc_health, http_probe};
 
 /// Probes the task at an address; the error describes the failure or the unexpected response.
-pub(in crate::agent) async fn probe_once(
-    env: &Env,
-    addr: IpAddr,
-    probe: &Probe,
-) -> Result<(), String> {
+pub(in crate::agent) async fn probe_once(addr: IpAddr, probe: &Probe) -> Result<(), String> {
     let handler = &probe.handler;
     let response = match handler {
         ProbeHandler::Http { tls: false, port, .. } => {
             http_get(connect(addr, *port).await?, probe).await
         }
         ProbeHandler::Http { tls: true, port, .. } => {
-            match connect_tls_unverified(env, connect(addr, *port).await?).await {
+            match connect_tls_unverified(connect(addr, *port).await?).await {
                 Ok(stream) => http_get(stream, probe).await,
                 Err(error) => Err(error),
             }
@@ -95,7 +90,7 @@ mod tests {
     async fn http_probe_sends_headers_and_checks_status() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
-        let (env, probe) = (Env::system(), probe(&format!("http://:{}/up?a=1", at.port())));
+        let probe = probe(&format!("http://:{}/up?a=1", at.port()));
         let serve = async |status: &str| {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut asked = Vec::new();
@@ -111,7 +106,7 @@ mod tests {
             let response = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n");
             stream.write_all(response.as_bytes()).await.unwrap();
         };
-        let response = async || probe_once(&env, at.ip(), &probe).await;
+        let response = async || probe_once(at.ip(), &probe).await;
         assert_eq!(tokio::join!(response(), serve("302 Found")).0, Ok(()));
         let refused = tokio::join!(response(), serve("503 Service Unavailable")).0;
         assert_eq!(refused, Err(format!("HTTP 503 from :{}/up?a=1", at.port())));
