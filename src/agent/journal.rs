@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::codec;
+use crate::domain::certificate::CERTIFICATE;
 use crate::domain::container::{PullOptions, RegistryAuth};
 use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem};
 use crate::domain::secret::Sensitive;
@@ -82,6 +83,8 @@ pub(super) struct AssignmentJournal {
     len: u64,
     compact_at: u64,
     damaged: bool,
+    /// Whether the file had a certificate of the reverse proxy that could not be decrypted.
+    has_lost_certificates: bool,
 }
 
 impl AssignmentJournal {
@@ -106,6 +109,7 @@ impl AssignmentJournal {
             len: 0,
             compact_at: 0,
             damaged: false,
+            has_lost_certificates: false,
         };
         let good = journal.replay(&bytes);
         if good < bytes.len() {
@@ -134,6 +138,11 @@ impl AssignmentJournal {
     /// The current content of the journal.
     pub(super) const fn content(&self) -> &JournalContent {
         &self.content
+    }
+
+    /// Whether the journal had certificates of the reverse proxy whose key is gone, as after a reboot.
+    pub(super) const fn has_lost_certificates(&self) -> bool {
+        self.has_lost_certificates
     }
 
     /// Writes entries in order, and flushes them to disk if one of them changes the assignments. After an error none of
@@ -244,7 +253,7 @@ impl AssignmentJournal {
         put_record(kind, &payload, out);
     }
 
-    fn decode(&self, kind: u8, payload: &[u8]) -> Option<JournalEntry> {
+    fn decode(&mut self, kind: u8, payload: &[u8]) -> Option<JournalEntry> {
         match kind {
             KIND_DIFF => {
                 codec::decode_diff(payload).map(|diff| JournalEntry::Diff(self.decrypt(diff)))
@@ -280,10 +289,13 @@ impl AssignmentJournal {
 
     /// Decrypts secrets and credentials. Secrets, and specs with credentials, whose key is gone are
     /// left out; a manager sends them again.
-    fn decrypt(&self, diff: AssignmentDiff) -> AssignmentDiff {
+    fn decrypt(&mut self, diff: AssignmentDiff) -> AssignmentDiff {
         let open = |item: AssignmentItem| match item {
             AssignmentItem::Secret(secret) => {
-                let data = self.key.decrypt(PURPOSE, secret.data.expose()).ok()?;
+                let Ok(data) = self.key.decrypt(PURPOSE, secret.data.expose()) else {
+                    self.has_lost_certificates |= secret.spec.labels.contains_key(CERTIFICATE);
+                    return None;
+                };
                 let data = Sensitive::new(&data);
                 Some(AssignmentItem::Secret(Arc::new(Secret { data, ..Secret::clone(&secret) })))
             }

@@ -318,6 +318,13 @@ impl Handle {
         self.shared.assignments.subscribe()
     }
 
+    /// Watches whether the node waits for a manager to send the reverse proxy's certificates, which a reboot has made
+    /// unreadable.
+    #[must_use]
+    pub fn are_certificates_pending(&self) -> watch::Receiver<bool> {
+        self.shared.are_certificates_pending.subscribe()
+    }
+
     /// Watches whether each task of this node can serve requests. This local result is more recent than the task's state
     /// in the cluster. A task without an entry has not been inspected yet.
     #[must_use]

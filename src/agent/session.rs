@@ -453,6 +453,7 @@ impl<'a> ManagerSession<'a> {
         }
         if complete {
             shared.confirmed.send_if_modified(|known| !std::mem::replace(known, true));
+            shared.are_certificates_pending.send_if_modified(std::mem::take);
         }
         Ok(())
     }

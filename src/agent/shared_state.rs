@@ -78,6 +78,8 @@ pub(super) struct SharedState {
     pub(super) assignments: watch::Sender<Arc<AssignmentSet>>,
     /// Whether a manager has sent the assignments since this process started.
     pub(super) confirmed: watch::Sender<bool>,
+    /// Whether the journal has lost certificates of the reverse proxy, and no manager has sent the assignments since.
+    pub(super) are_certificates_pending: watch::Sender<bool>,
     pub(super) networks: watch::Sender<NetworkStatus>,
     pub(super) local: watch::Sender<Arc<BTreeMap<TaskId, bool>>>,
     pub(super) managers: watch::Sender<Vec<(NodeId, SocketAddr)>>,
@@ -168,6 +170,7 @@ impl SharedState {
                 .map(|addr| (NodeId::default(), *addr))
                 .collect::<Vec<_>>(),
         );
+        let are_certificates_pending = watch::Sender::new(journal.has_lost_certificates());
         let (entries, receiver) = mpsc::channel(JOURNAL_QUEUE_CAPACITY);
         let (writer, journal_error) = (scope.clone(), watch::Sender::default());
         let failed = journal_error.clone();
@@ -178,6 +181,7 @@ impl SharedState {
         Arc::new(Self {
             assignments: watch::Sender::new(Arc::new(set)),
             confirmed: watch::Sender::new(false),
+            are_certificates_pending,
             networks: watch::Sender::default(),
             local: watch::Sender::default(),
             managers: watch::Sender::new(known),

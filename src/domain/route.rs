@@ -11,11 +11,13 @@ mod error_pages;
 mod extras;
 mod forward_auth;
 mod front_spec;
+mod health_check;
 mod host_owners;
 mod labels;
 mod middleware;
 mod native;
 mod owner;
+mod response_timeout;
 mod rule;
 mod services;
 mod settings;
@@ -27,6 +29,7 @@ mod validate;
 pub(crate) mod writer;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -35,9 +38,11 @@ pub use admission::DeployerRouteChange;
 pub use claims::{RouteAuthor, RouteClaims, RouteOrigin};
 pub use forward_auth::unrouted_auth_services;
 pub use front_spec::ProxySpec;
+pub use health_check::PoolHealthCheck;
 pub use host_owners::host_ranks;
 pub use native::{ROUTE, ROUTE_PAGE, ROUTE_PORT};
 pub use owner::TraefikLabelOwner;
+pub(crate) use settings::{EntryPoint, names_only_versions_and_ciphers};
 pub use short_names::candidate_names;
 pub use table::has_routing_labels;
 pub use validate::check_route_labels;
@@ -157,6 +162,9 @@ pub struct RouteBackendPool {
     pub check: Option<PoolHealthCheck>,
     /// The PROXY protocol version with which the client's address is sent to tasks; disabled if absent.
     pub proxy_protocol: Option<ProxyProtocolVersion>,
+    /// How long a task may take to begin its response; the reverse proxy's default if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub response_timeout: Option<Duration>,
 }
 
 /// A version of the PROXY protocol.
@@ -218,17 +226,6 @@ pub struct StickyCookie {
     pub attributes: String,
 }
 
-/// An active HTTP health check of a backend pool. A task must respond with a status from 200 to 399.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PoolHealthCheck {
-    /// The path to request.
-    pub path: String,
-    /// The interval between checks, in seconds.
-    pub interval: u32,
-    /// The response timeout, in seconds.
-    pub timeout: u32,
-}
-
 /// A middleware that processes a route's requests or responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Middleware {
@@ -270,6 +267,8 @@ pub enum Middleware {
     },
     /// Removes the first matching prefix from the path, and passes it to the task in `X-Forwarded-Prefix`.
     StripPrefix(Vec<String>),
+    /// Like [`Self::StripPrefix`], for the prefix that a regular expression in Go's syntax matches.
+    StripPrefixRegex(String),
     /// Prepends a prefix to the path.
     AddPrefix(String),
     /// Replaces the path, and passes the original in `X-Replaced-Path`.

@@ -247,8 +247,12 @@ fn start_reverse_proxy(
     scope: &Scope,
 ) {
     let (open, is_open) = watch::channel(false);
-    let sources =
-        reverse_proxy::Sources { assignments: agent.assignments(), local: agent.local(), is_open };
+    let sources = reverse_proxy::Sources {
+        assignments: agent.assignments(),
+        local: agent.local(),
+        are_certificates_pending: agent.are_certificates_pending(),
+        is_open,
+    };
     let proxy = reverse_proxy::start(settings, env, sources, scope);
     let (mut applied_position, mut traffic) = (proxy.applied_position(), proxy.traffic());
     let (network, agent) = (agent.clone(), agent.clone());

@@ -20,6 +20,8 @@ pub(super) struct ProxyConfig {
     /// The tasks of each service; `None` if the service is scaled to zero.
     tasks: BTreeMap<String, Option<Vec<TaskEndpoint>>>,
     certificates: Vec<CertificatePem>,
+    /// Whether the node waits for a manager to send the certificates that it has lost in a reboot.
+    pub(super) are_certificates_pending: bool,
     challenges: BTreeMap<String, String>,
     pages: BTreeMap<String, String>,
     settings: ProxySettings,
@@ -126,6 +128,9 @@ impl ProxyConfig {
         }
         if self.certificates != before.certificates {
             commands.push(ProxyCommand::Certificates(self.certificates.clone()));
+        }
+        if self.are_certificates_pending != before.are_certificates_pending {
+            commands.push(ProxyCommand::CertificatesPending(self.are_certificates_pending));
         }
         if self.challenges != before.challenges {
             commands.push(ProxyCommand::Challenges(self.challenges.clone()));

@@ -12,14 +12,15 @@
 //! daemon starts its own proxy, redirects the ports to it, and lets the old one drain.
 //!
 //! `protocol`: the messages between agent and proxy · `config` (pure): assignments → commands · `process`: supervises the
-//! proxy process · `server`: the code that runs in that process.
+//! proxy process · `pid_files`: finds and signals earlier ones · `server`: the code that runs in that process.
 
 mod config;
+mod pid_files;
 mod process;
 mod protocol;
 pub mod server;
 
-pub use process::stop_leftover_process;
+pub use pid_files::stop_leftover_process;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -86,7 +87,7 @@ pub struct Settings {
     pub listeners: Listeners,
     /// The id of this node.
     pub node: NodeId,
-    /// The directory of the proxy's PID file, which the next daemon reads.
+    /// The directory of the proxy's PID files, which the next daemon reads.
     pub run_dir: PathBuf,
 }
 
@@ -97,6 +98,8 @@ pub struct Sources {
     pub assignments: watch::Receiver<Arc<AssignmentSet>>,
     /// The health of this node's tasks. The proxy uses it directly, without waiting for the managers to receive it.
     pub local: watch::Receiver<Arc<BTreeMap<TaskId, bool>>>,
+    /// Whether the node waits for a manager to send the certificates that it has lost in a reboot.
+    pub are_certificates_pending: watch::Receiver<bool>,
     /// Whether nftables already redirects ports 80 and 443 to these listeners.
     pub is_open: watch::Receiver<bool>,
 }

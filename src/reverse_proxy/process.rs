@@ -5,13 +5,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as StdStream;
-use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -19,6 +16,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
 use super::config::ProxyConfig;
+use super::pid_files;
 use super::protocol::{ProxyCommand, ProxyReport, RouteMetricsReport};
 use super::{Settings, Sources};
 use crate::domain::Position;
@@ -30,8 +28,6 @@ const RESTART_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(30));
 /// The user ID and group ID of `nobody`, as which the proxy process runs if the daemon is root.
 const NOBODY: u32 = 65_534;
-/// The name of the proxy's PID file.
-const PID_FILE: &str = "front.pid";
 
 /// The async task that starts, configures and restarts the proxy process.
 #[derive(Debug)]
@@ -64,20 +60,24 @@ impl ProxySupervisor {
     pub(super) async fn run(mut self) {
         let mut back_off = RESTART_BACKOFF;
         let mut config = ProxyConfig::default();
-        let mut before = previous_proxy_pid(&self.settings.run_dir);
+        // Whether no proxy process is serving or draining without a time limit.
+        let mut are_all_stopped = false;
         loop {
             config = self.current_config(&config);
             if !config.is_needed() {
                 self.applied_position.send_replace(None);
-                before.take().into_iter().for_each(terminate);
+                if !std::mem::replace(&mut are_all_stopped, true) {
+                    pid_files::stop_all(&self.settings.run_dir);
+                }
                 if self.sources.assignments.changed().await.is_err() {
                     return;
                 }
                 continue;
             }
+            are_all_stopped = false;
             let began = self.env.clock.instant();
             let ended = match self.spawn_proxy().await {
-                Ok(proxy) => self.supervise(proxy, &mut config, before.take()).await,
+                Ok(proxy) => self.supervise(proxy, &mut config).await,
                 Err(error) => Err(error),
             };
             self.applied_position.send_replace(None);
@@ -96,9 +96,13 @@ impl ProxySupervisor {
     }
 
     fn current_config(&mut self, before: &ProxyConfig) -> ProxyConfig {
+        // The agent publishes the certificates before it clears this flag, so the flag is read first.
+        let are_pending = *self.sources.are_certificates_pending.borrow_and_update();
         let set = Arc::clone(&self.sources.assignments.borrow_and_update());
         let local = Arc::clone(&self.sources.local.borrow_and_update());
-        before.next(&set, self.settings.node, &local)
+        let mut config = before.next(&set, self.settings.node, &local);
+        config.are_certificates_pending = are_pending;
+        config
     }
 
     /// Spawns the proxy process and passes the listeners to it.
@@ -121,10 +125,7 @@ impl ProxySupervisor {
         }
         let child = command.spawn()?;
         if let Some(id) = child.id() {
-            crate::env::files::replace(
-                &self.settings.run_dir.join(PID_FILE),
-                id.to_string().as_bytes(),
-            )?;
+            pid_files::record(&self.settings.run_dir, id)?;
         }
         let (reports, commands) = UnixStream::from_std(ours)?.into_split();
         Ok(ProxyProcess {
@@ -139,20 +140,20 @@ impl ProxySupervisor {
         })
     }
 
-    /// Sends configuration changes to a proxy until it exits or no route is left. `former` is the process that it
-    /// replaces.
+    /// Sends configuration changes to a proxy until it exits or no route is left. Once it receives the
+    /// connections, earlier proxy processes are told to drain.
     async fn supervise(
         &mut self,
         mut proxy: ProxyProcess,
         config: &mut ProxyConfig,
-        mut former: Option<Pid>,
     ) -> io::Result<StopReason> {
         proxy.send_config(config, self.position()).await?;
         proxy.send(&ProxyCommand::Begin).await?;
-        let mut is_ready = false;
+        let (mut is_ready, mut has_taken_over) = (false, false);
         loop {
-            if is_ready && *self.sources.is_open.borrow() {
-                former.take().into_iter().for_each(terminate);
+            if is_ready && !has_taken_over && *self.sources.is_open.borrow() {
+                has_taken_over = true;
+                pid_files::hand_over_to(&self.settings.run_dir, proxy.child.id());
             }
             tokio::select! {
                 changed = self.sources.assignments.changed() => {
@@ -161,6 +162,7 @@ impl ProxySupervisor {
                     }
                 }
                 Ok(()) = self.sources.local.changed() => {}
+                Ok(()) = self.sources.are_certificates_pending.changed() => {}
                 Ok(()) = self.sources.is_open.changed() => continue,
                 line = proxy.reports.next_line() => {
                     let Some(line) = line? else {
@@ -180,8 +182,6 @@ impl ProxySupervisor {
             }
             *config = self.current_config(config);
             if !config.is_needed() {
-                let id = proxy.child.id().and_then(|id| i32::try_from(id).ok());
-                id.map(Pid::from_raw).into_iter().for_each(terminate);
                 return Ok(StopReason::NoRoutes);
             }
             proxy.send_config(config, self.position()).await?;
@@ -205,29 +205,6 @@ fn add_usage(all: &mut ProxyTraffic, usage: &[RouteMetricsReport]) {
         if !it.service.is_empty() {
             *all.services.entry(it.service.clone()).or_default() += more.requests();
         }
-    }
-}
-
-/// Returns the PID of an earlier daemon's proxy process, if it is still running.
-fn previous_proxy_pid(run_dir: &Path) -> Option<Pid> {
-    let text = std::fs::read_to_string(run_dir.join(PID_FILE)).ok()?;
-    let number: i32 = text.trim().parse().ok()?;
-    let line = std::fs::read(format!("/proc/{number}/cmdline")).ok()?;
-    line.ends_with(b"\0front\0").then(|| Pid::from_raw(number))
-}
-
-/// Stops the proxy process of a node that has left the cluster.
-pub fn stop_leftover_process(run_dir: &Path) {
-    previous_proxy_pid(run_dir).into_iter().for_each(terminate);
-    if let Err(error) = crate::env::files::remove(&run_dir.join(PID_FILE)) {
-        tracing::warn!(%error, "cannot remove the PID file of the reverse proxy");
-    }
-}
-
-/// Sends SIGTERM to a proxy process, which drains its requests and exits.
-fn terminate(proxy: Pid) {
-    if let Err(error) = kill(proxy, Signal::SIGTERM) {
-        tracing::debug!(%error, "cannot signal the reverse proxy process; it has probably exited");
     }
 }
 

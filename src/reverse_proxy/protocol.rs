@@ -23,6 +23,9 @@ pub(super) enum ProxyCommand {
     },
     /// Replaces all TLS certificates. An exact name takes precedence over a wildcard, then the latest expiry wins.
     Certificates(Vec<CertificatePem>),
+    /// Sets whether the node has lost its certificates in a reboot and waits for a manager to send them again. Meanwhile,
+    /// clients of HTTPS routes wait, too.
+    CertificatesPending(bool),
     /// Replaces the responses to ACME HTTP-01 challenges (`/.well-known/acme-challenge/TOKEN`), by token.
     Challenges(BTreeMap<String, String>),
     /// Replaces the custom pages for errors that the proxy itself generates, by config name.

@@ -28,6 +28,7 @@ mod pages;
 mod pools;
 mod proxy_protocol;
 mod serve;
+mod shutdown;
 mod socket;
 mod state;
 mod worker;
@@ -42,7 +43,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -52,13 +52,13 @@ use self::certificates::CertificateResolver;
 use self::connection_balancer::ConnectionBalancer;
 use self::fairness::CpuYieldTracker;
 use self::listen::Acceptor;
+use self::shutdown::Shutdown;
 use self::state::{ConfigSnapshot, ProxyState};
 use self::worker::{SharedState, Worker};
+use crate::env::crypto::task_tls_config;
 use crate::env::{Env, Scope};
 use crate::reverse_proxy::protocol::ProxyReport;
 
-/// How long requests in flight may take during a graceful shutdown.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a worker thread that is shutting down checks whether requests are still in flight.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,7 +73,7 @@ struct InheritedSockets {
     listeners: [TcpListener; 2],
 }
 
-/// Runs the reverse proxy until it receives SIGTERM.
+/// Runs the reverse proxy until it is stopped or replaced.
 pub fn run() -> ExitCode {
     let sockets = match take_inherited_sockets() {
         Ok(sockets) => sockets,
@@ -116,30 +116,21 @@ fn take_inherited_sockets() -> anyhow::Result<InheritedSockets> {
     Ok(InheritedSockets { agent, listeners: [http, https] })
 }
 
-/// Serves until SIGTERM arrives and all requests have finished.
+/// Serves until a signal has started the shutdown and that has finished.
 fn serve_until_terminated(sockets: InheritedSockets) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let shutdown = CancellationToken::new();
-        let mut terminate = signal(SignalKind::terminate())?;
-        let told = async {
-            terminate.recv().await;
-            shutdown.cancel();
-            std::future::pending().await
-        };
+        let shutdown = Shutdown::default();
         tokio::select! {
+            biased;
+            failed = shutdown.listen_for_signals() => Ok(failed?),
             served = serve_all(sockets, Env::system(), shutdown.clone()) => served,
-            () = told => Ok(()),
         }
     })
 }
 
-/// Serves until `shutdown` is cancelled and all requests have finished.
-async fn serve_all(
-    sockets: InheritedSockets,
-    env: Env,
-    shutdown: CancellationToken,
-) -> anyhow::Result<()> {
+/// Serves until the shutdown has finished.
+async fn serve_all(sockets: InheritedSockets, env: Env, shutdown: Shutdown) -> anyhow::Result<()> {
     let threads = env.machine.cores();
     let (reports, told) = mpsc::channel(REPORT_QUEUE_CAPACITY);
     let released = Arc::new(Notify::new());
@@ -152,10 +143,10 @@ async fn serve_all(
         changed: watch::Sender::new(()),
         certificates,
         unrouted_metrics: state.metrics_registry.for_route(""),
-        backend_tls_config: certificates::backend_tls_config()?,
+        backend_tls_config: Arc::new(task_tls_config()?),
         reports,
         dropped_reports: AtomicUsize::new(0),
-        shutdown: shutdown.clone(),
+        shutdown: shutdown.started.clone(),
     });
     sockets.agent.set_nonblocking(true)?;
     let agent = tokio::net::UnixStream::from_std(sockets.agent)?;
@@ -172,7 +163,10 @@ async fn serve_all(
     };
     let closing = CancellationToken::new();
     let served = async {
-        let served = run_workers(&sockets.listeners, &env, &shared, &begin, tls).await;
+        let served = tokio::select! {
+            served = run_workers(sockets.listeners, &env, &shared, &begin, tls) => served,
+            () = shutdown.enforce_timeouts(&shared, &*env.clock) => Ok(()),
+        };
         closing.cancel();
         served
     };
@@ -181,7 +175,7 @@ async fn serve_all(
 
 /// Starts the worker threads once `begin` is cancelled, and waits for them to exit.
 async fn run_workers(
-    [http, https]: &[TcpListener; 2],
+    [http, https]: [TcpListener; 2],
     env: &Env,
     shared: &Arc<SharedState>,
     begin: &CancellationToken,
@@ -227,7 +221,8 @@ async fn run_workers(
             drop(ended);
         })?;
     }
-    drop(ended);
+    // The listeners close when the last thread stops accepting.
+    drop((ended, http, https));
     // Nothing is ever sent: the channel closes when the last thread exits.
     ends.recv().await;
     Ok(())
@@ -258,9 +253,8 @@ fn run_worker(
             }
         });
         listen::listen(worker, acceptor).await?;
-        let until = worker.clock.instant().after(DRAIN_TIMEOUT);
         // Every open connection and request holds a reference to the worker.
-        while Arc::strong_count(worker) > 1 && worker.clock.instant() < until {
+        while Arc::strong_count(worker) > 1 {
             worker.clock.sleep(DRAIN_POLL_INTERVAL).await;
         }
         Ok(())

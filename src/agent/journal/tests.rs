@@ -126,6 +126,30 @@ fn flipped_bit_ends_the_replay() {
 }
 
 #[test]
+fn the_loss_of_a_certificate_is_reported() {
+    let fixture = Fixture::new();
+    let lose_key = || std::fs::remove_file(fixture.dir.path().join("key")).unwrap();
+    fill(&mut fixture.open());
+    lose_key();
+    let mut journal = fixture.open();
+    assert!(!journal.has_lost_certificates(), "the lost secret is not a certificate");
+    let mut next = journal.content().set.clone();
+    next.position.index += 1;
+    let labels = [(CERTIFICATE.to_owned(), "own".to_owned())].into();
+    next.insert(AssignmentItem::Secret(Arc::new(Secret {
+        id: SecretId::from_bytes([8; 16]),
+        meta: Meta::default(),
+        spec: PayloadSpec { labels, ..PayloadSpec::default() },
+        data: Sensitive::new(b"chain and key"),
+    })));
+    let diff = journal.content().set.diff(&next);
+    journal.write(vec![JournalEntry::Diff(diff)]).unwrap();
+    assert!(!fixture.open().has_lost_certificates());
+    lose_key();
+    assert!(fixture.open().has_lost_certificates());
+}
+
+#[test]
 fn secret_is_never_on_the_disk_and_is_lost_with_its_key() {
     let fixture = Fixture::new();
     fill(&mut fixture.open());

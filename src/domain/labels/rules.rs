@@ -93,7 +93,7 @@ impl LabelFamily {
             Self::Api | Self::Placement => &[LabelTarget::Service, LabelTarget::Cluster],
             Self::Data => &[LabelTarget::Service, LabelTarget::Volume],
             Self::Backup | Self::SnapshotOf | Self::Writable => &[LabelTarget::Volume],
-            Self::Container | Self::SecretVariables => &[LabelTarget::Container],
+            Self::Container | Self::NonRoot | Self::SecretVariables => &[LabelTarget::Container],
             Self::Relay | Self::Taint => &[LabelTarget::Node],
             Self::Rebalance => &[LabelTarget::Cluster],
             Self::Acme | Self::Certificate => &[LabelTarget::Secret],
@@ -144,6 +144,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Hook
             | Self::NetworkRules
+            | Self::NonRoot
             | Self::Once
             | Self::Placement
             | Self::PlacementPrefer
@@ -186,6 +187,7 @@ impl LabelFamily {
             | Self::Certificate
             | Self::Container
             | Self::Front
+            | Self::NonRoot
             | Self::Rebalance
             | Self::Relay
             | Self::SecretVariables
@@ -213,6 +215,7 @@ impl LabelFamily {
             | Self::Front
             | Self::Hook
             | Self::NetworkRules
+            | Self::NonRoot
             | Self::Once
             | Self::PlacementPrefer
             | Self::PlacementSkew
@@ -259,6 +262,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Front
             | Self::NetworkRules
+            | Self::NonRoot
             | Self::Placement
             | Self::PlacementPrefer
             | Self::PlacementSkew
@@ -295,6 +299,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Front
             | Self::Hook
+            | Self::NonRoot
             | Self::Once
             | Self::Placement
             | Self::PlacementPrefer
@@ -340,6 +345,7 @@ impl LabelFamily {
             | Self::Front
             | Self::Hook
             | Self::NetworkRules
+            | Self::NonRoot
             | Self::Once
             | Self::Placement
             | Self::PlacementPrefer
@@ -375,6 +381,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Front
             | Self::NetworkRules
+            | Self::NonRoot
             | Self::Once
             | Self::Placement
             | Self::PlacementPrefer

@@ -109,6 +109,9 @@ label_table! {
     NetworkRules "swarm.network.rules" {
         NETWORK_RULES = "swarm.network.rules": "The service's network policy: rules such as `allow web --to db:5432`, separated by commas. Only admins may allow traffic to an address or to a port of the hosts.",
     }
+    NonRoot "swarm.non-root" {
+        NON_ROOT = "swarm.non-root": "`true`: reject the task unless the container's user, or else the image's, is a numeric ID other than 0.",
+    }
     Once "swarm.once" {
         ONCE = "swarm.once": "`true`: never run two containers of one replica at a time, even during a network partition.",
     }
@@ -163,6 +166,7 @@ label_table! {
         ROUTE_SHARE = "swarm.route.share": "The other stacks that may use the service's host names, separated by spaces or commas; `service:NAME` for a service outside a stack.",
         "swarm.route.sticky": "`true`: sticky sessions by a cookie.",
         "swarm.route.strip": "`true`: remove the route's path prefix from requests.",
+        ROUTE_TIMEOUT = "swarm.route.timeout": "How long a task may take to begin its response; default `5m`.",
     }
     Schedule "swarm.schedule" {
         SCHEDULE = "swarm.schedule": "Makes a job a cron job: a cron expression.",

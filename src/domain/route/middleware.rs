@@ -92,8 +92,7 @@ fn build_kind(kind: &str, own: &mut RoutingLabelGroup) -> Result<Vec<Middleware>
         }
         "stripprefixregex" => {
             let prefixes = own.take_list("regex").join("|");
-            let regex = pattern(format!("^(?:{prefixes})"))?;
-            Middleware::ReplacePathRegex { regex, replacement: String::new() }
+            Middleware::StripPrefixRegex(pattern(format!("^(?:{prefixes})"))?)
         }
         "addprefix" => {
             let prefix = needed(own.take("prefix"), "prefix")?;

@@ -7,7 +7,7 @@ use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
 use super::services::{RouteNamespace, RoutedService, RoutedServices};
 use super::{
     BackendScheme, Middleware, PoolMember, Route, RouteBackendPool, RouteRule, RouteTable,
-    StickyCookie, extras,
+    StickyCookie, extras, response_timeout,
 };
 use crate::domain::Labels;
 
@@ -21,7 +21,7 @@ pub(super) const ROUTE_AUTH: &str = crate::domain::labels::ROUTE_AUTH;
 pub const ROUTE_PAGE: &str = crate::domain::labels::ROUTE_PAGE;
 
 const KNOWN_SETTINGS: &str = "use port, strip, redirect, password, auth, auth.headers, allow, limit, header.NAME, \
-     request-header.NAME, page, share, sticky, scheme or proxy-protocol";
+     request-header.NAME, page, share, sticky, scheme, timeout or proxy-protocol";
 
 /// Tracks which service of a stack has each route address. On a conflict, the first service by name wins.
 #[derive(Debug)]
@@ -94,10 +94,13 @@ pub(super) fn add<'a>(
     let value = labels.get(ROUTE).map(String::as_str);
     settings.take("page");
     settings.take("share");
+    let mut notes = Diagnostics { all: &mut table.notes, service, label: ROUTE };
+    if let Some(Err(error)) = settings.take("timeout").map(|it| response_timeout::parse(&it)) {
+        notes.ignore("timeout", error);
+    }
     if value.is_none() && settings.0.is_empty() {
         return;
     }
-    let mut notes = Diagnostics { all: &mut table.notes, service, label: ROUTE };
     let Some(value) = value else {
         // A forward auth service may have a port but no host.
         if let Some(pool) = pool(&mut settings, service, port, &mut notes) {
@@ -217,5 +220,11 @@ fn pool(
     let sticky = take_bool(settings, "sticky", notes).then(|| cookie(service));
     let members = vec![PoolMember { service: service.to_owned(), port: port.ok()?, share: None }];
     let (scheme, proxy_protocol) = (scheme?, proxy_protocol.ok()?);
-    Some(RouteBackendPool { members, scheme, sticky, check: None, proxy_protocol })
+    Some(RouteBackendPool {
+        members,
+        scheme,
+        sticky,
+        proxy_protocol,
+        ..RouteBackendPool::default()
+    })
 }

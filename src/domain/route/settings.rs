@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::labels::{Diagnostics, RoutingLabelGroup, is_on, list};
 use super::native::{cookie, scheme};
 use super::traefik::split;
-use super::{BackendScheme, PoolHealthCheck, PoolMember, StickyCookie};
+use super::{BackendScheme, PoolMember, StickyCookie};
 
 /// The setting with a service's share of a pool's traffic.
 const SHARE: &str = "loadbalancer.share";
@@ -77,22 +77,6 @@ pub(super) fn sticky(pool: &str, settings: &mut RoutingLabelGroup) -> Option<Sti
     Some(StickyCookie { name: name.unwrap_or_else(|| cookie(pool).name), attributes })
 }
 
-pub(super) fn health_check(
-    settings: &mut RoutingLabelGroup,
-) -> Result<Option<PoolHealthCheck>, String> {
-    let Some(path) = settings.take("loadbalancer.healthcheck.path") else { return Ok(None) };
-    let mut seconds = |name: &str, usual: u64| {
-        let given = settings.take_millis(&format!("loadbalancer.healthcheck.{name}"))?;
-        let seconds = given.unwrap_or(usual * 1000).div_ceil(1000).max(1);
-        Ok::<_, String>(u32::try_from(seconds).unwrap_or(u32::MAX))
-    };
-    let (interval, timeout) = (seconds("interval", 30)?, seconds("timeout", 5)?);
-    let path = format!("/{}", path.trim_start_matches('/'));
-    // Health checks use the same scheme as requests.
-    settings.take("loadbalancer.healthcheck.scheme");
-    Ok(Some(PoolHealthCheck { path, interval, timeout }))
-}
-
 /// The parsed `tls` settings of a Traefik router.
 pub(super) struct RouterTls {
     /// Whether the router takes connections with TLS.
@@ -140,6 +124,11 @@ fn requires_no_client_certificate(options: &str, known: &BTreeMap<String, bool>)
     if let Some(is_open) = known.get(options).or_else(|| known.get(name)) {
         return *is_open;
     }
+    names_only_versions_and_ciphers(name)
+}
+
+/// Whether the name of a set of Traefik TLS options refers only to TLS versions and ciphers, such as `modern`.
+pub(crate) fn names_only_versions_and_ciphers(name: &str) -> bool {
     let words = [
         "default",
         "modern",
@@ -165,6 +154,30 @@ fn requires_no_client_certificate(options: &str, known: &BTreeMap<String, bool>)
     is_plain && name.len() > 2
 }
 
+/// A Traefik entry point that the reverse proxy has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EntryPoint {
+    /// Port 80.
+    Http,
+    /// Port 443.
+    Https,
+}
+
+impl EntryPoint {
+    /// Recognizes the usual names of both entry points. Other names may stand for ports that only a private network
+    /// reaches, so their ports are not guessed.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let plain: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
+        match plain.to_ascii_lowercase().as_str() {
+            "web" | "http" | "insecure" | "80" | "web80" | "http80" => Some(Self::Http),
+            "websecure" | "websecured" | "https" | "secure" | "443" | "web443" | "https443" => {
+                Some(Self::Https)
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Whether a router serves port 80 and port 443, from its entry points.
 pub(super) fn entry_points(
     settings: &mut RoutingLabelGroup,
@@ -177,15 +190,10 @@ pub(super) fn entry_points(
     }
     let (mut http, mut https, mut unknown) = (false, false, Vec::new());
     for name in names {
-        let plain: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
-        // Other entry point names may stand for ports that only a private network reaches, so their ports are not
-        // guessed.
-        match plain.to_ascii_lowercase().as_str() {
-            "web" | "http" | "insecure" | "80" | "web80" | "http80" => http = true,
-            "websecure" | "websecured" | "https" | "secure" | "443" | "web443" | "https443" => {
-                https = true;
-            }
-            _ => unknown.push(name),
+        match EntryPoint::named(&name) {
+            Some(EntryPoint::Http) => http = true,
+            Some(EntryPoint::Https) => https = true,
+            None => unknown.push(name),
         }
     }
     if !unknown.is_empty() {

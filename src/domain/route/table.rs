@@ -7,7 +7,7 @@ use super::canary::{self, CANARY};
 use super::host_owners::HostOwners;
 use super::services::RoutedServices;
 use super::traefik::{self, TraefikDefinitions};
-use super::{RouteDiagnostic, RouteRule, RouteTable, forward_auth, native};
+use super::{RouteDiagnostic, RouteRule, RouteTable, forward_auth, native, response_timeout};
 use crate::domain::Labels;
 
 /// Whether a service has labels that configure the reverse proxy. This is fast, since it runs for every changed service.
@@ -30,6 +30,10 @@ impl RouteTable {
             services.into_iter().filter(|(_, labels, _)| has_routing_labels(labels)).collect();
         services.sort_by_key(|(name, ..)| *name);
         let all = RoutedServices::new(services.iter().map(|(name, labels, _)| (*name, *labels)));
+        let timeouts = services
+            .iter()
+            .filter_map(|(name, labels, _)| Some((*name, response_timeout::of(labels)?)));
+        let timeouts = timeouts.collect();
         let mut table = Self::default();
         let mut owners = native::RouteOwners { all: &all, taken: BTreeMap::new() };
         let mut traefik_definitions = TraefikDefinitions::new(&all);
@@ -54,6 +58,7 @@ impl RouteTable {
             route.page = pages.get(route.service.as_str()).cloned();
         }
         forward_auth::add_auth_pools(&mut table);
+        response_timeout::add_to_pools(&mut table, &timeouts);
         for (name, canary) in canaries {
             match canary.parse() {
                 Ok(canary) => canary::add_to_pools(&mut table, name, &canary),

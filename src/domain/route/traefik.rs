@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::defaults::{fill_defaults, is_redirect, to_https};
 use self::definitions::{Definition, Definitions};
 pub(super) use self::names::{TraefikNames, TraefikObjectKind, rule_label, rules};
+use super::health_check::health_check;
 use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
 use super::native::may_have_certificate;
 use super::services::{RoutedService, RoutedServices};
-use super::settings::{RouterTls, entry_points, health_check, member, sticky};
+use super::settings::{RouterTls, entry_points, member, sticky};
 use super::{
     Middleware, Route, RouteBackendPool, RouteDiagnostic, RouteTable, middleware, rule, traefik_v1,
 };
@@ -244,7 +245,7 @@ impl<'a> TraefikDefinitions<'a> {
         let members = self.pools.merged(definition).flat_map(|it| &it.members);
         let members = members.map(|(member, _)| member.clone()).collect();
         let check = check.ok().flatten();
-        RouteBackendPool { members, scheme, sticky, check, proxy_protocol: None }
+        RouteBackendPool { members, scheme, sticky, check, ..RouteBackendPool::default() }
     }
 
     /// Resolves a middleware reference made by the service `at`.

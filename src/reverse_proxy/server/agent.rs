@@ -93,6 +93,10 @@ impl AgentConnection {
             Ok(ProxyCommand::Certificates(certificates)) => {
                 self.shared.certificates.set(&certificates)
             }
+            Ok(ProxyCommand::CertificatesPending(are_pending)) => {
+                self.shared.certificates.set_pending(are_pending);
+                Vec::new()
+            }
             Ok(ProxyCommand::Challenges(challenges)) => {
                 self.state.set_challenges(challenges);
                 Vec::new()

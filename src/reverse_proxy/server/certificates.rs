@@ -2,20 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::crypto::{self, CryptoProvider};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::{
-    ClientConfig, DigitallySignedStruct, Error as TlsError, ServerConfig, SignatureScheme,
-};
+use tokio_rustls::rustls::{ServerConfig, crypto};
 use x509_parser::extensions::GeneralName;
 
 use crate::reverse_proxy::protocol::CertificatePem;
@@ -28,6 +23,8 @@ pub(super) struct CertificateResolver {
     /// The self-signed certificate for host names that have no certificate. Browsers show a warning for it, but clients
     /// that skip verification can connect.
     fallback: Arc<CertifiedKey>,
+    /// Whether the node has lost its certificates in a reboot and waits for a manager to send them again.
+    are_pending: AtomicBool,
 }
 
 impl CertificateResolver {
@@ -41,7 +38,11 @@ impl CertificateResolver {
             key,
             &crypto::ring::default_provider(),
         )?;
-        Ok(Self { by_name: ArcSwap::default(), fallback: Arc::new(fallback) })
+        Ok(Self {
+            by_name: ArcSwap::default(),
+            fallback: Arc::new(fallback),
+            are_pending: AtomicBool::new(false),
+        })
     }
 
     /// Replaces all certificates. Returns an error message for each one that is invalid.
@@ -66,6 +67,16 @@ impl CertificateResolver {
         self.by_name
             .store(Arc::new(by_name.into_iter().map(|(name, (_, key))| (name, key)).collect()));
         errors
+    }
+
+    /// Whether the node waits for its certificates, so that it is unknown which hosts have one.
+    pub(super) fn are_pending(&self) -> bool {
+        self.are_pending.load(Ordering::Acquire)
+    }
+
+    /// Records whether the node waits for its certificates.
+    pub(super) fn set_pending(&self, are_pending: bool) {
+        self.are_pending.store(are_pending, Ordering::Release);
     }
 
     /// Returns the certificate for a lower-case host name, not counting the fallback.
@@ -120,57 +131,4 @@ pub(super) fn acceptor(certificates: Arc<CertificateResolver>) -> anyhow::Result
     // Clients resume sessions with a ticket, which any thread can decrypt.
     config.ticketer = crypto::ring::Ticketer::new()?;
     Ok(TlsAcceptor::from(Arc::new(config)))
-}
-
-/// Builds the TLS configuration for connections to tasks. Their certificates are not verified, because the network
-/// belongs to the cluster.
-pub(super) fn backend_tls_config() -> anyhow::Result<Arc<ClientConfig>> {
-    let provider = Arc::new(crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()?;
-    let config = config
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)));
-    Ok(Arc::new(config.with_no_client_auth()))
-}
-
-/// A verifier that accepts any certificate, provided that the peer holds its private key.
-#[derive(Debug)]
-struct AcceptAnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AcceptAnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, TlsError> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        tokio_rustls::rustls::crypto::verify_tls12_signature(message, cert, signed, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, TlsError> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        tokio_rustls::rustls::crypto::verify_tls13_signature(message, cert, signed, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }

@@ -1,6 +1,7 @@
 //! Connections to tasks: opened on demand and pooled briefly after a request.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +26,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an idle connection to a task can be reused. It is below 5 seconds, after which some servers close idle
 /// connections.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long after a response its connection can carry a request that cannot be retried. It is well below the shortest
+/// usual keep-alive timeout of servers, one second, so that the task does not close the connection as the request arrives.
+const RECENT_ACTIVITY_WINDOW: Duration = Duration::from_millis(500);
+/// The maximum number of headers in an HTTP/1.1 response.
+const MAX_RESPONSE_HEADERS: usize = 500;
+/// The maximum size of the headers of an HTTP/2 response.
+const MAX_RESPONSE_HEADER_BYTES: u32 = 256 << 10;
 /// The maximum number of idle connections per worker thread and task.
 const MAX_IDLE_CONNECTIONS: usize = 128;
 
@@ -55,6 +63,27 @@ pub(super) struct Http1Connection {
     pub(super) sender: http1::SendRequest<RequestBody>,
     /// The timer for the response timeout, reused by all requests on this connection.
     pub(super) timer: LazyTimer,
+    /// When the head of the last response arrived. The task's keep-alive timeout cannot have started much earlier, however
+    /// slowly the client has read the body.
+    pub(super) responded_at: Instant,
+}
+
+/// The protocols of a connection to a task.
+#[derive(Debug)]
+pub(super) struct ConnectOptions {
+    pub(super) scheme: BackendScheme,
+    pub(super) http_version: HttpVersion,
+    /// The PROXY protocol header to send first. A connection with one is always new and serves only one request.
+    pub(super) proxy_header: Option<Vec<u8>>,
+}
+
+/// The idle HTTP/1.1 connections that a request may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reuse {
+    /// Any idle connection: the request is retried if the task has just closed it.
+    AnyIdle,
+    /// Only a connection on which the task has responded within [`RECENT_ACTIVITY_WINDOW`].
+    RecentlyActive,
 }
 
 impl ConnectionPool {
@@ -80,7 +109,12 @@ impl ConnectionPool {
         }
     }
 
-    fn take(&self, now: Instant, http_version: HttpVersion) -> Option<BackendConnection> {
+    fn take(
+        &self,
+        now: Instant,
+        http_version: HttpVersion,
+        reuse: Reuse,
+    ) -> Option<BackendConnection> {
         let mut connections = self.connections();
         if http_version == HttpVersion::Http2 {
             connections.multiplexed_http2.take_if(|connection| connection.is_closed());
@@ -89,6 +123,11 @@ impl ConnectionPool {
         while let Some((connection, since)) = connections.idle_http1.pop() {
             if now.since(since) >= IDLE_TIMEOUT {
                 connections.idle_http1.clear();
+            } else if reuse == Reuse::RecentlyActive
+                && now.since(connection.responded_at) >= RECENT_ACTIVITY_WINDOW
+            {
+                // The connection is closed, since the new one takes its place in the pool.
+                return None;
             } else if connection.sender.is_ready() {
                 return Some(BackendConnection::Http1(connection));
             }
@@ -97,33 +136,34 @@ impl ConnectionPool {
     }
 }
 
-/// Returns a connection to a task and whether it was reused. With a PROXY protocol header, the connection is always new
-/// and serves only this request.
+/// Returns a connection to a task and whether it was reused.
 pub(super) async fn get_or_connect(
-    worker: &Arc<Worker>,
+    worker: &Worker,
     task: &Backend,
-    scheme: BackendScheme,
-    http_version: HttpVersion,
-    proxy_header: Option<Vec<u8>>,
+    options: ConnectOptions,
+    reuse: Reuse,
 ) -> io::Result<(BackendConnection, bool)> {
     let idle = &task.connection_pools[worker.thread];
-    let pooled = || idle.take(worker.clock.instant(), http_version);
-    if let Some(connection) = proxy_header.is_none().then(pooled).flatten() {
+    let is_shared = options.proxy_header.is_none();
+    let pooled = || idle.take(worker.clock.instant(), options.http_version, reuse);
+    if let Some(connection) = is_shared.then(pooled).flatten() {
         return Ok((connection, true));
     }
     // Boxed to keep the future small: most requests reuse a connection.
-    Ok((Box::pin(open(worker, task, scheme, http_version, proxy_header)).await?, false))
+    let connection = Box::pin(open(worker, task.addr, options)).await?;
+    if let (BackendConnection::Http2(connection), true) = (&connection, is_shared) {
+        idle.connections().multiplexed_http2 = Some(connection.clone());
+    }
+    Ok((connection, false))
 }
 
-/// Opens a connection to a task.
-async fn open(
-    worker: &Arc<Worker>,
-    task: &Backend,
-    scheme: BackendScheme,
-    http_version: HttpVersion,
-    proxy_header: Option<Vec<u8>>,
+/// Opens a new connection to an address of a task.
+pub(super) async fn open(
+    worker: &Worker,
+    addr: SocketAddr,
+    ConnectOptions { scheme, http_version, proxy_header }: ConnectOptions,
 ) -> io::Result<BackendConnection> {
-    let stream = worker.with_timeout(CONNECT_TIMEOUT, TcpStream::connect(task.addr)).await?;
+    let stream = worker.with_timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await?;
     let mut stream = PeerSocket::new(stream)?;
     if let Some(proxy_header) = &proxy_header {
         worker.with_timeout(CONNECT_TIMEOUT, stream.write_all(proxy_header)).await?;
@@ -135,17 +175,12 @@ async fn open(
         } else {
             b"http/1.1".to_vec()
         }];
-        let tls = tls.with_alpn(protocols).connect(ServerName::from(task.addr.ip()), stream);
+        let tls = tls.with_alpn(protocols).connect(ServerName::from(addr.ip()), stream);
         http_handshake(worker.with_timeout(CONNECT_TIMEOUT, tls).await?, http_version).await
     } else {
         http_handshake(stream, http_version).await
     };
-    let connection = connection.map_err(io::Error::other)?;
-    if let (BackendConnection::Http2(connection), None) = (&connection, proxy_header) {
-        task.connection_pools[worker.thread].connections().multiplexed_http2 =
-            Some(connection.clone());
-    }
-    Ok(connection)
+    connection.map_err(io::Error::other)
 }
 
 async fn http_handshake<S>(stream: S, http_version: HttpVersion) -> hyper::Result<BackendConnection>
@@ -154,12 +189,16 @@ where
 {
     if http_version == HttpVersion::Http2 {
         let mut builder = http2::Builder::new(WorkerExecutor);
+        builder.max_header_list_size(MAX_RESPONSE_HEADER_BYTES);
         builder.initial_stream_window_size(1 << 20).initial_connection_window_size(4 << 20);
         let (http2_sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         spawn(async move { drop(connection.await) });
         return Ok(BackendConnection::Http2(http2_sender));
     }
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let mut builder = http1::Builder::new();
+    builder.max_headers(MAX_RESPONSE_HEADERS);
+    let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
     spawn(async move { drop(connection.with_upgrades().await) });
-    Ok(BackendConnection::Http1(Http1Connection { sender, timer: LazyTimer::default() }))
+    let (timer, responded_at) = (LazyTimer::default(), Instant::default());
+    Ok(BackendConnection::Http1(Http1Connection { sender, timer, responded_at }))
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::Either;
-use http::header::{CONTENT_TYPE, COOKIE, EXPECT, HOST, SET_COOKIE};
+use http::header::{CONTENT_TYPE, COOKIE, EXPECT, HOST, SET_COOKIE, UPGRADE};
 use http::request::Parts;
 use http::uri::Scheme;
 use http::{
@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use super::body::{ReplayableBody, RequestBody};
 use super::client_connection::HttpVersion;
-use super::connect::{self, BackendConnection, Http1Connection};
+use super::connect::{self, BackendConnection, ConnectOptions, Http1Connection, Reuse};
 use super::context::RequestContext;
 use super::lazy_futures::LazyTimer;
 use super::pages::ProxyError;
@@ -33,8 +33,8 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_QUEUED_REQUESTS: usize = 1000;
 /// The delay before reconnecting to tasks that refused the connection: they may still be starting.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a task may take to send the response head after it has received the request.
-const RESPONSE_HEAD_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a task may take to send the response head after it has received the request, unless its pool has a timeout.
+const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a body is held back while waiting for the task's `100 Continue`.
 const EXPECT_CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of retries of a request that a task may already have received.
@@ -72,6 +72,8 @@ struct SelectedTask {
     scheme: BackendScheme,
     /// The version of the PROXY protocol header that the task expects, if any.
     proxy_protocol: Option<ProxyProtocolVersion>,
+    /// How long the task may take to send the response head.
+    response_timeout: Duration,
     /// The sticky session cookie to set, unless the client already has it.
     cookie: Option<HeaderValue>,
 }
@@ -106,7 +108,8 @@ pub(super) async fn forward(
     let mut prepared = None;
     loop {
         let found = select_task(&context.worker, context.client, pool, &head.headers, &mut search);
-        let SelectedTask { in_flight, scheme, proxy_protocol, cookie } = found.await?;
+        let SelectedTask { in_flight, scheme, proxy_protocol, response_timeout, cookie } =
+            found.await?;
         let backend = in_flight.backend();
         let http_version = match prepared {
             Some(http_version) => http_version,
@@ -114,9 +117,9 @@ pub(super) async fn forward(
         };
         let proxy_header = proxy_protocol.map(|version| proxy_protocol_header(context, version));
         context.is_dedicated_connection = proxy_header.is_some();
-        let opened =
-            connect::get_or_connect(&context.worker, backend, scheme, http_version, proxy_header)
-                .await;
+        let options = ConnectOptions { scheme, http_version, proxy_header };
+        let reuse = if context.is_retryable { Reuse::AnyIdle } else { Reuse::RecentlyActive };
+        let opened = connect::get_or_connect(&context.worker, backend, options, reuse).await;
         let Ok((connection, was_reused)) = opened else {
             backend.record_failure(context.worker.clock.instant());
             search.tried.push(Arc::clone(backend));
@@ -124,12 +127,15 @@ pub(super) async fn forward(
         };
         let copy = context.is_retryable.then(|| copy_headers(&head.headers));
         let sent_at = context.worker.clock.instant();
-        match send(context, connection, head, sent_at).await {
+        match send(context, connection, head, sent_at, response_timeout).await {
             SendOutcome::Response(mut response) => {
                 if let Some(cookie) = cookie {
                     response.headers_mut().append(SET_COOKIE, cookie);
                 }
                 let now = context.worker.clock.instant();
+                if let Some(connection) = &mut context.backend_connection {
+                    connection.responded_at = now;
+                }
                 backend.record_success(now.since(sent_at), now);
                 context.in_flight = Some(in_flight);
                 return Ok(response);
@@ -183,6 +189,10 @@ async fn select_task(
                     return Ok(SelectedTask {
                         scheme: backend_pool.pool.scheme,
                         proxy_protocol: backend_pool.pool.proxy_protocol,
+                        response_timeout: backend_pool
+                            .pool
+                            .response_timeout
+                            .unwrap_or(DEFAULT_RESPONSE_TIMEOUT),
                         cookie: cookie.flatten(),
                         in_flight,
                     });
@@ -238,13 +248,18 @@ fn enqueue(
     if before < MAX_QUEUED_REQUESTS { Ok(queue) } else { Err(ProxyError::Overloaded) }
 }
 
+/// Whether a content type is that of gRPC, which needs HTTP/2. gRPC-Web (`application/grpc-web`) does not.
+fn is_grpc(content_type: &HeaderValue) -> bool {
+    let suffix = content_type.as_bytes().strip_prefix(b"application/grpc");
+    suffix.is_some_and(|it| matches!(it.first(), None | Some(b'+' | b';' | b' ')))
+}
+
 /// Prepares a request head for forwarding, and returns the HTTP version to use with the task.
 fn prepare(head: &mut Parts, scheme: BackendScheme) -> Result<HttpVersion, ProxyError> {
-    let is_grpc = head
-        .headers
-        .get(CONTENT_TYPE)
-        .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"));
-    let is_http2 = is_grpc || scheme == BackendScheme::H2c;
+    let prefers_http2 =
+        scheme == BackendScheme::H2c || head.headers.get(CONTENT_TYPE).is_some_and(is_grpc);
+    // HTTP/2 has no protocol upgrades.
+    let is_http2 = prefers_http2 && !head.headers.contains_key(UPGRADE);
     let (http_version, version) = if is_http2 {
         (HttpVersion::Http2, Version::HTTP_2)
     } else {
@@ -309,11 +324,12 @@ async fn send(
     mut connection: BackendConnection,
     head: &mut Parts,
     at: Instant,
+    timeout: Duration,
 ) -> SendOutcome {
     let mut own = LazyTimer::default();
     let response = {
         let (response_future, timer) = match &mut connection {
-            BackendConnection::Http1(Http1Connection { sender, timer }) => {
+            BackendConnection::Http1(Http1Connection { sender, timer, .. }) => {
                 (Either::Left(sender.try_send_request(build_request(context, head))), timer)
             }
             BackendConnection::Http2(sender) => (
@@ -323,9 +339,8 @@ async fn send(
         };
         // Uploading a large body may take hours, so the timeout counts from the last chunk.
         let replayable_body = context.replayable_body.as_deref();
-        let deadline = move || {
-            replayable_body.map_or(at, |it| it.last_chunk_at().max(at)).after(RESPONSE_HEAD_TIMEOUT)
-        };
+        let deadline =
+            move || replayable_body.map_or(at, |it| it.last_chunk_at().max(at)).after(timeout);
         tokio::select! {
             biased;
             response = response_future => response,
@@ -345,6 +360,7 @@ async fn send(
             None if error.error().is_user() => {
                 SendOutcome::Failed(ProxyError::Malformed("The request body is incomplete."))
             }
+            None if error.error().is_parse() => SendOutcome::Failed(ProxyError::InvalidResponse),
             None => SendOutcome::Failed(ProxyError::ConnectionClosed),
         },
     }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use http::Request;
 use http::header::HOST;
-use http::{HeaderValue, Request};
 
 use super::body::RequestBody;
 use super::client_connection::HttpVersion;
-use super::connect::{self, BackendConnection};
+use super::connect::{self, BackendConnection, ConnectOptions};
 use super::pools::Backend;
 use super::worker::Worker;
 use crate::domain::route::{BackendScheme, PoolHealthCheck};
@@ -75,28 +75,31 @@ pub(super) async fn run_health_checks(worker: Arc<Worker>) {
     }
 }
 
-/// Whether a task responds with a status from 200 to 399; `None` if it does not respond.
+/// Whether a task responds with a status that the check accepts; `None` if it does not respond.
 async fn probe_task(
-    worker: &Arc<Worker>,
+    worker: &Worker,
     task: &Backend,
     check: &PoolHealthCheck,
-    scheme: BackendScheme,
+    pool_scheme: BackendScheme,
 ) -> Option<bool> {
+    let scheme = check.scheme.unwrap_or(pool_scheme);
+    let addr = SocketAddr::new(task.addr.ip(), check.port.unwrap_or_else(|| task.addr.port()));
     let http_version =
         if scheme == BackendScheme::H2c { HttpVersion::Http2 } else { HttpVersion::Http1 };
-    let (connection, _) =
-        connect::get_or_connect(worker, task, scheme, http_version, None).await.ok()?;
-    let mut request = Request::get(&check.path).body(RequestBody::NONE).ok()?;
-    let host = task.addr.to_string();
+    let options = ConnectOptions { scheme, http_version, proxy_header: None };
+    let connection = connect::open(worker, addr, options).await.ok()?;
+    let host = check.host.clone().unwrap_or_else(|| addr.to_string());
+    let request = Request::builder().method(check.method.as_str());
+    let request = check.headers.iter().fold(request, |it, (name, value)| it.header(name, value));
     let response = match connection {
         BackendConnection::Http1(mut connection) => {
-            request.headers_mut().insert(HOST, HeaderValue::from_str(&host).ok()?);
-            connection.sender.send_request(request).await
+            let request = request.uri(&check.path).header(HOST, host);
+            connection.sender.send_request(request.body(RequestBody::NONE).ok()?).await
         }
         BackendConnection::Http2(mut connection) => {
-            *request.uri_mut() = format!("http://{host}{}", check.path).parse().ok()?;
-            connection.send_request(request).await
+            let request = request.uri(format!("http://{host}{}", check.path));
+            connection.send_request(request.body(RequestBody::NONE).ok()?).await
         }
     };
-    response.ok().map(|it| it.status().is_success() || it.status().is_redirection())
+    response.ok().map(|it| check.accepts(it.status().as_u16()))
 }

@@ -131,6 +131,7 @@ async fn handle_connection(
             ConnectionInfo { client, port, local_ip, trusted, secure, http_version, at };
         return serve_http(worker, stream, connection_info).await;
     };
+    worker.wait_for_certificates().await?;
     let stream = worker.with_timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await?;
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     let http_version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
@@ -174,7 +175,7 @@ where
             ended = &mut connection => return ended.map_err(io::Error::other),
         }
         connection.as_mut().graceful_shutdown();
-        return connection.await.map_err(io::Error::other);
+        return finish_requests(connection, &client_connection, &worker).await;
     }
     let stream = TokioIo::new(ActivityTrackingStream::new(
         stream,
@@ -196,5 +197,18 @@ where
         ended = &mut connection => return ended.map_err(io::Error::other),
     }
     connection.as_mut().graceful_shutdown();
-    connection.await.map_err(io::Error::other)
+    finish_requests(connection, &client_connection, &worker).await
+}
+
+/// Serves a connection that is shutting down, until its requests have finished or the client exceeds a timeout.
+async fn finish_requests(
+    connection: impl Future<Output = hyper::Result<()>>,
+    client_connection: &ClientConnection,
+    worker: &Worker,
+) -> io::Result<()> {
+    tokio::select! {
+        biased;
+        () = poll_when_woken(client_connection.times_out(&worker.clock)) => Ok(()),
+        ended = connection => ended.map_err(io::Error::other),
+    }
 }

@@ -13,6 +13,7 @@ use http::header::{Entry, ORIGIN, VARY};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use ipnet::IpNet;
+use regex_automata::meta::Regex;
 
 use self::basic_auth::BasicAuthenticator;
 use self::cors::CorsHandler;
@@ -22,7 +23,7 @@ use self::limits::{ConcurrencyLimiter, RateLimiter};
 use self::rewrite::RegexRewrite;
 use super::context::RequestContext;
 use super::headers::FORWARDED_PREFIX;
-use super::matcher::parse_ip_range;
+use super::matcher::{compile, parse_ip_range};
 use super::normalize;
 use super::pages::{self, LocalResponse, PageFormat, ProxyError, RedirectKind};
 use crate::domain::route::Middleware;
@@ -38,6 +39,7 @@ pub(super) enum CompiledMiddleware {
     RedirectRegex(RegexRewrite, RedirectKind),
     Headers(HeaderChanges),
     StripPrefix(Vec<String>),
+    StripPrefixRegex(Regex),
     AddPrefix(String),
     ReplacePath(String),
     ReplacePathRegex(RegexRewrite),
@@ -110,6 +112,7 @@ impl CompiledMiddleware {
                 })
             }
             Middleware::StripPrefix(prefixes) => Self::StripPrefix(prefixes.clone()),
+            Middleware::StripPrefixRegex(regex) => Self::StripPrefixRegex(compile(regex)?),
             Middleware::AddPrefix(prefix) => Self::AddPrefix(prefix.clone()),
             Middleware::ReplacePath(path) => Self::ReplacePath(path.clone()),
             Middleware::ReplacePathRegex { regex, replacement } => {
@@ -162,11 +165,12 @@ impl CompiledMiddleware {
             }
             Self::Headers(changes) => set_all(&mut head.headers, &changes.request),
             Self::StripPrefix(prefixes) => {
-                let path = head.uri.path().to_owned();
-                let fits = |prefix: &&String| path.starts_with(prefix.as_str());
-                if let Some(prefix) = prefixes.iter().find(fits) {
-                    change_path(head, &path[prefix.len()..], FORWARDED_PREFIX, prefix, request)?;
-                }
+                let prefix = prefixes.iter().find(|it| head.uri.path().starts_with(it.as_str()));
+                strip_prefix(head, prefix.map_or(0, String::len), request)?;
+            }
+            Self::StripPrefixRegex(regex) => {
+                let prefix = regex.find(head.uri.path()).filter(|it| it.start() == 0);
+                strip_prefix(head, prefix.map_or(0, |it| it.end()), request)?;
             }
             Self::AddPrefix(prefix) => {
                 let path = format!("{prefix}{}", head.uri.path());
@@ -270,6 +274,22 @@ fn set_all(headers: &mut HeaderMap, changes: &HeaderList) {
 
 fn bad_path(request_info: RequestInfo<'_>) -> LocalResponse {
     ProxyError::Malformed("The request path is not valid.").page(request_info.page_format)
+}
+
+/// Removes the first `length` bytes of a request's path, and passes them to the task in `X-Forwarded-Prefix`.
+fn strip_prefix(
+    head: &mut Parts,
+    length: usize,
+    request_info: RequestInfo<'_>,
+) -> Result<(), LocalResponse> {
+    if length == 0 {
+        return Ok(());
+    }
+    let path = head.uri.path().to_owned();
+    // Without `/api`, the path `/api./admin` would be `/./admin`, although no route for `/api/admin` has matched it.
+    let parts = path.split_at_checked(length).filter(|(_, rest)| !normalize::has_dot_segment(rest));
+    let (prefix, rest) = parts.ok_or_else(|| bad_path(request_info))?;
+    change_path(head, rest, FORWARDED_PREFIX, prefix, request_info)
 }
 
 /// Replaces a request's path, and passes the original path or prefix to the task in a header.

@@ -54,8 +54,8 @@ fn host_name(text: &str) -> Option<String> {
     is_host.then(|| name.to_ascii_lowercase())
 }
 
-/// Normalizes the request target for forwarding: path and query only, no unnecessary percent-encoding, no `.` and `..`
-/// segments. A route that protects a path relies on this.
+/// Normalizes the request target for forwarding: path and query only, no unnecessary percent-encoding, no repeated
+/// slashes, no `.` and `..` segments. A route that protects a path relies on this.
 pub(super) fn normalize_path(head: &mut Parts) -> Result<(), MalformedRequest> {
     let uri = &head.uri;
     let path = match normalized_path(uri.path()) {
@@ -81,9 +81,16 @@ pub(super) fn set_path(head: &mut Parts, path: &str) -> Result<(), http::Error> 
     Ok(())
 }
 
-/// Returns a path without unnecessary percent-encoding and dot segments; `None` if there is nothing to change.
+/// Whether a path has a `.` or `..` segment.
+pub(super) fn has_dot_segment(path: &str) -> bool {
+    path.split('/').any(|segment| segment == "." || segment == "..")
+}
+
+/// Returns a path without unnecessary percent-encoding, repeated slashes and dot segments; `None` if there is nothing to
+/// change.
 fn normalized_path(path: &str) -> Option<String> {
-    if !path.starts_with('/') || !(path.contains('%') || path.contains("/.")) {
+    let may_change = |pair: &[u8]| matches!(pair, [b'/', b'/' | b'.'] | [_, b'%']);
+    if !path.starts_with('/') || !path.as_bytes().windows(2).any(may_change) {
         return None;
     }
     let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
@@ -91,11 +98,10 @@ fn normalized_path(path: &str) -> Option<String> {
     let mut parts: Vec<&str> = Vec::new();
     let mut rest = path[1..].split('/').peekable();
     while let Some(part) = rest.next() {
-        let is_dot_segment = part == "." || part == "..";
         if part == ".." {
             parts.pop();
         }
-        if !is_dot_segment {
+        if !matches!(part, "" | "." | "..") {
             parts.push(part);
         } else if rest.peek().is_none() {
             parts.push("");
@@ -144,12 +150,16 @@ mod tests {
     }
 
     #[test]
-    fn dot_segments_and_escapes_cannot_bypass_a_protected_path() {
+    fn dot_segments_slashes_and_escapes_cannot_bypass_a_protected_path() {
         let forms = [
             ("/a/../admin", "/admin"),
             ("/a/%2e%2E/admin", "/admin"),
             ("/%61dmin/.", "/admin/"),
             ("/../../x", "/x"),
+            ("//admin", "/admin"),
+            ("/a///b//", "/a/b/"),
+            ("/a//../admin", "/admin"),
+            ("//", "/"),
             ("/a/..", "/"),
             ("/a%2F..%2Fb", "/a%2F..%2Fb"),
             ("/caf%C3%A9/100%", "/caf%C3%A9/100%"),

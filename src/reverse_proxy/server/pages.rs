@@ -50,6 +50,8 @@ pub(super) enum ProxyError {
     Unreachable,
     /// The task closed the connection without a response.
     ConnectionClosed,
+    /// The task's response is not valid HTTP, or its head is too large.
+    InvalidResponse,
     /// The task did not send the response head in time.
     ResponseTimeout,
     /// The request was denied because of the client's address, credentials or request rate. The number is `Retry-After`
@@ -89,6 +91,11 @@ impl ProxyError {
                 StatusCode::BAD_GATEWAY,
                 "This site is not responding",
                 "Its service closed the connection without a response.",
+            ),
+            Self::InvalidResponse => (
+                StatusCode::BAD_GATEWAY,
+                "This site is not responding",
+                "Its service sent a response that is not valid HTTP or has too many headers.",
             ),
             Self::ResponseTimeout => (
                 StatusCode::GATEWAY_TIMEOUT,

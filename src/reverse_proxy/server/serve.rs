@@ -107,8 +107,8 @@ fn route_request(
     if snapshot.settings.access_log {
         context.access = Some(Box::new(access_log_entry(context, head, &host)));
     }
-    let token =
-        head.uri.path().strip_prefix(ACME_CHALLENGE_PREFIX).filter(|_| !client_connection.secure);
+    // A CA follows redirects, so a challenge may also arrive over HTTPS.
+    let token = head.uri.path().strip_prefix(ACME_CHALLENGE_PREFIX);
     if let Some(text) = token.and_then(|it| snapshot.challenges.get(it)) {
         return Err(pages::challenge(text));
     }
@@ -177,14 +177,10 @@ async fn handle_routed(
     if let Some(access) = &mut context.access {
         access.route.clone_from(&route.name);
     }
-    let secure = head.headers.get(FORWARDED_PROTO).is_some_and(|it| it == "https");
-    if !route.http && !secure && context.worker.shared.certificates.covers(host) {
-        let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
-        return Err(pages::redirect(
-            head,
-            &format!("https://{host}{path}"),
-            RedirectKind::Permanent,
-        ));
+    // For WebSockets, Traefik reports the protocol as `ws` or `wss`.
+    let secure = head.headers.get(FORWARDED_PROTO).is_some_and(|it| it == "https" || it == "wss");
+    if !route.http && !secure {
+        redirect_to_https(&context.worker, route_match, head).await?;
     }
     let request_info =
         RequestInfo { client: context.client, secure, host, page_format: route_match.page_format };
@@ -233,6 +229,22 @@ async fn handle_routed(
         Err(body) => BodySource::Task(body),
     };
     Ok(Response::from_parts(head, content))
+}
+
+/// Redirects a plain HTTP request for an HTTPS route, unless its host has no certificate.
+async fn redirect_to_https(
+    worker: &Worker,
+    RouteMatch { host, page_format, .. }: &RouteMatch,
+    head: &Parts,
+) -> Result<(), LocalResponse> {
+    if worker.wait_for_certificates().await.is_err() {
+        return Err(ProxyError::QueueTimeout.page(*page_format));
+    }
+    if !worker.shared.certificates.covers(host) {
+        return Ok(());
+    }
+    let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
+    Err(pages::redirect(head, &format!("https://{host}{path}"), RedirectKind::Permanent))
 }
 
 /// Replaces a response with an error page from another pool, if its status is configured and the page arrives in time.

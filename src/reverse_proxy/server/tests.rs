@@ -1,5 +1,8 @@
 //! Tests of the proxy from the perspective of clients, tasks and the agent, over loopback sockets.
 
+mod compatibility;
+mod lifecycle;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -20,9 +23,10 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// A running proxy with one route: `shop.test`, for port 443 and so for port 80, to the service `shop`.
 struct ProxyHarness {
     http: SocketAddr,
+    https: SocketAddr,
     agent: BufReader<tokio::net::UnixStream>,
     clock: Arc<dyn Clock>,
-    leaving: CancellationToken,
+    shutdown: Shutdown,
     thread: std::thread::JoinHandle<()>,
     reaches: u64,
 }
@@ -36,13 +40,17 @@ struct TextStream {
 
 impl ProxyHarness {
     async fn new() -> Self {
-        let env = Env::system();
+        Self::with_env(Env::system()).await
+    }
+
+    /// Starts a proxy that uses this environment. The test itself keeps the system's clock.
+    async fn with_env(env: Env) -> Self {
         let [http, https] = [(); 2].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
-        let addr = http.local_addr().unwrap();
+        let [addr, https_addr] = [&http, &https].map(|it| it.local_addr().unwrap());
         let (ours, theirs) = UnixStream::pair().unwrap();
         ours.set_nonblocking(true).unwrap();
-        let leaving = CancellationToken::new();
-        let (clock, told) = (Arc::clone(&env.clock), leaving.clone());
+        let shutdown = Shutdown::default();
+        let (clock, told) = (Env::system().clock, shutdown.clone());
         let thread = std::thread::spawn(move || {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -50,7 +58,8 @@ impl ProxyHarness {
             runtime.block_on(serve_all(sockets, env, told)).unwrap();
         });
         let agent = BufReader::new(tokio::net::UnixStream::from_std(ours).unwrap());
-        let mut harness = Self { http: addr, agent, clock, leaving, thread, reaches: 0 };
+        let mut harness =
+            Self { http: addr, https: https_addr, agent, clock, shutdown, thread, reaches: 0 };
         harness.set_route(Vec::new(), RouteBackendPool::default()).await;
         harness.set_shop_tasks(&[]).await;
         harness.send_command(ProxyCommand::Begin).await;
@@ -59,6 +68,11 @@ impl ProxyHarness {
 
     /// Routes requests for `shop.test` to the service `shop`, with this middleware. The service `other` has a pool, too.
     async fn set_route(&mut self, middlewares: Vec<Middleware>, pool: RouteBackendPool) {
+        self.send_command(ProxyCommand::Routes(Self::route_table(middlewares, pool))).await;
+    }
+
+    /// The table that [`Self::set_route`] sends.
+    fn route_table(middlewares: Vec<Middleware>, pool: RouteBackendPool) -> RouteTable {
         let [shop, other] = ["shop", "other"].map(str::to_owned);
         let route = Route {
             name: shop.clone(),
@@ -79,9 +93,7 @@ impl ProxyHarness {
         let others = of(&other, RouteBackendPool::default());
         let named = "http://other:80".to_owned();
         let pools = [(named, others.clone()), (shop.clone(), of(&shop, pool)), (other, others)];
-        let table =
-            RouteTable { routes: vec![route], pools: pools.into(), ..RouteTable::default() };
-        self.send_command(ProxyCommand::Routes(table)).await;
+        RouteTable { routes: vec![route], pools: pools.into(), ..RouteTable::default() }
     }
 
     /// Sends a command and waits until it is applied. Returns the tasks that were reported as busy.
@@ -142,7 +154,7 @@ impl ProxyHarness {
     /// Closes these client connections and stops the proxy.
     fn end(self, clients: impl IntoIterator<Item = TextStream>) {
         clients.into_iter().for_each(drop);
-        self.leaving.cancel();
+        self.shutdown.stop();
         self.thread.join().unwrap();
     }
 }
@@ -298,7 +310,7 @@ async fn responses_close_the_connection_during_shutdown() {
     client.send("GET / HTTP/1.1\r\nHost: shop.test\r\n\r\n").await;
     let mut task = harness.accept(&listener).await;
     task.read_until("\r\n\r\n").await;
-    harness.leaving.cancel();
+    harness.shutdown.stop();
     task.send("HTTP/1.1 204 No Content\r\n\r\n").await;
     assert!(client.read_until("\r\n\r\n").await.contains("connection: close\r\n"));
     harness.end([client]);

@@ -23,6 +23,8 @@ use crate::reverse_proxy::protocol::ProxyReport;
 const RETRY_COST: i64 = 5;
 /// The maximum number of tokens in the retry budget.
 const MAX_RETRY_BUDGET: i64 = 500;
+/// How long a client waits for certificates that the node has lost in a reboot.
+const CERTIFICATE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state that all worker threads share.
 #[derive(Debug)]
@@ -80,6 +82,23 @@ impl Worker {
             .timeout(limit, work)
             .await
             .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    }
+
+    /// Waits while the node's certificates are pending, and fails if they do not arrive in time.
+    pub(super) async fn wait_for_certificates(&self) -> io::Result<()> {
+        let are_pending = || self.shared.certificates.are_pending();
+        if !are_pending() {
+            return Ok(());
+        }
+        // Boxed to keep the future small: certificates are pending only after a reboot.
+        Box::pin(self.with_timeout(CERTIFICATE_WAIT_TIMEOUT, async {
+            let mut changes = self.shared.changed.subscribe();
+            while are_pending() {
+                changes.changed().await.map_err(io::Error::other)?;
+            }
+            Ok(())
+        }))
+        .await
     }
 
     /// Returns a pseudo-random number that is good enough for load balancing.

@@ -255,7 +255,7 @@ fn invalid_settings_do_not_drop_the_route() {
     )]);
     assert_eq!(
         format!("{:?}", table.routes[0].middlewares),
-        r#"[Headers { request: {}, response: {"x-a": "b"}, secure: {"strict-transport-security": "max-age=60"} }, AddPrefix("/x"), ReplacePathRegex { regex: "^(?:/[a-z]+|/b)", replacement: "" }]"#
+        r#"[Headers { request: {}, response: {"x-a": "b"}, secure: {"strict-transport-security": "max-age=60"} }, AddPrefix("/x"), StripPrefixRegex("^(?:/[a-z]+|/b)")]"#
     );
     assert_eq!((table.notes.len(), dropped(&table).len()), (2, 0), "{:?}", table.notes);
 }

@@ -44,9 +44,19 @@ pub(in super::super) struct GzipBody {
     has_unflushed_data: bool,
 }
 
-/// Whether a client accepts gzip.
+/// Whether a client lists gzip as acceptable. A weight of zero (`gzip;q=0`) refuses it.
 pub(in super::super) fn accepts_gzip(request_headers: &HeaderMap) -> bool {
-    request_headers.get(ACCEPT_ENCODING).is_some_and(|it| contains(it, "gzip"))
+    let is_zero_weight = |parameter: &str| {
+        parameter.split_once('=').is_some_and(|(name, weight)| {
+            name.trim().eq_ignore_ascii_case("q")
+                && weight.trim().trim_matches(['0', '.']).is_empty()
+        })
+    };
+    let values = request_headers.get_all(ACCEPT_ENCODING).iter().filter_map(|it| it.to_str().ok());
+    values.flat_map(|it| it.split(',')).any(|coding| {
+        let (name, parameter) = coding.split_once(';').unwrap_or((coding, ""));
+        name.trim().eq_ignore_ascii_case("gzip") && !is_zero_weight(parameter)
+    })
 }
 
 /// Whether a response is worth compressing and may be transformed.
@@ -121,6 +131,27 @@ impl GzipBody {
                     std::mem::take(encoder.get_mut()).into(),
                 ))));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_weight_of_zero_refuses_gzip() {
+        let accepts = |value: &'static str| {
+            accepts_gzip(&HeaderMap::from_iter([(
+                ACCEPT_ENCODING,
+                HeaderValue::from_static(value),
+            )]))
+        };
+        for value in ["gzip", "br;q=0, GZIP", "gzip;q=0.001", "gzip; q=1.0"] {
+            assert!(accepts(value), "{value}");
+        }
+        for value in ["", "br", "gzip;q=0", "br, gzip ; Q=0.000", "gzip;q=0, *"] {
+            assert!(!accepts(value), "{value}");
         }
     }
 }
