@@ -11,6 +11,7 @@ mod exec;
 mod group;
 mod image;
 mod network;
+mod non_root;
 mod resolv_conf;
 mod stale_containers;
 mod version;

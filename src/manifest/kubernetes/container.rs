@@ -11,6 +11,7 @@ use crate::domain::Labels;
 use crate::domain::container::ContainerSpec;
 use crate::domain::container::auxiliary::AuxiliaryRole;
 use crate::domain::container::resources::ResourceRequirements;
+use crate::domain::labels::NON_ROOT;
 use crate::domain::service::{PortConfig, Protocol, PublishMode};
 use crate::manifest::NAMESPACE;
 use crate::manifest::fields::{Fields, flag};
@@ -210,11 +211,13 @@ pub(super) fn protocol(port: &Fields<'_>) -> Protocol {
 /// Reads the container's `securityContext`. Unset fields are inherited from the pod.
 fn read_security_context(container: &Fields<'_>, pod: &PodContext<'_>, spec: &mut ContainerSpec) {
     let (mut user, mut group) = (pod.security.user, pod.security.group);
+    let mut is_non_root = pod.security.is_non_root;
     spec.groups.clone_from(&pod.security.groups);
     spec.groups.extend(pod.security.fs_group.map(|group| group.to_string()));
     if let Some(fields) = container.nested("securityContext") {
         user = fields.number("runAsUser").or(user);
         group = fields.number("runAsGroup").or(group);
+        is_non_root = fields.flag("runAsNonRoot").unwrap_or(is_non_root);
         spec.read_only = fields.flag("readOnlyRootFilesystem").unwrap_or_default();
         if let Some(inner) = fields.nested("capabilities") {
             let names = |member| capabilities(&inner.texts(member)).into_iter().collect();
@@ -224,17 +227,53 @@ fn read_security_context(container: &Fields<'_>, pod: &PodContext<'_>, spec: &mu
         if fields.flag("allowPrivilegeEscalation") == Some(false) {
             spec.extra.insert("Privileges".to_owned(), json!({"NoNewPrivileges": true}));
         }
-        unused_fields::skip(
-            &fields,
-            &["privileged", "runAsNonRoot", "seccompProfile", "windowsOptions"],
-        );
+        unused_fields::skip(&fields, &["privileged", "seccompProfile", "windowsOptions"]);
         unused_fields::report_ignored(&fields, &["appArmorProfile", "procMount", "seLinuxOptions"]);
         unused_fields::reject_unknown(&fields);
     }
-    spec.user = match (user, group) {
-        (Some(user), Some(group)) => format!("{user}:{group}"),
-        (Some(user), None) => user.to_string(),
-        (None, Some(group)) => format!("0:{group}"),
-        (None, None) => String::new(),
+    let refuse = |problem: &str| {
+        let position = container.position_of("securityContext");
+        container.log.error(position, format!("{}: {problem}", pod.workload));
     };
+    match (user, group) {
+        (Some(0), _) if is_non_root => {
+            refuse("runAsUser is 0, which runAsNonRoot forbids: change one of them");
+        }
+        (Some(user), Some(group)) => spec.user = format!("{user}:{group}"),
+        (Some(user), None) => spec.user = user.to_string(),
+        // The engine would run a container that has only a group as root, whatever the image's user is.
+        (None, Some(_)) => {
+            refuse("runAsGroup needs runAsUser: set it to the ID of the image's user")
+        }
+        // Only the node knows the image's user.
+        (None, None) if is_non_root => {
+            drop(spec.labels.insert(NON_ROOT.to_owned(), "true".to_owned()))
+        }
+        (None, None) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{convert, deployment};
+    use super::NON_ROOT;
+
+    /// Returns the container's user and whether the node must check that it is not root.
+    fn user(container: &str, pod: &str) -> Result<(String, bool), String> {
+        let [container, pod] = [container, pod].map(|it| format!("securityContext: {{{it}}}"));
+        let (stack, _) = convert(&deployment(&container, &pod)).map_err(|it| it.to_string())?;
+        let spec = &stack.services["web"].spec.task_template.container_spec;
+        Ok((spec.user.clone(), spec.labels.contains_key(NON_ROOT)))
+    }
+
+    #[test]
+    fn a_security_context_never_makes_a_container_root() {
+        let non_root = "runAsNonRoot: true";
+        assert_eq!(user("runAsGroup: 7", "runAsUser: 5"), Ok(("5:7".to_owned(), false)));
+        assert_eq!(user("runAsUser: 5", non_root), Ok(("5".to_owned(), false)));
+        assert_eq!(user("", non_root), Ok((String::new(), true)));
+        assert_eq!(user("runAsNonRoot: false", non_root), Ok((String::new(), false)));
+        assert!(user("runAsGroup: 7", "").unwrap_err().contains("runAsGroup needs runAsUser"));
+        assert!(user("runAsUser: 0", non_root).unwrap_err().contains("runAsNonRoot forbids"));
+    }
 }

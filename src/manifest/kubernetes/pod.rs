@@ -70,6 +70,8 @@ pub(super) struct PodContext<'a> {
 pub(super) struct PodSecurityContext {
     pub(super) user: Option<u32>,
     pub(super) group: Option<u32>,
+    /// The value of `runAsNonRoot`.
+    pub(super) is_non_root: bool,
     pub(super) groups: Vec<String>,
     pub(super) fs_group: Option<u32>,
     pub(super) sysctls: Labels,
@@ -300,17 +302,13 @@ fn read_security(fields: &Fields<'_>) -> PodSecurityContext {
     let security = PodSecurityContext {
         user: fields.number("runAsUser"),
         group: fields.number("runAsGroup"),
+        is_non_root: fields.flag("runAsNonRoot").unwrap_or_default(),
         groups: fields.texts("supplementalGroups"),
         fs_group: fields.number("fsGroup"),
         sysctls: sysctls.collect(),
     };
-    let cluster_only_fields = [
-        "fsGroupChangePolicy",
-        "runAsNonRoot",
-        "seccompProfile",
-        "supplementalGroupsPolicy",
-        "windowsOptions",
-    ];
+    let cluster_only_fields =
+        ["fsGroupChangePolicy", "seccompProfile", "supplementalGroupsPolicy", "windowsOptions"];
     unused_fields::skip(fields, &cluster_only_fields);
     unused_fields::report_ignored(
         fields,

@@ -44,6 +44,7 @@ impl DockerRuntime {
     async fn create_one(&self, plan: &ContainerPlan) -> Result<String, Error> {
         let task = plan.task.id;
         let body = spec::create_body(plan)?;
+        self.check_non_root(&plan.spec.task_template.container_spec).await?;
         let writable = spec::writable_mounts(&body);
         let name = spec::container_name(plan);
         let options = query::CreateContainerOptionsBuilder::default().name(&name).build();

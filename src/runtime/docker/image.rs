@@ -95,6 +95,15 @@ impl DockerRuntime {
         }
     }
 
+    /// The `USER` of an image; empty if it has none.
+    pub(super) async fn image_user(&self, name: &str) -> Result<String, Error> {
+        match self.describe(name).await {
+            Ok(image) => Ok(image.config["User"].as_str().unwrap_or_default().to_owned()),
+            Err(Error::Missing) => Err(Error::NoImage(format!("No such image: {name}"))),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Why a plan's image, which is built for the platform `of`, cannot run on this node; `None` if it can.
     pub(super) async fn wrong_platform(
         &self,

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use super::super::object::KubeObject;
 use super::super::workload::Workload;
 use super::RouteContext;
-use super::middleware;
 use super::model::{
     DEFAULT_AUTH_RESPONSE_HEADERS, EntryPoints, PathMatch, RouteMiddleware, regex_escape,
 };
+use super::{access, middleware};
 use crate::domain::Labels;
 use crate::domain::route::BackendScheme;
 use crate::domain::route::writer::{RequestRate, RouteSettings, RouteValue};
@@ -45,6 +45,9 @@ const SKIPPED_ANNOTATIONS: [&str; 22] = [
 /// Substrings that identify the access control annotations of other controllers.
 const ACCESS_CONTROL_MARKERS: [&str; 5] =
     ["/auth-", "/allow-list", "/allowlist", "/whitelist", "/inbound-cidrs"];
+/// The annotations that select the network from which an Ingress is reachable.
+const NETWORK_ANNOTATIONS: [&str; 2] =
+    ["kubernetes.io/ingress.class", "alb.ingress.kubernetes.io/scheme"];
 /// nginx's variables for the requested host.
 const HOST_VARIABLES: [&str; 2] = ["$http_host", "$host"];
 /// How long the reverse proxy waits for a task's response, in seconds.
@@ -81,6 +84,9 @@ pub(super) fn read(
         } else if let Some(name) = TRAEFIK.iter().find_map(|it| key.strip_prefix(it)) {
             options.traefik((name, value), object, workloads, scope)
         } else {
+            if NETWORK_ANNOTATIONS.contains(&key.as_str()) {
+                access::check_is_public(key, value, object);
+            }
             options.cloud(key, value);
             // Other annotations are meant for other programs. Only those for access control are reported as ignored.
             !ACCESS_CONTROL_MARKERS.iter().any(|guard| key.contains(guard))
@@ -201,10 +207,7 @@ impl IngressOptions {
     ) -> bool {
         match name {
             "router.entrypoints" => {
-                let names = value.to_ascii_lowercase();
-                let https =
-                    names.contains("secure") || names.contains("https") || names.contains("443");
-                self.entry_points = Some(EntryPoints { http: !https, https });
+                self.entry_points = Some(access::entry_points(value.split(','), object));
             }
             "router.tls" if value == "true" => {
                 self.entry_points = Some(EntryPoints { http: false, https: true });
@@ -220,7 +223,13 @@ impl IngressOptions {
             "router.priority" => {
                 self.router.insert("priority".to_owned(), value.to_owned());
             }
+            "service.middlewares" => {
+                access::refuse_unsupported(name, "list them in router.middlewares", object);
+            }
             name if name.starts_with("router.tls.") => {
+                if name == "router.tls.options" && !value.is_empty() {
+                    access::check_tls_options(value, &object.namespace, object, scope);
+                }
                 self.entry_points = Some(EntryPoints { http: false, https: true });
             }
             "service.sticky.cookie" => {

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::super::object::KubeObject;
 use super::super::unused_fields;
 use super::super::workload::Workload;
-use super::RouteContext;
 use super::annotations::{self, IngressOptions};
 use super::model::{EntryPoints, HttpRoute, PathMatch, RouteBackend, RouteMiddleware};
+use super::{RouteContext, access};
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::TreeNode;
 
@@ -61,7 +61,9 @@ pub(super) fn read(
     let rest = backend(&spec, "defaultBackend").or_else(|| backend(&spec, "backend"));
     routes.extend(rest.map(|to| builder.route("", ("", false), to)));
     routes.extend(builder.app_root_redirects(&routes));
-    unused_fields::skip(&spec, &["ingressClassName"]);
+    if let Some(class) = spec.text("ingressClassName") {
+        access::check_is_public("ingressClassName", &class, object);
+    }
     unused_fields::reject_unknown(&spec);
     routes
 }

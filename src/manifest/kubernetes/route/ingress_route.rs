@@ -4,8 +4,9 @@ use super::super::object::KubeObject;
 use super::super::unused_fields;
 use super::super::workload::Workload;
 use super::model::{EntryPoints, HttpRoute, RouteBackend};
-use super::{RouteContext, middleware};
+use super::{RouteContext, access, middleware};
 use crate::domain::Labels;
+use crate::domain::route::names_only_versions_and_ciphers;
 use crate::domain::route::writer::{RouteSettings, RouteValue};
 use crate::manifest::fields::Fields;
 
@@ -16,31 +17,12 @@ pub(super) fn read(
     scope: RouteContext<'_>,
 ) -> Vec<HttpRoute> {
     let Some(spec) = object.fields.nested("spec") else { return Vec::new() };
-    let (mut router, mut is_secure) = (Labels::new(), false);
-    if let Some(tls) = spec.nested("tls") {
-        is_secure = true;
-        if let Some(secret) = tls.text("secretName") {
-            scope.store.add_certificate(&object.namespace, &secret, tls.position);
-        }
-        if let Some(options) = tls.nested("options") {
-            router.extend(options.text("name").map(|name| ("tls.options".to_owned(), name)));
-        }
-        for (number, item) in tls.list("domains").iter().enumerate() {
-            let domain = Fields::new(item, tls.path_of("domains"), tls.log);
-            let main = domain.text("main").unwrap_or_default();
-            router.insert(format!("tls.domains[{number}].main"), main);
-            let sans = domain.texts("sans").join(",");
-            if !sans.is_empty() {
-                router.insert(format!("tls.domains[{number}].sans"), sans);
-            }
-            unused_fields::reject_unknown(&domain);
-        }
-        unused_fields::skip(&tls, &["certResolver", "store"]);
-        unused_fields::reject_unknown(&tls);
-    }
+    let tls = spec.nested("tls");
+    let router = tls.as_ref().map(|tls| tls_settings(tls, object, scope)).unwrap_or_default();
+    let names = spec.texts("entryPoints");
     // An empty `tls: {}` also enables TLS.
-    let names = spec.texts("entryPoints").join(",").to_lowercase();
-    let https = is_secure || names.contains("secure") || names.contains("https");
+    let https =
+        access::entry_points(names.iter().map(String::as_str), object).https || tls.is_some();
     let entry_points = EntryPoints { http: !https, https };
     let mut routes = Vec::new();
     for (number, item) in spec.list("routes").iter().enumerate() {
@@ -81,9 +63,43 @@ pub(super) fn read(
         unused_fields::reject_unknown(&route);
         routes.push(converted);
     }
-    unused_fields::report_ignored(&spec, &["parentRefs"]);
+    if !spec.list("parentRefs").is_empty() {
+        let remedy = "add the rules and middlewares of the parents to these routes";
+        access::refuse_unsupported("parentRefs", remedy, object);
+    }
     unused_fields::reject_unknown(&spec);
     routes
+}
+
+/// Reads `tls`, and returns it as settings of a router.
+fn tls_settings(tls: &Fields<'_>, object: &KubeObject<'_>, scope: RouteContext<'_>) -> Labels {
+    let mut router = Labels::new();
+    if let Some(secret) = tls.text("secretName") {
+        scope.store.add_certificate(&object.namespace, &secret, tls.position);
+    }
+    if let Some(options) = tls.nested("options")
+        && let Some(name) = options.text("name")
+    {
+        let namespace = options.text("namespace").unwrap_or_else(|| object.namespace.clone());
+        access::check_tls_options(&name, &namespace, object, scope);
+        // The reverse proxy does not see the TLSOption, and would disable a route with any other name.
+        if names_only_versions_and_ciphers(name.split('@').next().unwrap_or_default()) {
+            router.insert("tls.options".to_owned(), name);
+        }
+    }
+    for (number, item) in tls.list("domains").iter().enumerate() {
+        let domain = Fields::new(item, tls.path_of("domains"), tls.log);
+        let main = domain.text("main").unwrap_or_default();
+        router.insert(format!("tls.domains[{number}].main"), main);
+        let sans = domain.texts("sans").join(",");
+        if !sans.is_empty() {
+            router.insert(format!("tls.domains[{number}].sans"), sans);
+        }
+        unused_fields::reject_unknown(&domain);
+    }
+    unused_fields::skip(tls, &["certResolver", "store"]);
+    unused_fields::reject_unknown(tls);
+    router
 }
 
 fn backend(
@@ -113,7 +129,11 @@ fn backend(
         "strategy",
     ];
     unused_fields::skip(service, &cluster_only_fields);
-    unused_fields::report_ignored(service, &["healthCheck", "passiveHealthCheck", "middlewares"]);
+    unused_fields::report_ignored(service, &["healthCheck", "passiveHealthCheck"]);
+    if !service.list("middlewares").is_empty() {
+        let field = service.path_of("middlewares");
+        access::refuse_unsupported(&field, "list them in the route's middlewares", object);
+    }
     let backend = RouteBackend {
         service: service.text("name").unwrap_or_default(),
         namespace: service.text("namespace").unwrap_or_else(|| object.namespace.clone()),

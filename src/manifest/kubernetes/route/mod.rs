@@ -6,6 +6,7 @@
 //! ingress_route         ┘     └ middleware
 //! ```
 
+mod access;
 mod annotations;
 mod filters;
 mod http_route;
@@ -42,6 +43,7 @@ pub(super) fn apply_all(
     store: &ObjectStore<'_>,
 ) {
     let scope = RouteContext { objects, services, store };
+    access::check_default_tls_options(scope);
     for object in objects {
         let routes = match object.kind {
             "Ingress" => ingress::read(object, workloads, scope),

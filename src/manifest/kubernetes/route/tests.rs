@@ -216,3 +216,77 @@ spec: {rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend
 ";
     assert_eq!(ports(&(text + ingress)), (vec![], Some("http://a.test http://*".to_owned())));
 }
+
+fn ingress_with(annotation: &str, spec: &str) -> String {
+    format!(
+        "apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {{name: web, annotations: {{{annotation}}}}}
+spec:
+  defaultBackend: {{service: {{name: web, port: {{number: 80}}}}}}
+  {spec}
+"
+    )
+}
+
+fn ingress_route_with(spec: &str) -> String {
+    format!(
+        "apiVersion: traefik.io/v1alpha1
+kind: IngressRoute
+metadata: {{name: web}}
+spec:
+  routes: [{{match: 'Host(`a.test`)', services: [{{name: web, port: 80}}]}}]
+  {spec}
+"
+    )
+}
+
+fn tls_option(name: &str, spec: &str) -> String {
+    format!(
+        "---\napiVersion: traefik.io/v1alpha1\nkind: TLSOption\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n"
+    )
+}
+
+#[test]
+fn private_routes_are_refused() {
+    let traefik = |text: &str| ingress_with(&format!("traefik.ingress.kubernetes.io/{text}"), "");
+    let client_auth = |name| tls_option(name, "clientAuth: {secretNames: [ca]}");
+    for (objects, expected) in [
+        (traefik("router.entrypoints: internal-secure"), "entry point internal-secure is unknown"),
+        (ingress_route_with("entryPoints: [vpn]"), "entry point vpn is unknown"),
+        (traefik("router.tls.options: default-mtls@kubernetescrd"), "may require client cert"),
+        (
+            traefik("router.tls.options: default-modern@kubernetescrd") + &client_auth("modern"),
+            "default-modern require client certificates",
+        ),
+        (
+            ingress_route_with("tls: {options: {name: modern}}") + &client_auth("modern"),
+            "modern require client certificates",
+        ),
+        (ingress_route_with("tls: {}") + &client_auth("default"), "clientAuth may restrict access"),
+        (ingress_route_with("parentRefs: [{name: auth}]"), "parentRefs may restrict access"),
+        (traefik("service.middlewares: auth@file"), "service.middlewares may restrict access"),
+        (ingress_with("", "ingressClassName: nginx-internal"), "stands for a private network"),
+        (ingress_with("kubernetes.io/ingress.class: gce-internal", ""), "a private network"),
+    ] {
+        let text = format!("{}{SERVICE}---\n{objects}", deployment("", ""));
+        let error = convert(&text).map(drop).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn public_routes_with_tls_options_are_served() {
+    let strict = tls_option("strict", "minVersion: VersionTLS13");
+    let annotation =
+        "traefik.ingress.kubernetes.io/router.tls.options: default-strict@kubernetescrd";
+    for objects in [
+        ingress_route_with("tls: {options: {name: strict}}") + &strict,
+        ingress_with(annotation, "ingressClassName: traefik") + &strict,
+    ] {
+        let (table, notes) = table(&objects);
+        assert!(table.routes[0].https && notes.is_empty(), "{table:?} {notes:?}");
+    }
+    let (table, notes) = table(&ingress_route_with("entryPoints: [web, vpn]"));
+    assert!(table.routes[0].http && notes[0].contains("vpn is unknown"), "{notes:?}");
+}
