@@ -11,6 +11,7 @@ use super::ApiDeps;
 use super::convert::event::ApiEventMessage;
 use super::event_hub::EventHub;
 use super::node_control::NodeDiagnostics;
+use crate::app::Caller;
 use crate::domain::Timestamp;
 use crate::health::{self, AlarmTracker, AlarmTransition, HealthInputs, HealthReport, RaisedAlarm};
 use crate::raft::Store;
@@ -48,12 +49,22 @@ pub(super) struct AlarmCheck {
 impl AlarmCheck {
     /// Builds the health report. The report counts all tasks, so it is built only on request.
     pub(super) fn report(&self) -> HealthReport {
-        let facts = HealthInputs {
-            now: self.now,
-            local: &self.diagnostics.local,
-            state: self.view.as_deref(),
-        };
-        health::report(&facts, &self.raised)
+        health::report(&self.inputs(), &self.raised)
+    }
+
+    /// Removes the alarms that a caller may not see, and builds the health report on what the caller may see.
+    pub(super) fn restrict_to(&mut self, caller: &Caller) -> HealthReport {
+        if caller.sees_everything() {
+            return self.report();
+        }
+        let view = self.view.clone().unwrap_or_default();
+        let sees = |service| caller.sees_service(&view, service);
+        self.raised.retain(|raised| raised.alarm.service(&view).is_some_and(sees));
+        health::report_on_services(&self.inputs(), &self.raised, &sees)
+    }
+
+    fn inputs(&self) -> HealthInputs<'_> {
+        HealthInputs { now: self.now, local: &self.diagnostics.local, state: self.view.as_deref() }
     }
 }
 
@@ -81,13 +92,15 @@ pub(super) fn check(context: &impl AsRef<Alarms>) -> AlarmCheck {
     let changes = tracker.update(now, health::alarms(&facts));
     let raised = tracker.raised();
     // Events are published under the lock, so that two simultaneous checks cannot swap theirs.
-    changes.iter().for_each(|change| alarms.events.publish(Arc::new(event(change, now))));
+    changes
+        .iter()
+        .for_each(|change| alarms.events.publish(Arc::new(event(change, now, view.as_ref()))));
     drop(tracker);
     AlarmCheck { diagnostics, view, raised, now }
 }
 
 /// Converts a raised or cleared alarm to an event.
-fn event(change: &AlarmTransition, at: Timestamp) -> ApiEventMessage {
+fn event(change: &AlarmTransition, at: Timestamp, view: Option<&View>) -> ApiEventMessage {
     let (action, RaisedAlarm { alarm, since }) = match change {
         AlarmTransition::Raised(raised) => ("raise", raised),
         AlarmTransition::Cleared(raised) => ("clear", raised),
@@ -106,5 +119,6 @@ fn event(change: &AlarmTransition, at: Timestamp) -> ApiEventMessage {
     if !alarm.subject.is_empty() {
         attributes.extend([pair("subject", &alarm.subject)]);
     }
-    ApiEventMessage { kind: KIND, action, id, attributes, at }
+    let labels = view.and_then(|view| Some(view.labels_of_service(alarm.service(view)?).clone()));
+    ApiEventMessage { kind: KIND, action, id, attributes, at, labels: labels.unwrap_or_default() }
 }

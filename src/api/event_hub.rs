@@ -51,6 +51,7 @@ impl EventHub {
 
     async fn follow_one(&self, store: &Store, faults: Faults) {
         let mut events = store.events();
+        let mut earlier = store.view();
         loop {
             match events.recv().await {
                 Ok(batch) => {
@@ -59,11 +60,13 @@ impl EventHub {
                     if is_lost && faults.has(InjectedBug::ApiEventLost) {
                         continue;
                     }
-                    batch.iter().filter_map(|one| event::docker_event(one, &view)).for_each(
-                        |message| {
+                    batch
+                        .iter()
+                        .filter_map(|one| event::docker_event(one, &view, &earlier))
+                        .for_each(|message| {
                             self.publish(Arc::new(message));
-                        },
-                    );
+                        });
+                    earlier = view;
                 }
                 Err(broadcast::error::RecvError::Lagged(missed)) => {
                     tracing::warn!(missed, "the event stream missed changes");

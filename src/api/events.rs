@@ -22,6 +22,7 @@ use super::extract::{ApiRequest, QueryParams};
 use super::filter::FilterMap;
 use super::stream_body::{self, IncompleteStream};
 use super::version::{ApiVersion, RequestedVersion};
+use crate::app::Caller;
 use crate::domain::Timestamp;
 use crate::domain::text::url;
 
@@ -45,6 +46,7 @@ const CLUSTER_ONLY_TYPES: [&str; 5] = ["alarm", "config", "node", "secret", "ser
 struct EventFilter {
     filters: FilterMap,
     until: Option<Timestamp>,
+    caller: Caller,
 }
 
 impl EventFilter {
@@ -54,7 +56,9 @@ impl EventFilter {
             let name = message.attributes.get("name");
             message.id.starts_with(text) || name.is_some_and(|name| name.starts_with(text))
         };
-        self.filters.any("type", |kind| kind == message.kind)
+        // Every account may read the nodes.
+        (message.kind == "node" || self.caller.sees(&message.labels))
+            && self.filters.any("type", |kind| kind == message.kind)
             && self.filters.any("scope", |scope| scope == "swarm")
             && self.filters.any("event", |action| action == message.action)
             && self.filters.any("label", |_| false)
@@ -85,7 +89,7 @@ pub(super) async fn stream(
         None
     };
     let (past, receiver) = ctx.events.subscribe(since);
-    let wanted = EventFilter { filters, until };
+    let wanted = EventFilter { filters, until, caller: req.by.caller.clone() };
     let now = ctx.deps.env.clock.now();
     let left = until.map(|until| until.since(now));
     let past: Vec<Bytes> = past
@@ -271,12 +275,19 @@ mod tests {
     fn filters_match_a_prefix_of_the_id_or_name() {
         let attributes = BTreeMap::from([("name".to_owned(), "web-front".to_owned())]);
         let (id, at) = ("b2c3".to_owned(), Timestamp(0));
-        let message = ApiEventMessage { kind: "service", action: "update", id, attributes, at };
+        let message = ApiEventMessage {
+            kind: "service",
+            action: "update",
+            id,
+            attributes,
+            at,
+            labels: BTreeMap::new(),
+        };
         let matches = |key: &str, value: &str| {
             let text = url::escape(&json!({ key: [value] }).to_string());
             let filters =
                 FilterMap::parse(&QueryParams::parse(&format!("filters={text}"))).unwrap();
-            EventFilter { filters, until: None }.matches(&message)
+            EventFilter { filters, until: None, caller: Caller::Root }.matches(&message)
         };
         for text in ["web-front", "web", "b2c3", "b2"] {
             assert!(matches("service", text), "{text}");

@@ -14,8 +14,7 @@ use serde::Deserialize;
 
 use super::error::Error;
 use super::version::split_prefix;
-use crate::app::Caller;
-use crate::domain::NodeId;
+use crate::domain::{NodeId, TaskId};
 
 /// The maximum number of tracked sessions; beyond it, the oldest one without an open stream is evicted.
 const SESSIONS_MAX: usize = 4096;
@@ -32,10 +31,12 @@ struct SessionTable {
     next_sequence: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct ExecSession {
     /// The node on which the session's container runs, or `None` if it runs on this node.
     node: Option<NodeId>,
+    /// The owner of the session, or `None` if an admin created it.
+    owner: Option<ExecOwner>,
     stream: ExecStreamState,
     sequence: u64,
 }
@@ -59,6 +60,13 @@ pub(super) enum ExecRequest {
 /// A response extension: the remote node whose engine handled the request for a task's container.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RemoteTaskNode(pub(super) NodeId);
+
+/// A response extension: the account that creates a session, and the task in which the session runs.
+#[derive(Clone, Debug)]
+pub(super) struct ExecOwner {
+    pub(super) account: String,
+    pub(super) task: TaskId,
+}
 
 /// A request extension: the session whose stream the request opens.
 #[derive(Clone, Debug)]
@@ -88,12 +96,17 @@ impl ExecSessions {
     }
 
     fn get(&self, id: &str) -> Option<ExecSession> {
-        self.lock().sessions.get(id).copied()
+        self.lock().sessions.get(id).cloned()
     }
 
     /// Returns the node of a session that runs on another node.
     pub(super) fn node(&self, id: &str) -> Option<NodeId> {
         self.get(id)?.node
+    }
+
+    /// Returns the owner of a session that an account other than an admin has created.
+    pub(super) fn owner(&self, id: &str) -> Option<ExecOwner> {
+        self.get(id)?.owner
     }
 
     fn update(&self, id: &str, change: impl FnOnce(&mut ExecSession)) {
@@ -105,7 +118,8 @@ impl ExecSessions {
                 sessions.remove(&oldest);
             }
         }
-        let new = ExecSession { node: None, stream: ExecStreamState::Closed, sequence: 0 };
+        let new =
+            ExecSession { node: None, owner: None, stream: ExecStreamState::Closed, sequence: 0 };
         let session = sessions.entry(id.to_owned()).or_insert(new);
         session.sequence = *next_sequence;
         *next_sequence += 1;
@@ -128,7 +142,6 @@ impl ExecSessions {
                 Ok(ExecRequest::Other)
             }
             (&Method::GET, ["exec", id, "json"]) => {
-                Caller::of(request.extensions()).authorize_engine_access()?;
                 match self.get(id).map(|session| session.stream) {
                     Some(ExecStreamState::Interrupted) => {
                         Err(interrupted("the connection to the container's node was lost"))
@@ -155,7 +168,8 @@ impl ExecSessions {
             ExecRequest::Create if response.status().is_success() => {
                 let (parts, bytes, created) = read(response).await?;
                 let node = parts.extensions.get::<RemoteTaskNode>().map(|it| it.0);
-                self.update(&created.id, |session| session.node = node);
+                let owner = parts.extensions.get::<ExecOwner>().cloned();
+                self.update(&created.id, |session| (session.node, session.owner) = (node, owner));
                 Ok(Response::from_parts(parts, Body::from(bytes)))
             }
             ExecRequest::Inspect(id) if self.get(&id).is_none() => {

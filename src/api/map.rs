@@ -25,7 +25,7 @@ use crate::api_types::map::{
     MapAlert, MapInstance, MapNode, MapRows, MapService, MapTask, MapUpdate,
 };
 use crate::app::Caller;
-use crate::domain::access::{Account, NO_LABELS, Permission};
+use crate::domain::access::{NO_LABELS, Permission};
 use crate::domain::node::Role;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::instance::ExternalInstance;
@@ -87,25 +87,21 @@ impl ClusterMapStream {
             }
             Some(_) | None => snapshot(&view),
         };
-        if let Caller::Account(account) = &self.caller {
-            keep_visible(&mut line, account, &view);
-        }
+        keep_visible(&mut line, &self.caller, &view);
         self.history.remember(&view);
         (self.seen, self.has_begun) = (Some(view), true);
         Some((format!("{}\n", json!(line)).into(), self))
     }
 }
 
-/// Removes the rows of services that an account may not see.
-fn keep_visible(line: &mut MapUpdate, account: &Account, view: &View) {
-    if account.may(Permission::See, None, None).is_ok() {
+/// Removes the rows of services that the caller may not see.
+pub(super) fn keep_visible(line: &mut MapUpdate, caller: &Caller, view: &View) {
+    if caller.sees_everything() {
         return;
     }
     let sees = |service: &str| {
         let service: Option<ServiceId> = service.parse().ok();
-        service.is_some_and(|id| {
-            account.may(Permission::See, Some(view.labels_of_service(id)), None).is_ok()
-        })
+        service.is_some_and(|id| caller.sees_service(view, id))
     };
     if let Some(rows) = &mut line.services {
         rows.retain(|id, row| row.is_none() || sees(id));

@@ -13,6 +13,7 @@
 //! this node itself are behind [`NodeControl`].
 
 mod access;
+mod account_exec;
 mod alarms;
 mod attachments;
 mod audit;

@@ -38,7 +38,9 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
         });
         shown.collect::<Vec<_>>()
     };
-    let rules = read.view.user_services().flat_map(of).collect();
+    let services = read.view.user_services();
+    let visible = services.filter(|it| req.by.caller.sees_service(&read.view, it.id));
+    let rules = visible.flat_map(of).collect();
     Ok(read.json(&RulesResponse { rules }))
 }
 
@@ -49,6 +51,13 @@ pub(super) async fn test(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     let part = |name: &str| req.params.get(name).unwrap_or_default();
     let from: RulePeer = part("from").parse().map_err(Error::bad_request)?;
     let (to, port) = parse_destination(part("to")).map_err(Error::bad_request)?;
+    for peer in [&from, &to] {
+        if let RulePeer::Service(name) = peer
+            && let Some(service) = read.view.service_named(name)
+        {
+            req.by.caller.authorize_read(&read.view, service.id)?;
+        }
+    }
     let verdict = read.view.check_connection((&from, &to), port, &ctx.deps.guarded);
     let verdict = verdict.map_err(Error::bad_request)?;
     Ok(read.json(&PolicyTestResponse { permitted: verdict.is_permitted, reason: verdict.reason }))
@@ -68,6 +77,7 @@ pub(super) async fn refused(State(ctx): State<Ctx>, req: ApiRequest) -> Result<R
             node: node.clone(),
         }));
     }
+    all.retain(|it| req.by.caller.sees_service_named(&read.view, &it.from));
     Ok(read.json(&DeniedConnectionsResponse { refused: all }))
 }
 

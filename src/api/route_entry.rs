@@ -23,7 +23,8 @@ impl RouteTable {
     pub(super) fn access_rule(self, method: &str, path: &str) -> AccessRule {
         let method = if method == "HEAD" { "GET" } else { method };
         let is_it = |row: &&AccessRule| row.1 == path && (row.0 == method || row.0 == "ANY");
-        let found = self.iter().map(|route| &route.access).find(is_it);
+        let found =
+            self.iter().map(|route| &route.access).chain(&AccessRule::WITHOUT_ROUTE).find(is_it);
         found.copied().unwrap_or(AccessRule("ANY", "", Permission::Admin, PermissionScope::Swarm))
     }
 }
@@ -113,6 +114,17 @@ pub(super) struct AccessRule(
 );
 
 impl AccessRule {
+    /// The rule for the requests of an exec session. They have no route, because those of admins go to an engine.
+    pub(super) const EXEC: Self =
+        Self("POST", "/containers/{id}/exec", Permission::Deploy, PermissionScope::Exec);
+
+    /// The rules that `swarm can` asks about and that no single route has.
+    const WITHOUT_ROUTE: [Self; 3] = [
+        Self::EXEC,
+        Self("GET", "/stacks/{id}", Permission::See, PermissionScope::Stack),
+        Self("POST", "/stacks/{id}", Permission::Deploy, PermissionScope::Stack),
+    ];
+
     /// Checks that an account may make the request; `id` is the path's reference to the object.
     ///
     /// # Errors

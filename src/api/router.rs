@@ -12,6 +12,7 @@ use axum::routing::{MethodRouter, any};
 use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use tower::ServiceExt;
 
+use super::account_exec::{self, ExecStep};
 use super::container_list::TaskContainerQuery;
 use super::context::Ctx;
 use super::error::Error;
@@ -19,6 +20,7 @@ use super::extract::BODY_BYTES_MAX;
 use super::route_entry::ApiRoute;
 use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN, split_prefix};
 use super::{access, secret_masking, table, task_containers};
+use crate::app::Caller;
 use crate::env::{ApiRequestClass, Env, StatusClass};
 
 /// The API as an HTTP service that turns requests into responses. Cheap to clone.
@@ -161,6 +163,11 @@ async fn pass_through(
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
     mut request: Request<Body>,
 ) -> Result<Response, Error> {
+    let caller = Caller::of(request.extensions());
+    if let Some(step) = ExecStep::of(request.method(), request.uri()).filter(|_| !caller.is_admin())
+    {
+        return account_exec::serve(&ctx, step, request, version).await;
+    }
     if let Some(wanted) = TaskContainerQuery::from_request(&ctx, &request) {
         return wanted?.list(&ctx).await;
     }

@@ -25,7 +25,11 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
             traffic.entry(key.clone()).or_default().add(more);
         }
     }
-    let (rows, notes) = routes(&read.view, ctx.deps.env.clock.now());
+    let (mut rows, mut notes) = routes(&read.view, ctx.deps.env.clock.now());
+    let sees = |service: &str| req.by.caller.sees_service_named(&read.view, service);
+    rows.retain(|row| sees(&row.route.service));
+    rows.iter_mut().for_each(|row| row.members.retain(|member| sees(&member.service)));
+    notes.retain(|note| sees(&note.service));
     let routes = rows.iter().map(|row| listed_route(row, &traffic)).collect();
     let notes = notes.iter().map(|note| RouteLabelNote {
         service: note.service.clone(),

@@ -7,6 +7,7 @@ use http::{StatusCode, header};
 
 use super::alarms::{self, AlarmCheck};
 use super::context::{Ctx, json};
+use super::extract::ApiRequest;
 use crate::api_types::status::{
     AppliedPosition, BlockingManager, ClusterStatus, FormatUpgradeStatus, ManagerCounts,
     NodeCounts, RaftStatus, ServiceCounts, StatusAlarm, StatusHint, StatusResponse, TaskCounts,
@@ -70,9 +71,9 @@ fn readiness(check: &AlarmCheck) -> Result<&'static str, String> {
 }
 
 /// `GET /x/v1/status`: the condition of this node and its cluster.
-pub(super) async fn status(State(ctx): State<Ctx>) -> Response {
-    let check = alarms::check(&ctx);
-    let report = check.report();
+pub(super) async fn status(State(ctx): State<Ctx>, req: ApiRequest) -> Response {
+    let (mut check, caller) = (alarms::check(&ctx), &req.by.caller);
+    let report = check.restrict_to(caller);
     let state = ctx.deps.control.state();
     let store = ctx.deps.store.borrow().clone();
     let engine = ctx.engine.is_available().await;
@@ -93,7 +94,11 @@ pub(super) async fn status(State(ctx): State<Ctx>) -> Response {
         well: report.is_healthy,
         verdict: report.verdict,
         raft: store.as_ref().map(raft),
-        backups: state.backups.as_ref().map(super::backups::schedule),
+        backups: state
+            .backups
+            .as_ref()
+            .filter(|_| caller.sees_everything())
+            .map(super::backups::schedule),
         cluster: report.cluster.as_ref().map(|summary| cluster(&check, summary, store.as_ref())),
         upgrade: report.upgrade.as_ref().map(upgrade),
         alarms: check.raised.iter().map(alarm).collect(),

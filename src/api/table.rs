@@ -17,9 +17,10 @@ use super::{
     registry_auth, remote, routes, service_logs, services, status, swarm, system, tasks, usage,
 };
 use crate::api_types::stacks::MAX_CHECK_BYTES;
-use crate::app::authorization::PermissionScope::{Each, One, Swarm};
+use crate::app::authorization::PermissionScope::{Each, Filtered, One, Swarm, Volume};
 use crate::app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
 use crate::domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
+use crate::state::VolumeOperation::{BackUp, ListBackups, Remove, Restore, Snapshot};
 
 /// All routes.
 pub(super) const fn all() -> RouteTable {
@@ -79,21 +80,21 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/nodes/{id}", nodes::inspect, Know, Swarm),
     route!(GET, "/readyz", status::readyz, See, Swarm).monitored(),
     route!(GET, "/metrics", metrics::page, See, Swarm).monitored(),
-    route!(GET, "/events", events::stream, See, Swarm),
-    route!(GET, "/x/v1/status", status::status, See, Swarm),
+    route!(GET, "/events", events::stream, See, Filtered),
+    route!(GET, "/x/v1/status", status::status, See, Filtered),
     route!(GET, "/x/v1/map", map::stream, See, Each(Service)),
-    route!(GET, "/x/v1/routes", routes::list, See, Swarm),
+    route!(GET, "/x/v1/routes", routes::list, See, Filtered),
     route!(GET, "/x/v1/rebalance", rebalance::plan, See, Swarm),
-    route!(GET, "/x/v1/usage", usage::usage, See, Swarm),
-    route!(GET, "/x/v1/usage/bills", usage::bills, See, Swarm),
-    route!(GET, "/x/v1/usage/links", usage::links, See, Swarm),
-    route!(GET, "/x/v1/network/refused", network_rules::refused, See, Swarm),
-    route!(GET, "/x/v1/network/rules", network_rules::list, See, Swarm),
-    route!(GET, "/x/v1/network/test", network_rules::test, See, Swarm),
+    route!(GET, "/x/v1/usage", usage::usage, See, Filtered),
+    route!(GET, "/x/v1/usage/bills", usage::bills, See, Filtered),
+    route!(GET, "/x/v1/usage/links", usage::links, See, Filtered),
+    route!(GET, "/x/v1/network/refused", network_rules::refused, See, Filtered),
+    route!(GET, "/x/v1/network/rules", network_rules::list, See, Filtered),
+    route!(GET, "/x/v1/network/test", network_rules::test, See, Filtered),
     route!(GET, "/x/v1/images", images::list, Run, Swarm),
     route!(POST, "/x/v1/images/remove", images::remove, Run, Swarm),
-    route!(GET, "/x/v1/volumes", volumes::list, See, Swarm),
-    route!(GET, "/x/v1/volumes/unused", volumes::unused, See, Swarm),
+    route!(GET, "/x/v1/volumes", volumes::list, See, Filtered),
+    route!(GET, "/x/v1/volumes/unused", volumes::unused, See, Filtered),
     route!(GET, "/services", services::list, See, Each(Service)),
     route!(GET, "/services/{id}", services::inspect, See, One(Service)),
     route!(GET, "/services/{id}/logs", service_logs::of_service, See, One(Service)),
@@ -122,25 +123,25 @@ const ROUTES: &[ApiRoute] = &[
         .about("Lists services, including external services")
         .query_params(FILTERS)
         .response_example(|| json!([example::service()])),
-    route!(GET, "/api/services/map", rest::map, See, Swarm)
+    route!(GET, "/api/services/map", rest::map, See, Filtered)
         .about("Shows nodes, services and tasks in the dashboard's format")
         .response_example(example::map),
     route!(GET, "/api/services/{id}", services::inspect, See, One(Service))
         .about("Shows a service")
         .response_example(example::service),
-    route!(GET, "/api/scaling/policies", policies::list, See, Swarm)
+    route!(GET, "/api/scaling/policies", policies::list, See, Filtered)
         .about("Lists the autoscaling policies of all services")
         .response_example(|| json!([policies::example()])),
     route!(GET, "/api/scaling/policies/{id}", policies::inspect, See, One(Service))
         .about("Shows the autoscaling policy of a service")
         .response_example(policies::example),
-    route!(GET, "/api/health", status::status, See, Swarm)
+    route!(GET, "/api/health", status::status, See, Filtered)
         .about("Shows the health of the swarm and its active alarms")
         .response_example(|| json!({ "Well": true, "Verdict": "", "Ready": true, "Alarms": [] })),
-    route!(GET, "/api/health/containers", containers::health, See, Swarm)
+    route!(GET, "/api/health/containers", containers::health, See, Filtered)
         .about("Shows the health of each container")
         .response_example(|| json!([containers::healthy_example()])),
-    route!(GET, "/api/metrics", usage::usage, See, Swarm)
+    route!(GET, "/api/metrics", usage::usage, See, Filtered)
         .about("Shows the resource usage of nodes and containers")
         .query_params(TIMES)
         .response_example(example::usage),
@@ -228,17 +229,29 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/registry-auth", registry_auth::renew, Admin, Swarm),
     route!(POST, "/x/v1/backup", recovery::backup, Admin, Swarm),
     route!(GET, "/x/v1/backups", backups::list, Admin, Swarm),
-    route!(POST, "/x/v1/volumes/remove", volumes::remove, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/remove", volumes::remove, Deploy, Volume(Remove)),
     route!(POST, "/x/v1/volumes/detach", volumes::detach, Admin, Swarm),
     route!(POST, "/x/v1/volumes/use", volumes::adopt, Admin, Swarm),
     route!(POST, "/x/v1/volumes/{name}/copy", transfers::copy, Admin, Swarm),
     route!(POST, "/x/v1/volumes/{name}/move", transfers::relocate, Admin, Swarm),
-    route!(POST, "/x/v1/volumes/{name}/backup", volume_backups::back_up, Admin, Swarm),
-    route!(POST, "/x/v1/volumes/{name}/restore", volume_backups::restore, Admin, Swarm),
-    route!(POST, "/x/v1/volumes/{name}/load", volume_backups::load, Admin, Swarm),
-    route!(POST, "/x/v1/volumes/{name}/download", volume_backups::download, Admin, Swarm),
-    route!(GET, "/x/v1/volumes/{name}/backups", volume_backups::list, Admin, Swarm),
-    route!(POST, "/x/v1/volumes/{name}/snapshot", volume_backups::snapshot, Admin, Swarm),
+    route!(POST, "/x/v1/volumes/{name}/backup", volume_backups::back_up, Deploy, Volume(BackUp)),
+    route!(POST, "/x/v1/volumes/{name}/restore", volume_backups::restore, Deploy, Volume(Restore)),
+    route!(POST, "/x/v1/volumes/{name}/load", volume_backups::load, Deploy, Volume(Restore)),
+    route!(
+        POST,
+        "/x/v1/volumes/{name}/download",
+        volume_backups::download,
+        Deploy,
+        Volume(Restore)
+    ),
+    route!(GET, "/x/v1/volumes/{name}/backups", volume_backups::list, See, Volume(ListBackups)),
+    route!(
+        POST,
+        "/x/v1/volumes/{name}/snapshot",
+        volume_backups::snapshot,
+        Deploy,
+        Volume(Snapshot)
+    ),
     route!(GET, "/x/v1/audit", search::list, Admin, Swarm),
     route!(GET, "/x/v1/audit/verify", search::verify, Admin, Swarm),
     route!(GET, "/x/v1/audit/limits", search::limits, Admin, Swarm),
@@ -249,7 +262,7 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/users/{name}/update", users::update, Admin, Swarm),
     route!(POST, "/x/v1/users/{name}/keys", users::create_key, Admin, Swarm),
     route!(DELETE, "/x/v1/users/{name}/keys/{key}", users::remove_key, Admin, Swarm),
-    route!(GET, "/x/v1/users/{name}/may", users::check_access, Admin, Swarm),
+    route!(GET, "/x/v1/users/{name}/may", users::check_access, Know, Swarm),
     route!(GET, "/x/v1/providers", providers::list, Admin, Swarm),
     route!(POST, "/x/v1/providers", providers::create, Admin, Swarm),
     route!(DELETE, "/x/v1/providers/{name}", providers::remove, Admin, Swarm),

@@ -14,8 +14,8 @@ use super::exec_sessions::RemoteTaskNode;
 use super::version::ApiVersion;
 use crate::app::Caller;
 use crate::app::remote_access::{self, task};
-use crate::domain::NodeId;
 use crate::domain::container::auxiliary::engine_name;
+use crate::domain::{NodeId, Task};
 use crate::state::View;
 
 /// The container actions that are forwarded to other nodes, by the last segment of the path.
@@ -26,12 +26,12 @@ const FORWARDED_ACTIONS: [&str; 16] = [
 /// The largest body of an exec creation request, in bytes.
 const EXEC_CONFIG_BYTES_MAX: usize = 1 << 20;
 
-/// The body of an exec creation request. Only these fields are forwarded to other nodes, so that exactly what was
+/// The body of an exec creation request. Only these fields are forwarded to other nodes or for accounts, so that exactly what was
 /// authorized is run.
 #[expect(clippy::struct_excessive_bools, reason = "the form of the Docker Engine API")]
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct ExecConfig {
+pub(super) struct ExecConfig {
     attach_stdin: bool,
     attach_stdout: bool,
     attach_stderr: bool,
@@ -45,7 +45,22 @@ struct ExecConfig {
     user: String,
     working_dir: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    privileged: bool,
+    pub(super) privileged: bool,
+}
+
+impl ExecConfig {
+    /// Parses the body of a request, and returns it together with a request whose body has only the known fields.
+    pub(super) async fn rebuild(request: Request<Body>) -> Result<(Self, Request<Body>), Error> {
+        let (mut parts, body) = request.into_parts();
+        let bytes = axum::body::to_bytes(body, EXEC_CONFIG_BYTES_MAX).await;
+        let bytes = bytes.map_err(|error| Error::bad_request(error.to_string()))?;
+        let config: Self = serde_json::from_slice(&bytes)
+            .map_err(|error| Error::bad_request(error.to_string()))?;
+        let bytes =
+            serde_json::to_vec(&config).map_err(|error| Error::internal(error.to_string()))?;
+        parts.headers.remove(http::header::CONTENT_LENGTH);
+        Ok((config, Request::from_parts(parts, Body::from(bytes))))
+    }
 }
 
 /// The node and engine path to which a container request is forwarded.
@@ -92,15 +107,20 @@ fn find(ctx: &Ctx, uri: &Uri) -> Option<ForwardTarget> {
             let (name, auxiliary) = name.split_once('/').unwrap_or((&name, ""));
             let view = ctx.deps.store.borrow().as_ref()?.view();
             let task = task(&view, name)?;
-            let id = match auxiliary {
-                "" => task.status.container.as_ref()?.id.clone(),
-                auxiliary => engine_name(&task.name(&view.service(task.service)?.name), auxiliary),
-            };
+            let id = engine_container(&view, task, auxiliary)?;
             let path = format!("/containers/{id}/{action}{query}");
             Some(ForwardTarget { node: task.node?, path, is_exec_create: action == "exec" })
         }
         _ => None,
     }
+}
+
+/// Returns the engine's ID or name of a task's main container, or of its auxiliary container with the given name.
+pub(super) fn engine_container(view: &View, task: &Task, auxiliary: &str) -> Option<String> {
+    Some(match auxiliary {
+        "" => task.status.container.as_ref()?.id.clone(),
+        auxiliary => engine_name(&task.name(&view.service(task.service)?.name), auxiliary),
+    })
 }
 
 /// Returns the name and the stack of the task that a container name refers to.
@@ -120,31 +140,28 @@ async fn forward(
     Caller::of(request.extensions()).authorize_engine_access()?;
     *request.uri_mut() = target.path.parse().map_err(|_| Error::no_route())?;
     let is_here = ctx.deps.control.state().node == Some(target.node);
-    if is_here {
-        return ctx.engine.forward(request, version).await;
+    if !is_here && target.is_exec_create && request.method() == Method::POST {
+        let (config, rebuilt) = ExecConfig::rebuild(request).await?;
+        if config.privileged {
+            remote_access::check_privileged_exec(&ctx.store()?.view())?;
+        }
+        request = rebuilt;
     }
-    if target.is_exec_create && request.method() == Method::POST {
-        request = authorize_exec(ctx, request).await?;
-    }
-    let connection = ctx.app.tunnels()?.engine(target.node).await?;
-    let mut response = ctx.engine.forward_over(connection, request, None).await?;
-    response.extensions_mut().insert(RemoteTaskNode(target.node));
-    Ok(response)
+    forward_to_node(ctx, target.node, request, version).await
 }
 
-/// Checks an exec creation request against the policy, which may forbid privileged commands on other nodes, and
-/// re-encodes it.
-async fn authorize_exec(ctx: &Ctx, request: Request<Body>) -> Result<Request<Body>, Error> {
-    let (mut parts, body) = request.into_parts();
-    let bytes = axum::body::to_bytes(body, EXEC_CONFIG_BYTES_MAX).await;
-    let bytes = bytes.map_err(|error| Error::bad_request(error.to_string()))?;
-    let command: ExecConfig =
-        serde_json::from_slice(&bytes).map_err(|error| Error::bad_request(error.to_string()))?;
-    let store = ctx.store()?;
-    if command.privileged {
-        remote_access::check_privileged_exec(&store.view())?;
+/// Forwards a request to the engine of a node. The caller must have authorized the request.
+pub(super) async fn forward_to_node(
+    ctx: &Ctx,
+    node: NodeId,
+    request: Request<Body>,
+    version: Option<ApiVersion>,
+) -> Result<Response, Error> {
+    if ctx.deps.control.state().node == Some(node) {
+        return ctx.engine.forward_unprivileged(request, version).await;
     }
-    let bytes = serde_json::to_vec(&command).map_err(|error| Error::internal(error.to_string()))?;
-    parts.headers.remove(http::header::CONTENT_LENGTH);
-    Ok(Request::from_parts(parts, Body::from(bytes)))
+    let connection = ctx.app.tunnels()?.engine(node).await?;
+    let mut response = ctx.engine.forward_over(connection, request, None).await?;
+    response.extensions_mut().insert(RemoteTaskNode(node));
+    Ok(response)
 }

@@ -28,6 +28,9 @@ const DEFAULT_READING_COUNT: u32 = 60;
 pub(super) async fn usage(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let query = query(&read.view, &req.params, ctx.deps.env.clock.now())?;
+    if let Some(text) = req.params.get("service") {
+        req.by.caller.authorize_read(&read.view, lookup::service(&read.view, text)?.id)?;
+    }
     let is_empty = req.params.get("service").is_some() && query.tasks.is_empty();
     let readings = if is_empty { Vec::new() } else { ctx.deps.usage.usage(&query).await };
     // Connections to a service arrive at any node, not only at those that run its tasks.
@@ -39,7 +42,11 @@ pub(super) async fn usage(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
         }
     };
     let mut response = usage_response(&read.view, &query, &readings);
-    response.services = Some(requests(&read.view, &query, nodes.as_ref().unwrap_or(&readings)));
+    let mut rates = requests(&read.view, &query, nodes.as_ref().unwrap_or(&readings));
+    let sees = |service: &str| req.by.caller.sees_service_named(&read.view, service);
+    rates.retain(|rate| sees(&rate.name));
+    response.tasks.retain(|task| sees(&task.service));
+    response.services = Some(rates);
     Ok(read.json(&response))
 }
 
@@ -83,7 +90,8 @@ pub(super) async fn bills(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
         let node = read.view.node(reading.node).map(|node| name_of(node)).unwrap_or_default();
         reading.service_totals.iter().map(|it| bill(&node, it)).collect::<Vec<_>>()
     };
-    let bills = readings.iter().flat_map(of_node).collect();
+    let bills =
+        readings.iter().flat_map(of_node).filter(|it| req.by.caller.sees(&it.labels)).collect();
     let responded: BTreeSet<NodeId> = readings.iter().map(|reading| reading.node).collect();
     let silent = read.view.nodes.values().filter(|node| !responded.contains(&node.id));
     let silent: Vec<String> = silent.map(|node| name_of(node)).collect();
@@ -113,6 +121,8 @@ pub(super) async fn links(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
         }
     }
     let links = sums.into_iter().filter(|((_, to), _)| read.view.service(*to).is_some());
+    let sees = |service| req.by.caller.sees_service(&read.view, service);
+    let links = links.filter(|((from, to), _)| sees(*to) && from.is_none_or(sees));
     let links = links.map(|((from, to), count)| ServiceLink {
         from: from.map(|from| from.to_string()),
         to: to.to_string(),

@@ -46,6 +46,9 @@ async fn change(
         let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
         let mut access = access(&read.view);
         edit(&mut access).map_err(Error::invalid)?;
+        if has_exec_grant(&access) {
+            admit::require_format(&read.view, Format::EXEC_GRANTS, "grants with --exec")?;
+        }
         if cluster.spec.access.as_ref() == Some(&access) {
             return Ok(Vec::new());
         }
@@ -54,6 +57,12 @@ async fn change(
         Ok(vec![Change::Put { object, expect: Precondition::SpecAt(cluster.meta.spec_revision) }])
     };
     app.change(by, decide).await
+}
+
+fn has_exec_grant(access: &AccessSpec) -> bool {
+    let mut of_providers = access.providers.iter().flat_map(|provider| &provider.grants);
+    access.accounts.iter().flat_map(|account| &account.grants).any(|grant| grant.exec)
+        || of_providers.any(|it| matches!(&it.to, Entitlement::Role(grant) if grant.exec))
 }
 
 /// Creates an account without any permissions.

@@ -1,10 +1,12 @@
 //! Role-based access control: authorizes an API request by the permission that it requires and the objects that it
 //! concerns.
 
-use super::{Caller, Error, ErrorKind, accounts, lookup, slots};
+use std::sync::Arc;
+
+use super::{Caller, Error, ErrorKind, accounts, lookup, remote_access, slots};
 use crate::domain::Labels;
-use crate::domain::access::{Account, NO_LABELS, Permission};
-use crate::state::State;
+use crate::domain::access::{Account, NO_LABELS, Permission, SHARED};
+use crate::state::{Change, Object, Precondition, State, VolumeOperation};
 
 /// The objects to which a request's required permission applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +17,14 @@ pub(crate) enum PermissionScope {
     Each(ResourceKind),
     /// The object that the path names.
     One(ResourceKind),
+    /// A report on the whole cluster, from which the handler omits what the caller may not see.
+    Filtered,
+    /// An operation on the volume that the path names. If the body names it, the use case authorizes it.
+    Volume(VolumeOperation),
+    /// Commands in a container. The handler authorizes them once it has resolved the container.
+    Exec,
+    /// All objects of the named stack.
+    Stack,
 }
 
 /// The kinds of objects that belong to stacks.
@@ -39,18 +49,39 @@ pub(crate) fn authorize(
     (permission, scope): (Permission, PermissionScope),
     id: &str,
 ) -> Result<(), Error> {
-    if account.may(permission, None, None).is_ok() {
-        return Ok(());
-    }
+    let require = |labels| account.may(permission, labels, None).map_err(|it| it.to_string());
+    let require_somewhere = || account.may_somewhere(permission).map_err(|it| it.to_string());
     let result = match scope {
-        PermissionScope::Swarm => account.may(permission, None, None),
-        PermissionScope::Each(_) => account.may_somewhere(permission),
-        PermissionScope::One(kind) => account.may(permission, Some(labels(state, kind, id)?), None),
+        PermissionScope::Swarm => require(None),
+        PermissionScope::Each(_) | PermissionScope::Filtered => require_somewhere(),
+        PermissionScope::One(_) if require(None).is_ok() => Ok(()),
+        PermissionScope::One(kind) => match labels(state, kind, id)? {
+            labels if permission == Permission::See && is_shared(kind, labels) => {
+                require_somewhere()
+            }
+            labels => require(Some(labels)),
+        },
+        PermissionScope::Volume(_) if id.is_empty() => require_somewhere(),
+        PermissionScope::Volume(operation) => {
+            state.authorize_volume_operation(account, operation, id)
+        }
+        PermissionScope::Stack => account.may_in_stack(permission, id).map_err(|it| it.to_string()),
+        PermissionScope::Exec if id.is_empty() => account.may_exec(None),
+        PermissionScope::Exec => {
+            state.authorize_exec(account, remote_access::task_with_container(state, id)?)
+        }
     };
-    result.map_err(|lacking| Error::forbidden(lacking.to_string()))
+    result.map_err(Error::forbidden)
 }
 
-/// Returns the reason why the named account may not make a request; `None` if it may.
+/// Whether an admin has shared an object with all stacks. Every account may see such an object, in order to use it.
+pub(crate) fn is_shared(kind: ResourceKind, labels: &Labels) -> bool {
+    matches!(kind, ResourceKind::Secret | ResourceKind::Config | ResourceKind::Network)
+        && labels.contains_key(SHARED)
+}
+
+/// Returns the reason why the named account may not make a request; `None` if it may. Only admins may ask about
+/// other accounts.
 pub(crate) fn denial_reason(
     state: &State,
     caller: &Caller,
@@ -58,10 +89,17 @@ pub(crate) fn denial_reason(
     call: (Permission, PermissionScope),
     id: &str,
 ) -> Result<Option<String>, Error> {
-    caller.authorize(Permission::Admin)?;
     let access = accounts::access(state);
-    let account = access.account(name).map_err(Error::invalid)?;
-    match authorize(state, account, call, id) {
+    let account = match caller {
+        Caller::Account(own) if own.name == name => &**own,
+        Caller::Account(_) | Caller::Root | Caller::Anonymous => {
+            caller.authorize(Permission::Admin)?;
+            access.account(name).map_err(Error::invalid)?
+        }
+    };
+    match authorize(state, account, call, id)
+        .and_then(|()| authorize_content(state, account, call, id))
+    {
         Ok(()) if account.disabled => {
             Ok(Some(format!("{name} is disabled: `swarm user enable {name}`")))
         }
@@ -69,6 +107,22 @@ pub(crate) fn denial_reason(
         Err(error) if error.kind == ErrorKind::Forbidden => Ok(Some(error.message)),
         Err(error) => Err(error),
     }
+}
+
+/// Applies the checks that a request to change a service meets later, when its change is proposed. They refuse, for
+/// example, any change to a service to which an admin gave access to its host.
+fn authorize_content(
+    state: &State,
+    account: &Account,
+    call: (Permission, PermissionScope),
+    id: &str,
+) -> Result<(), Error> {
+    if call != (Permission::Deploy, PermissionScope::One(ResourceKind::Service)) {
+        return Ok(());
+    }
+    let object = Object::Service(Arc::clone(lookup::service(state, id)?));
+    let unchanged = Change::Put { object, expect: Precondition::Present };
+    state.authorize(account, &[unchanged]).map_err(Error::forbidden)
 }
 
 /// Returns the labels of the object that `text` refers to; a task has the labels of its service.

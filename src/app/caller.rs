@@ -65,6 +65,21 @@ impl Caller {
         }
     }
 
+    /// Applies an authorization rule to the caller's account. Root passes every rule.
+    ///
+    /// # Errors
+    /// Returns the rule's message.
+    pub(super) fn authorize_account(
+        &self,
+        rule: impl FnOnce(&Account) -> Result<(), String>,
+    ) -> Result<(), Error> {
+        match self {
+            Self::Anonymous => Err(Error::forbidden(AuthenticationError::Nobody.to_string())),
+            Self::Root => Ok(()),
+            Self::Account(account) => rule(account).map_err(Error::forbidden),
+        }
+    }
+
     /// Checks that the caller may deploy a service.
     ///
     /// # Errors

@@ -38,6 +38,7 @@ pub(crate) mod scaling;
 pub(crate) mod services;
 pub(crate) mod slots;
 pub(crate) mod usage;
+mod visibility;
 pub(crate) mod volumes;
 
 use std::collections::BTreeSet;

@@ -6,7 +6,7 @@ use super::admit::policy;
 use super::{Caller, Error, lookup};
 use crate::domain::validate::ENGINE_NETWORKS;
 use crate::domain::{NodeId, Task, TaskState};
-use crate::state::View;
+use crate::state::{State, View};
 
 /// Resolves the node whose engine the caller wants to access, if the caller and the policy allow it.
 pub(crate) fn authorize_engine(view: &View, caller: &Caller, node: &str) -> Result<NodeId, Error> {
@@ -27,6 +27,20 @@ pub(crate) fn check_privileged_exec(view: &View) -> Result<(), Error> {
         return Err(Error::forbidden(text));
     }
     Ok(())
+}
+
+/// Checks that the caller may run commands in the containers of a task.
+pub(crate) fn authorize_exec(view: &State, caller: &Caller, task: &Task) -> Result<(), Error> {
+    caller.authorize_account(|account| view.authorize_exec(account, task))
+}
+
+/// Resolves a container name to its task, or fails with the way to name one.
+pub(crate) fn task_with_container<'a>(view: &'a State, name: &str) -> Result<&'a Arc<Task>, Error> {
+    task(view, name).ok_or_else(|| {
+        Error::missing(format!(
+            "No such container: {name}; name a task as SERVICE.SLOT, as `swarm service ps` lists it"
+        ))
+    })
 }
 
 /// Resolves a name to a task, if the caller may connect to the task's ports.
@@ -62,7 +76,7 @@ fn running_task<'a>(view: &'a View, name: &str) -> Result<&'a Arc<Task>, Error> 
 
 /// Resolves a container name to its task. The name is `SERVICE.SLOT`, `SERVICE.SLOT.TASK_ID`, a task ID, or a prefix of a
 /// container ID.
-pub(crate) fn task<'a>(view: &'a View, name: &str) -> Option<&'a Arc<Task>> {
+pub(crate) fn task<'a>(view: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     let has_container = |task: &&Arc<Task>| {
         task.status.container.as_ref().is_some_and(|container| !container.id.is_empty())
     };

@@ -103,6 +103,7 @@ const ALERT_TABLE: TableLayout = TableLayout {
 impl AlertCommand {
     /// Sets, lists or removes alerts.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
+        shell.client.require_admin("alert").await?;
         let cluster = shell.client.inspect_swarm().await?;
         let mut spec = cluster.spec.clone();
         let alerts = spec.alerts.get_or_insert_default();

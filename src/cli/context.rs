@@ -1,11 +1,14 @@
 //! `swarm context`: manages named daemon addresses, like `docker context`.
 
+mod import;
+
 use std::collections::BTreeMap;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use self::import::ContextImportArgs;
 use super::inspect::InspectResults;
 use super::shell::OutputStreams;
 use super::text::rows::{Row, TableLayout};
@@ -22,6 +25,12 @@ pub(crate) enum ContextCommand {
   swarm context create prod --docker host=ssh://root@host-1
   swarm context create lab --description 'old laptops' --docker host=unix:///run/lab/swarm.sock")]
     Create(ContextCreateArgs),
+    /// Create a context from the file that `swarm user add` writes
+    #[command(after_help = "Examples:
+  swarm context import prod anna.dockercontext && swarm context use prod
+
+Contexts that `docker context import` has created can be used without importing them again.")]
+    Import(ContextImportArgs),
     /// Display detailed information on one or more contexts
     #[command(after_help = "Examples:
   swarm context inspect
@@ -78,9 +87,9 @@ pub(crate) struct ContextCreateArgs {
     /// Description of the context
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     description: String,
-    /// Daemon address: unix://PATH or ssh://USER@HOST:PORT
+    /// Daemon address: unix://PATH, ssh://USER@HOST:PORT or tcp://HOST:PORT[,HOST:PORT...]
     #[arg(long, value_name = "host=ADDRESS", value_parser = endpoint)]
-    docker: Address,
+    docker: String,
 }
 
 const CONTEXTS: TableLayout = TableLayout {
@@ -110,9 +119,11 @@ fn parse_context_name(name: &str) -> Result<String, String> {
 }
 
 /// Parses an endpoint such as `host=ssh://far`.
-fn endpoint(text: &str) -> Result<Address, String> {
+fn endpoint(text: &str) -> Result<String, String> {
     match text.split_once('=') {
-        Some(("host", address)) => address.parse().map_err(|error| format!("{error}")),
+        Some(("host", address)) => Address::validate(address)
+            .map(|()| address.to_owned())
+            .map_err(|error| format!("{error}")),
         _ => Err("only host=ADDRESS is supported, such as host=ssh://root@host-1".to_owned()),
     }
 }
@@ -130,13 +141,14 @@ impl ContextCommand {
     ) -> anyhow::Result<()> {
         match self {
             Self::Create(create) => create.run(out, store),
+            Self::Import(import) => import.run(out, store),
             Self::Inspect { names, format } => {
                 inspect(out, choice, store, (names, format.as_deref()))
             }
             Self::Ls { format, quiet } => {
                 let known = store.read()?;
                 let format = if quiet { Some("{{.Name}}") } else { format.as_deref() };
-                CONTEXTS.print(out, format, rows(&known, choice))?;
+                CONTEXTS.print(out, format, rows(&known, choice, store))?;
                 warn_if_overridden(out, choice, None)
             }
             Self::Rm { names, force } => remove(out, store, (&names, force)),
@@ -155,6 +167,13 @@ impl ContextCommand {
                 })?;
                 out.line(&name)?;
                 out.note(format_args!("Current context is now {name:?}"))?;
+                let known = store.read()?;
+                if known.current() != name {
+                    out.note(format_args!(
+                        "Warning: this machine is not a node, so Docker's current context {:?} applies.",
+                        known.current()
+                    ))?;
+                }
                 warn_if_overridden(out, choice, Some(&name))
             }
         }
@@ -168,8 +187,8 @@ impl ContextCreateArgs {
             if known.contexts.contains_key(&name) {
                 bail!("context {name:?} already exists");
             }
-            let entry = StoredContext { host: docker.to_string(), description };
-            known.contexts.insert(name.clone(), entry);
+            store.remove_tls_files(&name)?;
+            known.contexts.insert(name.clone(), StoredContext::new(docker, description));
             Ok(())
         })?;
         out.line(&name)?;
@@ -178,15 +197,22 @@ impl ContextCreateArgs {
 }
 
 /// Returns all contexts by name, including the default context.
-fn all(known: &StoredContexts, choice: &DaemonSelection) -> BTreeMap<String, StoredContext> {
-    let here = choice.explicit_address().ok().flatten().unwrap_or_default();
+fn all(
+    known: &StoredContexts,
+    choice: &DaemonSelection,
+    store: &ContextStore,
+) -> BTreeMap<String, StoredContext> {
     let description = "Current SWARM_HOST based configuration".to_owned();
-    let mut all = known.contexts.clone();
-    all.insert(DEFAULT_CONTEXT.to_owned(), StoredContext { host: here.to_string(), description });
+    let mut all = known.docker_contexts.clone();
+    all.extend(known.contexts.clone());
+    all.insert(
+        DEFAULT_CONTEXT.to_owned(),
+        StoredContext::new(choice.default_address(store), description),
+    );
     all
 }
 
-fn rows(known: &StoredContexts, choice: &DaemonSelection) -> Vec<Row> {
+fn rows(known: &StoredContexts, choice: &DaemonSelection, store: &ContextStore) -> Vec<Row> {
     let current = choice.context(known);
     let row = |(name, entry): (String, StoredContext)| {
         Row::default()
@@ -195,7 +221,7 @@ fn rows(known: &StoredContexts, choice: &DaemonSelection) -> Vec<Row> {
             .with("DockerEndpoint", entry.host)
             .with("Name", name)
     };
-    all(known, choice).into_iter().map(row).collect()
+    all(known, choice, store).into_iter().map(row).collect()
 }
 
 fn inspect(
@@ -208,7 +234,7 @@ fn inspect(
     if names.is_empty() {
         names.push(choice.context(&known).to_owned());
     }
-    let all = all(&known, choice);
+    let all = all(&known, choice, store);
     let (mut found, mut missing) = (InspectResults::default(), Vec::new());
     for name in names {
         let Some(entry) = all.get(&name) else {
@@ -239,6 +265,11 @@ fn remove(
             if name == DEFAULT_CONTEXT {
                 bail!("context {name:?} cannot be removed");
             }
+            if known.docker_contexts.contains_key(name) && !known.contexts.contains_key(name) {
+                bail!(
+                    "context {name:?} belongs to Docker: remove it with `docker context rm {name}`"
+                );
+            }
             if !force {
                 known.entry(name)?;
             }
@@ -252,6 +283,7 @@ fn remove(
         }
         Ok(())
     })?;
+    names.iter().try_for_each(|name| store.remove_tls_files(name))?;
     Ok(out.line(names.join("\n"))?)
 }
 
@@ -279,6 +311,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
+    use crate::client::docker_config::DockerConfig;
 
     #[derive(clap::Parser)]
     struct ContextProgram {
@@ -304,14 +337,18 @@ mod tests {
     struct Fixture {
         store: ContextStore,
         choice: DaemonSelection,
-        _home: tempfile::TempDir,
+        home: tempfile::TempDir,
     }
 
     impl Fixture {
         fn new() -> Self {
             let home = tempfile::tempdir().unwrap();
-            let store = ContextStore::at(home.path().join("new/contexts.toml"));
-            Self { store, choice: DaemonSelection::default(), _home: home }
+            let directory = home.path().join("docker").display().to_string();
+            let docker = DockerConfig::from_variables(|name| {
+                (name == "DOCKER_CONFIG").then(|| directory.clone())
+            });
+            let store = ContextStore::at(home.path().join("new/contexts.toml"), docker);
+            Self { store, choice: DaemonSelection::default(), home }
         }
 
         /// Runs a command and returns its output or its error.
@@ -380,6 +417,42 @@ mod tests {
     }
 
     #[test]
+    fn docker_contexts_with_tls_are_used_with_all_their_managers() {
+        let mut user = Fixture::new();
+        let write = |path: &str, text: &str| {
+            let path = user.home.path().join("docker").join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        };
+        let meta = json!({
+            "Name": "prod", "Metadata": {"SwarmManagers": ["b:2376"]},
+            "Endpoints": {"docker": {"Host": "tcp://a:2376"}},
+        });
+        write("contexts/meta/1f/meta.json", &meta.to_string());
+        write("contexts/tls/1f/docker/ca.pem", include_str!("../api/tests/next-root.pem"));
+        write(
+            "config.json",
+            r#"{"currentContext": "prod", "HttpHeaders": {"Authorization": "x"}}"#,
+        );
+        assert_eq!(user.address(&user.choice), "tcp://a:2376,b:2376");
+        assert!(user.run("rm prod").contains("`docker context rm prod`"));
+        user.store.follows_docker = false;
+        assert_eq!(user.address(&user.choice), "unix:///run/swarm/swarm.sock");
+        assert_eq!(user.run("use prod"), "prod\n");
+        assert_eq!(user.address(&user.choice), "tcp://a:2376,b:2376");
+    }
+
+    #[test]
+    fn import_of_another_file_changes_nothing() {
+        let user = Fixture::new();
+        let file = user.home.path().join("notes.txt");
+        std::fs::write(&file, "not an archive").unwrap();
+        let error = user.run(&format!("import prod {}", file.display()));
+        assert!(error.contains("is not a context file"), "{error}");
+        assert_eq!(user.run("ls -q"), "default\n");
+    }
+
+    #[test]
     fn error_names_the_malformed_contexts_file() {
         let user = Fixture::new();
         user.run("create a --docker host=unix:///a");
@@ -400,7 +473,8 @@ mod tests {
         };
         assert!(refused("default --docker host=ssh://a").contains("reserved context name"));
         assert!(refused("a/b --docker host=ssh://a").contains("must start with a letter or digit"));
-        assert!(refused("a --docker host=tcp://a").contains("only unix://"));
+        assert!(refused("a --docker host=http://a").contains("only unix://"));
+        assert!(refused("a --docker host=tcp://a:b").contains("expected tcp://HOST:PORT"));
         assert!(refused("a --docker ca=x").contains("only host=ADDRESS"));
         assert!(refused("a").contains("--docker"));
     }

@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 
 use super::shell::Shell;
 use crate::client::address::{Address, DEFAULT_SOCKET};
+use crate::client::docker_config::TCP_SCHEME;
 
 /// The `exec`, `attach` and `cp` commands, which operate on a task's container.
 #[derive(Clone, Debug, Subcommand)]
@@ -51,7 +52,7 @@ pub(crate) struct DockerArgs {
 
 impl ContainerCommand {
     /// Replaces this process with the `docker` client.
-    pub(crate) fn run(self, shell: &Shell) -> anyhow::Result<()> {
+    pub(crate) async fn run(self, shell: &Shell) -> anyhow::Result<()> {
         let (command, DockerArgs { words }) = match self {
             Self::Exec(words) => ("exec", words),
             Self::Attach(words) => ("attach", words),
@@ -63,8 +64,17 @@ impl ContainerCommand {
         if matches!(address, Address::Ssh(_)) && !names_socket {
             host.push_str(DEFAULT_SOCKET);
         }
-        // `DOCKER_CONTEXT` could select a different daemon.
         let mut docker = Command::new("docker");
+        if let Address::Tls(endpoint) = address {
+            // Docker's client takes one address. This request finds a manager that works.
+            shell.client.server_version().await?;
+            host = format!("{TCP_SCHEME}{}", endpoint.current_manager());
+            docker.env("DOCKER_TLS_VERIFY", "1").env("DOCKER_CERT_PATH", &endpoint.directory);
+            if let Some(authorization) = &endpoint.authorization {
+                docker.env("DOCKER_CUSTOM_HEADERS", format!("Authorization={authorization}"));
+            }
+        }
+        // `DOCKER_CONTEXT` could select a different daemon.
         let error =
             docker.env_remove("DOCKER_CONTEXT").arg("-H").arg(host).arg(command).args(words).exec();
         if error.kind() == std::io::ErrorKind::NotFound {

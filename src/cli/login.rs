@@ -40,6 +40,7 @@ pub(crate) struct LoginArgs {
 impl LoginArgs {
     /// Validates the credentials with the registry, and stores them for the services that use it.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
+        shell.client.require_admin("login").await?;
         let registry = registry_named(&self.server);
         let name = display_name(registry);
         let credentials = match &self.username {

@@ -240,7 +240,7 @@ fn is_closed_pipe(error: &anyhow::Error) -> bool {
 `docker -H unix:///run/swarm/swarm.sock` also works. Exit status: 0 success, 1 error, 2 usage error."
 )]
 struct Cli {
-    /// Daemon address: unix://PATH or ssh://USER@HOST:PORT
+    /// Daemon address: unix://PATH, ssh://USER@HOST:PORT or tcp://HOST:PORT[,HOST:PORT...]
     #[arg(short = 'H', long = "host", value_name = "ADDRESS", env = "SWARM_HOST")]
     endpoint: Option<String>,
     /// Name of the context to use (see `swarm context`); overrides SWARM_HOST
@@ -398,11 +398,20 @@ impl Cli {
         let said = |text: &String| !text.is_empty();
         let (host, context) = (endpoint.filter(said), context.filter(said));
         let choice = DaemonSelection { host, socket: paths.socket.take(), context };
-        let store = ContextStore::for_current_user();
+        let mut store = ContextStore::for_current_user();
         if let CliAction::Context(command) = action {
             return command.run(&mut out, &choice, &store);
         }
+        let local_command = action.socket_only_command();
+        // These commands make this machine a node, whichever daemon Docker's client uses.
+        store.follows_docker &= local_command.is_none();
         let address = choice.address(&store)?;
+        if let (Some(command), Some(Address::Tls(endpoint))) = (local_command, &address) {
+            bail!(
+                "`swarm {command}` needs root on the node's Unix socket and cannot use {endpoint}: \
+                 run it on that node, or with -H ssh://root@HOST"
+            );
+        }
         if let Some(Address::Socket(path)) = &address {
             paths.socket = Some(path.clone());
         }
@@ -412,6 +421,19 @@ impl Cli {
 }
 
 impl CliAction {
+    /// Returns the name of a command that changes the node's own membership, which no account may do.
+    const fn socket_only_command(&self) -> Option<&'static str> {
+        match self {
+            Self::Init(_) => Some("init"),
+            Self::Join(_) => Some("join"),
+            Self::Leave(_) => Some("leave"),
+            Self::Unlock(_) => Some("unlock"),
+            Self::Recover(_) => Some("recover"),
+            Self::Backup(BackupCommand::Restore(_)) => Some("backup restore"),
+            _ => None,
+        }
+    }
+
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         match self {
             Self::Init(command) => command.run(shell).await,
@@ -446,7 +468,7 @@ impl CliAction {
             Self::Service(command) => command.run(shell).await,
             Self::Stack(command) => command.run(shell).await,
             Self::Route(command) => command.run(shell).await,
-            Self::Hands(command) => command.run(shell),
+            Self::Hands(command) => command.run(shell).await,
             Self::PortForward(command) => command.run(shell).await,
             Self::Image(command) => command.run(shell).await,
             Self::Network(command) => command.run(shell).await,

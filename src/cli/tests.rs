@@ -145,7 +145,8 @@ fn check_usage_errors() {
         Err(error) => error.exit_code() == 2,
     };
     for text in [
-        "--host tcp://a node ls",
+        "--host http://a node ls",
+        "--host tcp://a:b node ls",
         "ca --cert-expiry 2160h",
         "events --since yesterday",
         "service autoscale --max 3",

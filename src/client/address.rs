@@ -1,10 +1,11 @@
 //! The address of the daemon: a local Unix socket, an `ssh://` URL as in Docker's clients, or a TLS endpoint.
 
 use std::fmt::{self, Display};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use super::tls::TlsEndpoint;
+use super::docker_config::{DockerConfig, TCP_SCHEME};
+use super::tls::{ManagerAddress, TlsEndpoint};
 
 /// The default path of the daemon's socket.
 pub(crate) const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
@@ -16,7 +17,7 @@ pub(crate) enum Address {
     Socket(PathBuf),
     /// A remote daemon, reached through `ssh`.
     Ssh(SshTarget),
-    /// A remote manager, reached over TLS.
+    /// Remote managers, reached over TLS.
     Tls(TlsEndpoint),
 }
 
@@ -44,6 +45,38 @@ impl Default for Address {
     }
 }
 
+impl Address {
+    /// Parses an address of any kind. A `tcp://` address uses the TLS files in `tls_directory`, or else those that
+    /// Docker's client uses, and the token in the environment if there is one.
+    ///
+    /// # Errors
+    /// Fails if the address is invalid or a TLS file cannot be read.
+    pub(crate) fn resolve(
+        text: &str,
+        tls_directory: Option<&Path>,
+        docker: &DockerConfig,
+    ) -> anyhow::Result<Self> {
+        if !text.starts_with(TCP_SCHEME) {
+            return Ok(text.parse()?);
+        }
+        let directory =
+            tls_directory.map_or_else(|| docker.certificate_directory(), Path::to_owned);
+        Ok(Self::Tls(TlsEndpoint::new(text, &directory, docker.authorization())?))
+    }
+
+    /// Checks the syntax of an address of any kind, without reading TLS files.
+    ///
+    /// # Errors
+    /// Fails if the address is invalid.
+    pub(crate) fn validate(text: &str) -> anyhow::Result<()> {
+        if text.starts_with(TCP_SCHEME) {
+            return ManagerAddress::parse_list(text).map(drop);
+        }
+        Ok(text.parse::<Self>().map(drop)?)
+    }
+}
+
+/// Parses the addresses that need no credentials: `unix://` and `ssh://`.
 impl FromStr for Address {
     type Err = InvalidAddress;
 
@@ -51,7 +84,9 @@ impl FromStr for Address {
         let read = match text.split_once("://") {
             Some(("unix", path)) if path.starts_with('/') => Ok(Self::Socket(path.into())),
             Some(("ssh", rest)) => SshTarget::parse(rest).map(Self::Ssh),
-            _ => Err("only unix:///absolute/path and ssh://[user@]host[:port] are supported"),
+            _ => Err(
+                "only unix:///absolute/path, ssh://[user@]host[:port] and tcp://host[:port] are supported",
+            ),
         };
         read.map_err(|reason| InvalidAddress { text: text.to_owned(), reason })
     }
@@ -169,7 +204,7 @@ mod tests {
     #[test]
     fn invalid_addresses_are_rejected_with_a_reason() {
         for (text, reason) in [
-            ("tcp://1.2.3.4", "only unix://"),
+            ("http://1.2.3.4", "only unix://"),
             ("unix://here", "only unix://"),
             ("far", "only unix://"),
             ("ssh://", "hostname is missing"),

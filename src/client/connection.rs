@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
@@ -45,7 +45,7 @@ pub(crate) enum ConnectError {
         socket.display()
     )]
     Forbidden { socket: PathBuf },
-    /// The remote manager is unreachable, or the TLS handshake with it failed.
+    /// All remote managers are unreachable, or the TLS handshake with them failed.
     #[error("cannot reach the swarm at {endpoint}: {reason}")]
     Tls { endpoint: TlsEndpoint, reason: io::Error },
     /// The `ssh` program cannot be started.
@@ -111,7 +111,31 @@ impl ConnectionPool {
 
     /// Sends a request. After reading the whole response, the caller returns the connection with
     /// [`ConnectionPool::release`].
+    ///
+    /// If a manager has no quorum or closes the connection, a read is repeated on the next manager. Any other request is
+    /// sent at most once, because it may have taken effect.
     pub(super) async fn send(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> anyhow::Result<(Response<Incoming>, HttpConnection)> {
+        if let Address::Tls(endpoint) = &self.address
+            && request.method() == Method::GET
+        {
+            for _ in 1..endpoint.manager_count() {
+                match self.send_once(request.clone()).await {
+                    Ok(sent) if sent.0.status() != StatusCode::SERVICE_UNAVAILABLE => {
+                        return Ok(sent);
+                    }
+                    Err(error) if error.is::<ConnectError>() => return Err(error),
+                    Ok(_) | Err(_) => endpoint.skip_current_manager(),
+                }
+                self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            }
+        }
+        self.send_once(request).await
+    }
+
+    async fn send_once(
         &self,
         mut request: Request<Full<Bytes>>,
     ) -> anyhow::Result<(Response<Incoming>, HttpConnection)> {

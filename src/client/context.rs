@@ -1,6 +1,8 @@
 //! Selects the daemon that a client connects to: the one given by the caller, or that of the current context.
 //!
-//! Contexts are kept in `~/.config/swarm/contexts.toml`, which users can read and edit.
+//! Contexts are kept in `~/.config/swarm/contexts.toml`, which users can read and edit, and the TLS files of imported
+//! contexts in `~/.config/swarm/tls`. Docker's TLS contexts can be used too. On a machine that is not a node, the daemon
+//! that Docker's client would use is the default.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +11,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
 
-use super::address::Address;
+use super::address::{Address, DEFAULT_SOCKET};
+use super::docker_config::DockerConfig;
+
+/// The default state directory of a daemon.
+pub(crate) const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
 
 /// The name of the built-in context, which uses the address in the environment or else the local daemon.
 pub(crate) const DEFAULT_CONTEXT: &str = "default";
@@ -31,20 +37,33 @@ impl DaemonSelection {
     /// # Errors
     /// Fails if the address is invalid or the context does not exist.
     pub(crate) fn address(&self, store: &ContextStore) -> anyhow::Result<Option<Address>> {
-        if let Some(address) = self.explicit_address()? {
-            return Ok(Some(address));
+        if let Some(host) = &self.host {
+            return Address::resolve(host, None, &store.docker).map(Some);
+        }
+        if let Some(socket) = &self.socket {
+            return Ok(Some(Address::Socket(socket.clone())));
         }
         let known = store.read()?;
-        match self.context.as_deref().unwrap_or_else(|| known.current()) {
-            DEFAULT_CONTEXT => Ok(None),
-            name => Ok(Some(known.entry(name)?.host.parse()?)),
-        }
+        let (host, tls_directory) = match self.context(&known) {
+            DEFAULT_CONTEXT => (self.docker_host(store), None),
+            name => {
+                let entry = known.entry(name)?;
+                (Some(entry.host.as_str()), entry.tls_directory.as_deref())
+            }
+        };
+        host.map(|host| Address::resolve(host, tls_directory, &store.docker)).transpose()
     }
 
-    /// Returns the address from `--host` or `--socket`, which override any context.
-    pub(crate) fn explicit_address(&self) -> anyhow::Result<Option<Address>> {
-        let socket = || self.socket.clone().map(Address::Socket);
-        Ok(self.host.as_deref().map(str::parse).transpose()?.or_else(socket))
+    /// Returns the address of the default context, as it is shown to the user.
+    pub(crate) fn default_address(&self, store: &ContextStore) -> String {
+        let socket = || self.socket.clone().map(|path| Address::Socket(path).to_string());
+        let docker_host = || self.docker_host(store).map(str::to_owned);
+        let given = self.host.clone().or_else(socket).or_else(docker_host);
+        given.unwrap_or_else(|| Address::default().to_string())
+    }
+
+    fn docker_host<'a>(&self, store: &'a ContextStore) -> Option<&'a str> {
+        store.docker.host().filter(|_| store.follows_docker && self.context.is_none())
     }
 
     /// Returns the name of the context in use.
@@ -65,6 +84,12 @@ pub(crate) struct StoredContexts {
     pub(crate) current: Option<String>,
     /// The contexts by name.
     pub(crate) contexts: BTreeMap<String, StoredContext>,
+    /// Docker's TLS contexts by name. A context of the same name in `contexts` takes precedence.
+    #[serde(skip)]
+    pub(crate) docker_contexts: BTreeMap<String, StoredContext>,
+    /// Docker's current context, if it applies when `current` is not set.
+    #[serde(skip)]
+    docker_current: Option<String>,
 }
 
 /// A named daemon address that is stored in `contexts.toml`, like a Docker context.
@@ -76,12 +101,22 @@ pub(crate) struct StoredContext {
     /// The user's description of the context.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) description: String,
+    /// The directory with the context's own TLS files, if it has any.
+    #[serde(skip)]
+    tls_directory: Option<PathBuf>,
+}
+
+impl StoredContext {
+    /// Creates a context for an address.
+    pub(crate) const fn new(host: String, description: String) -> Self {
+        Self { host, description, tls_directory: None }
+    }
 }
 
 impl StoredContexts {
     /// Returns the name of the current context, which applies unless an option overrides it.
     pub(crate) fn current(&self) -> &str {
-        self.current.as_deref().unwrap_or(DEFAULT_CONTEXT)
+        self.current.as_deref().or(self.docker_current.as_deref()).unwrap_or(DEFAULT_CONTEXT)
     }
 
     /// Returns the stored context with this name.
@@ -89,29 +124,41 @@ impl StoredContexts {
     /// # Errors
     /// Fails if the context does not exist.
     pub(crate) fn entry(&self, name: &str) -> anyhow::Result<&StoredContext> {
-        let Some(entry) = self.contexts.get(name) else {
+        let Some(entry) = self.contexts.get(name).or_else(|| self.docker_contexts.get(name)) else {
             bail!("context {name:?} does not exist; see `swarm context ls`");
         };
         Ok(entry)
     }
 }
 
-/// The file that stores the user's contexts. The path is `None` if the user has no home directory.
+/// The files that store the user's contexts.
 #[derive(Clone, Debug)]
-pub(crate) struct ContextStore(Option<PathBuf>);
+pub(crate) struct ContextStore {
+    /// The path of `contexts.toml`; `None` if the user has no home directory.
+    file: Option<PathBuf>,
+    docker: DockerConfig,
+    /// Whether `DOCKER_HOST` and Docker's current context select the daemon if nothing else does. On a node they do not,
+    /// so that a command meant for the local daemon never reaches another cluster.
+    pub(crate) follows_docker: bool,
+}
 
 impl ContextStore {
     /// Returns the store of the current user.
     pub(crate) fn for_current_user() -> Self {
         let folder = |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
         let config = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
-        Self(config.map(|config| config.join("swarm/contexts.toml")))
+        let is_node = [DEFAULT_SOCKET, DEFAULT_STATE_DIR].iter().any(|it| Path::new(it).exists());
+        Self {
+            file: config.map(|config| config.join("swarm/contexts.toml")),
+            docker: DockerConfig::from_env(),
+            follows_docker: !is_node,
+        }
     }
 
     /// Returns a store at the given path, for tests.
     #[cfg(test)]
-    pub(crate) fn at(file: PathBuf) -> Self {
-        Self(Some(file))
+    pub(crate) fn at(file: PathBuf, docker: DockerConfig) -> Self {
+        Self { file: Some(file), docker, follows_docker: true }
     }
 
     /// Returns the path of the contexts file.
@@ -119,15 +166,53 @@ impl ContextStore {
     /// # Errors
     /// Fails if the user has no home directory.
     pub(crate) fn file(&self) -> anyhow::Result<&Path> {
-        self.0.as_deref().context("cannot locate the contexts file: set HOME")
+        self.file.as_deref().context("cannot locate the contexts file: set HOME")
     }
 
-    /// Reads the stored contexts. A missing file counts as empty.
+    /// Returns the directory for the TLS files of an imported context.
+    ///
+    /// # Errors
+    /// Fails if the user has no home directory.
+    pub(crate) fn tls_directory(&self, context: &str) -> anyhow::Result<PathBuf> {
+        // The suffix keeps a name such as `..` in an edited file from selecting another directory.
+        Ok(self.file()?.with_file_name("tls").join(format!("{}.d", context.replace('/', "_"))))
+    }
+
+    /// Removes the TLS files of an imported context, if it has any.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be removed.
+    pub(crate) fn remove_tls_files(&self, context: &str) -> anyhow::Result<()> {
+        let directory = self.tls_directory(context)?;
+        match std::fs::remove_dir_all(&directory) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("cannot remove {}", directory.display())),
+        }
+    }
+
+    /// Reads the stored contexts and those of Docker. A missing file counts as empty.
     ///
     /// # Errors
     /// Fails if the file cannot be read or parsed.
     pub(crate) fn read(&self) -> anyhow::Result<StoredContexts> {
-        let Some(file) = &self.0 else { return Ok(StoredContexts::default()) };
+        let mut known = self.read_file()?;
+        for (name, entry) in &mut known.contexts {
+            entry.tls_directory = self.tls_directory(name).ok().filter(|it| it.exists());
+        }
+        for (meta, tls_directory) in self.docker.tls_contexts() {
+            let Some(host) = meta.address() else { continue };
+            let (description, tls_directory) = (meta.metadata.description, Some(tls_directory));
+            known
+                .docker_contexts
+                .insert(meta.name, StoredContext { host, description, tls_directory });
+        }
+        let current = self.docker.current_context().filter(|_| self.follows_docker);
+        known.docker_current = current.filter(|name| known.docker_contexts.contains_key(name));
+        Ok(known)
+    }
+
+    fn read_file(&self) -> anyhow::Result<StoredContexts> {
+        let Some(file) = &self.file else { return Ok(StoredContexts::default()) };
         let text = match std::fs::read_to_string(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(StoredContexts::default());

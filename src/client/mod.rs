@@ -30,6 +30,7 @@ pub(crate) mod auth;
 mod calls;
 pub(crate) mod connection;
 pub(crate) mod context;
+pub(crate) mod docker_config;
 pub(crate) mod engine_api;
 mod error;
 pub(crate) mod extensions;
@@ -44,7 +45,7 @@ mod progress_deadline;
 pub(crate) mod reply;
 pub(crate) mod service_actions;
 pub(crate) mod stack;
-mod tls;
+pub(crate) mod tls;
 
 use std::time::Duration;
 

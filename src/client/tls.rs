@@ -1,10 +1,16 @@
 //! TLS connections to the remote API of managers on port 2376, authenticated by a token or a client certificate.
+//!
+//! An endpoint may list several managers. The client keeps using the first one that completes a handshake, because an
+//! exec session exists on one manager only.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use std::{fmt, io};
 
 use anyhow::{Context as _, bail};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -13,19 +19,73 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::address::host_and_port;
+use super::docker_config::TCP_SCHEME;
+use super::os;
+use crate::values::UsageError;
 
 /// The default port of the managers' remote API.
 const DEFAULT_API_PORT: u16 = 2376;
+/// How long a connection attempt runs alone before the next address is also tried (RFC 8305).
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// The timeout for connecting to one manager, including the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The address of a remote manager, with the TLS configuration and credentials for it.
-#[derive(Clone)]
-pub(crate) struct TlsEndpoint {
+/// The host and port of a manager's remote API.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ManagerAddress {
     host: String,
     port: u16,
     name: ServerName<'static>,
+}
+
+impl ManagerAddress {
+    /// Parses a comma-separated list of `HOST[:PORT]`, each of which may begin with `tcp://`.
+    ///
+    /// # Errors
+    /// Fails if an address is invalid.
+    pub(crate) fn parse_list(text: &str) -> anyhow::Result<Vec<Self>> {
+        let parse = |one: &str| {
+            let (host, port) = host_and_port(one.strip_prefix(TCP_SCHEME).unwrap_or(one)).ok()?;
+            let name = ServerName::try_from(host.to_owned()).ok()?;
+            Some(Self { host: host.to_owned(), port: port.unwrap_or(DEFAULT_API_PORT), name })
+        };
+        text.split(',').map(parse).collect::<Option<Vec<_>>>().with_context(|| {
+            UsageError(format!(
+                "invalid host \"tcp://{}\": expected tcp://HOST:PORT, such as \
+                 tcp://host-1:{DEFAULT_API_PORT}, or several managers as tcp://host-1,host-2",
+                text.strip_prefix(TCP_SCHEME).unwrap_or(text)
+            ))
+        })
+    }
+}
+
+impl fmt::Display for ManagerAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
+}
+
+/// The order in which the managers of an endpoint are tried.
+#[derive(Debug, Default)]
+struct ManagerSelection {
+    /// The index of the manager that is tried first.
+    first: usize,
+    /// Whether that manager has accepted a connection. The others are then tried only after it has failed.
+    is_established: bool,
+}
+
+/// The addresses of remote managers, with the TLS configuration and credentials for them.
+#[derive(Clone)]
+pub(crate) struct TlsEndpoint {
+    /// The managers; never empty.
+    managers: Arc<[ManagerAddress]>,
+    selection: Arc<Mutex<ManagerSelection>>,
     config: Arc<ClientConfig>,
+    /// The directory with the TLS files.
+    pub(crate) directory: PathBuf,
     /// The `Authorization` header, if the client authenticates with a token instead of a certificate.
-    pub(super) authorization: Option<String>,
+    pub(crate) authorization: Option<String>,
 }
 
 impl fmt::Debug for TlsEndpoint {
@@ -36,84 +96,177 @@ impl fmt::Debug for TlsEndpoint {
 
 impl fmt::Display for TlsEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, port, .. } = self;
-        if host.contains(':') {
-            write!(f, "tcp://[{host}]:{port}")
-        } else {
-            write!(f, "tcp://{host}:{port}")
-        }
+        let managers: Vec<_> = self.managers.iter().map(ToString::to_string).collect();
+        write!(f, "{TCP_SCHEME}{}", managers.join(","))
     }
 }
 
 impl PartialEq for TlsEndpoint {
     fn eq(&self, other: &Self) -> bool {
-        (&self.host, self.port) == (&other.host, other.port)
-            && Arc::ptr_eq(&self.config, &other.config)
+        self.managers == other.managers && Arc::ptr_eq(&self.config, &other.config)
     }
 }
 
 impl Eq for TlsEndpoint {}
 
 impl TlsEndpoint {
-    /// Creates the endpoint for `HOST[:PORT]`. `folder` must contain `ca.pem`, and also `cert.pem` and `key.pem` unless a
-    /// token is given.
+    /// Creates the endpoint for a list of managers. `directory` must contain `ca.pem`, and also `cert.pem` and `key.pem`
+    /// unless an `Authorization` header is given.
     ///
     /// # Errors
-    /// Fails if the address is invalid or a file cannot be read.
-    pub(super) fn new(endpoint: &str, folder: &Path, token: Option<&str>) -> anyhow::Result<Self> {
-        let parts = host_and_port(endpoint).ok();
-        let name = parts.and_then(|(host, _)| ServerName::try_from(host.to_owned()).ok());
-        let (Some((host, port)), Some(name)) = (parts, name) else {
+    /// Fails if an address or the header is invalid, or a file cannot be read.
+    pub(crate) fn new(
+        managers: &str,
+        directory: &Path,
+        authorization: Option<String>,
+    ) -> anyhow::Result<Self> {
+        let managers = ManagerAddress::parse_list(managers)?.into();
+        if authorization.as_deref().is_some_and(|it| http::HeaderValue::from_str(it).is_err()) {
             bail!(
-                "invalid host \"tcp://{endpoint}\": expected tcp://HOST:PORT, such as \
-                 tcp://host-1:{DEFAULT_API_PORT}"
+                "the API token contains invalid characters: use it as `swarm token create` printed it"
             );
-        };
-        let read = |name: &str| {
-            let path = folder.join(name);
-            std::fs::read(&path).with_context(|| {
-                let way = "create it with `swarm token create` or `swarm user add` on a manager";
-                format!("cannot read the TLS file {}: {way}", path.display())
-            })
-        };
-        let mut roots = RootCertStore::empty();
-        for root in CertificateDer::pem_slice_iter(&read("ca.pem")?) {
-            roots.add(root.context("cannot parse ca.pem")?)?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_root_certificates(roots);
-        let config = match token {
-            Some(_) => config.with_no_client_auth(),
-            None => {
-                let own = read("cert.pem")?;
-                let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&own).collect();
-                let key = PrivateKeyDer::from_pem_slice(&read("key.pem")?);
-                let (chain, key) = (chain.context("cert.pem")?, key.context("key.pem")?);
-                config.with_client_auth_cert(chain, key)?
-            }
-        };
-        let authorization = token.map(|token| format!("Bearer {token}"));
-        let port = port.unwrap_or(DEFAULT_API_PORT);
-        Ok(Self { host: host.to_owned(), port, name, config: Arc::new(config), authorization })
+        let config = Arc::new(client_config(directory, authorization.is_none())?);
+        let directory = directory.to_owned();
+        Ok(Self { managers, selection: Arc::default(), config, directory, authorization })
     }
 
-    /// Like [`new`](Self::new), with the directory from `DOCKER_CERT_PATH` (default `~/.docker`) and the token from
-    /// `SWARM_TOKEN`.
-    ///
-    /// # Errors
-    /// Fails if the address is invalid or a TLS file cannot be read.
-    pub(super) fn from_env(endpoint: &str) -> anyhow::Result<Self> {
-        let folder = std::env::var_os("DOCKER_CERT_PATH").map(PathBuf::from);
-        let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".docker");
-        let token = std::env::var("SWARM_TOKEN").ok().filter(|token| !token.is_empty());
-        Self::new(endpoint, &folder.unwrap_or_else(home), token.as_deref())
+    /// Returns the number of managers.
+    pub(super) fn manager_count(&self) -> usize {
+        self.managers.len()
     }
 
+    /// Returns the manager that the next connection tries first.
+    pub(crate) fn current_manager(&self) -> &ManagerAddress {
+        &self.managers[self.selection().first]
+    }
+
+    /// Makes the next connection try the current manager last.
+    pub(super) fn skip_current_manager(&self) {
+        let mut selection = self.selection();
+        let first = (selection.first + 1) % self.managers.len();
+        *selection = ManagerSelection { first, is_established: false };
+    }
+
+    fn selection(&self) -> MutexGuard<'_, ManagerSelection> {
+        self.selection.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Connects to the manager in use, or else to the first one that completes a handshake. Nothing has been sent yet, so
+    /// this is safe for every request.
     pub(super) async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
-        stream.set_nodelay(true)?;
-        TlsConnector::from(Arc::clone(&self.config)).connect(self.name.clone(), stream).await
+        let ManagerSelection { first, is_established } = *self.selection();
+        let count = self.managers.len();
+        if is_established
+            && count > 1
+            && let Ok(stream) = self.connect_to(&self.managers[first]).await
+        {
+            return Ok(stream);
+        }
+        let attempts = (0..count).map(|offset| async move {
+            let index = (first + offset) % count;
+            let manager = &self.managers[index];
+            match self.connect_to(manager).await {
+                Ok(stream) => Ok((index, stream)),
+                Err(error) if count > 1 => Err(io::Error::other(format!("{manager}: {error}"))),
+                Err(error) => Err(error),
+            }
+        });
+        let (first, stream) = first_success(attempts.collect()).await?;
+        *self.selection() = ManagerSelection { first, is_established: true };
+        Ok(stream)
+    }
+
+    /// Connects to one manager, whose DNS name may have several addresses.
+    async fn connect_to(&self, manager: &ManagerAddress) -> io::Result<TlsStream<TcpStream>> {
+        let connecting = async {
+            let addresses = tokio::net::lookup_host((manager.host.as_str(), manager.port)).await?;
+            let attempts = addresses.map(|address| async move {
+                let stream = TcpStream::connect(address).await?;
+                stream.set_nodelay(true)?;
+                let connector = TlsConnector::from(Arc::clone(&self.config));
+                connector.connect(manager.name.clone(), stream).await
+            });
+            first_success(attempts.collect()).await
+        };
+        let timed_out = || Err(io::Error::new(io::ErrorKind::TimedOut, "the connection timed out"));
+        os::timeout(CONNECT_TIMEOUT, connecting).await.unwrap_or_else(timed_out)
+    }
+}
+
+/// Returns the result of the first attempt that succeeds, or all errors. Each attempt starts when an earlier one fails,
+/// or after [`CONNECTION_ATTEMPT_DELAY`].
+async fn first_success<T, F: Future<Output = io::Result<T>>>(attempts: Vec<F>) -> io::Result<T> {
+    let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
+    let mut errors = Vec::new();
+    loop {
+        running.extend(waiting.next());
+        match os::timeout(CONNECTION_ATTEMPT_DELAY, running.next()).await {
+            Some(Some(Ok(value))) => return Ok(value),
+            Some(Some(Err(error))) => errors.push(error.to_string()),
+            Some(None) => break,
+            None => {}
+        }
+    }
+    errors.dedup();
+    Err(io::Error::other(errors.join("; ")))
+}
+
+/// Builds the TLS configuration from the files in a directory.
+fn client_config(directory: &Path, with_certificate: bool) -> anyhow::Result<ClientConfig> {
+    let read = |name: &str, remedy: &str| {
+        let path = directory.join(name);
+        let failed = || format!("cannot read the TLS file {}: {remedy}", path.display());
+        std::fs::read(&path).with_context(failed)
+    };
+    let remedy = "create it with `swarm token create NAME --ca ca.pem` on a manager and set \
+                  DOCKER_CERT_PATH to its directory, or use `swarm context import`";
+    let mut roots = RootCertStore::empty();
+    for root in CertificateDer::pem_slice_iter(&read("ca.pem", remedy)?) {
+        roots.add(root.context("cannot parse ca.pem")?)?;
+    }
+    if roots.is_empty() {
+        bail!("ca.pem contains no certificate: {remedy}");
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_root_certificates(roots);
+    if !with_certificate {
+        return Ok(config.with_no_client_auth());
+    }
+    let remedy = "set SWARM_TOKEN to a token from `swarm token create`, or import the file from \
+                  `swarm user add` with `swarm context import`";
+    let own = read("cert.pem", remedy)?;
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&own).collect();
+    let key = PrivateKeyDer::from_pem_slice(&read("key.pem", remedy)?);
+    let (chain, key) =
+        (chain.context("cannot parse cert.pem")?, key.context("cannot parse key.pem")?);
+    Ok(config.with_client_auth_cert(chain, key)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn managers_are_listed_with_commas() {
+        let parsed = ManagerAddress::parse_list("tcp://a,tcp://b:1,[::1]").unwrap();
+        let parsed: Vec<_> = parsed.iter().map(ToString::to_string).collect();
+        assert_eq!(parsed, ["a:2376", "b:1", "[::1]:2376"]);
+        for wrong in ["tcp://", "tcp://a,", "tcp://a:x", "tcp://a b"] {
+            assert!(ManagerAddress::parse_list(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_attempt_that_hangs_or_fails_does_not_block_the_next() {
+        let failing = |text: &'static str| async move { Err(io::Error::other(text)) }.boxed();
+        let attempts = vec![std::future::pending().boxed(), failing("a"), async { Ok(3) }.boxed()];
+        assert_eq!(first_success(attempts).await.unwrap(), 3);
+        let error = first_success(vec![failing("a"), failing("b")]).await.unwrap_err();
+        assert_eq!(error.to_string(), "a; b");
     }
 }

@@ -249,8 +249,7 @@ impl Account {
     /// Whether the account may deploy every object of a stack, regardless of its other labels.
     #[must_use]
     pub fn deploys_stack(&self, stack: &str) -> bool {
-        let whole = Labels::from([(STACK.to_owned(), stack.to_owned())]);
-        self.may(Permission::Deploy, Some(&whole), None).is_ok()
+        self.may_in_stack(Permission::Deploy, stack).is_ok()
     }
 
     /// Checks that the account has a permission in at least one scope.
@@ -277,13 +276,14 @@ impl Account {
         self.may(Permission::Admin, None, None).is_ok()
     }
 
-    /// Adds a grant, unless the account already has it.
+    /// Adds a grant, or replaces the one with the same role and scope.
     ///
     /// # Errors
     /// Fails if a cluster-wide role is given a scope, or if there are too many grants.
     pub fn grant(&mut self, grant: RoleGrant) -> Result<(), String> {
         grant.check()?;
-        if self.grants.contains(&grant) {
+        if let Some(known) = self.grants.iter_mut().find(|it| it.has_same_role_and_scope(&grant)) {
+            *known = grant;
             return Ok(());
         }
         if self.grants.len() >= MAX_KEYS_OR_GRANTS_PER_ACCOUNT {
@@ -302,7 +302,7 @@ impl Account {
     /// Fails if the account does not have the grant.
     pub fn revoke(&mut self, grant: &RoleGrant) -> Result<(), String> {
         let before = self.grants.len();
-        self.grants.retain(|it| it != grant);
+        self.grants.retain(|it| !it.has_same_role_and_scope(grant));
         if self.grants.len() < before {
             return Ok(());
         }

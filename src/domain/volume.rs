@@ -131,6 +131,16 @@ pub fn short_duration(length: Duration) -> String {
     }
 }
 
+impl ReportedVolume {
+    /// Whether the volume has a driver or options, with which it can refer to files of the host or of a server.
+    #[must_use]
+    pub fn has_driver_options(&self) -> bool {
+        let is_plain =
+            self.options.is_empty() || self.options == options_digest("", &Labels::new());
+        self.share || !is_plain
+    }
+}
+
 /// A digest of a volume's driver and options, used to detect changes. Passwords are left out, since everyone who may read
 /// nodes sees the digest.
 #[must_use]

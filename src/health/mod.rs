@@ -5,6 +5,7 @@
 
 mod accounts;
 pub mod alarm;
+mod alarm_owner;
 pub mod alerts;
 mod balance;
 mod copies;
@@ -35,7 +36,7 @@ pub use facts::{
 };
 pub use image_volumes::{image_volume_warnings, reported_image_volumes};
 pub use images::{different_images, newer_images};
-pub use report::{ClusterSummary, HealthReport, ServiceHint, report};
+pub use report::{ClusterSummary, HealthReport, ServiceHint, report, report_on_services};
 pub use reported::alarms_to_report;
 pub use route_conflicts::RouteConflictWarnings;
 pub use services::ServiceHealth;

@@ -9,7 +9,7 @@ use super::tracker::RaisedAlarm;
 use super::tunnels::encryption;
 use crate::domain::cluster::FormerManager;
 use crate::domain::node::{Availability, Membership, Node, Reachability};
-use crate::domain::{Format, NodeId, RaftId, Timestamp};
+use crate::domain::{Format, NodeId, RaftId, ServiceId, Timestamp};
 use crate::state::State;
 
 /// The maximum number of services that the report lists by name; the others are only counted.
@@ -100,7 +100,33 @@ pub struct ServiceHint {
 /// Builds the report from the health inputs and the raised alarms.
 #[must_use]
 pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport {
-    let cluster = facts.state.map(|state| summarize(state, facts.now));
+    let mut cluster = facts.state.map(|state| summarize(state, facts.now, &|_| true));
+    if let Some((summary, state)) = cluster.as_mut().zip(facts.state) {
+        summary.encryption = encryption(state);
+        let former_managers = state.cluster.iter().flat_map(|it| &it.spec.former_managers);
+        summary.hints.extend(former_managers.map(former_manager_hint));
+        let expiring_keys = super::accounts::expiry_warnings(state, facts.now);
+        summary.hints.extend(expiring_keys.map(|(service, text)| ServiceHint { service, text }));
+    }
+    let upgrade = facts.state.and_then(|state| upgrade(state, facts.local.formats.as_ref()));
+    HealthReport { upgrade, ..with_verdict(facts, raised, cluster) }
+}
+
+/// Builds the report on some of the services, from the alarms about them. It also counts the managers and nodes.
+#[must_use]
+pub fn report_on_services(
+    facts: &HealthInputs<'_>,
+    raised: &[RaisedAlarm],
+    is_included: &dyn Fn(ServiceId) -> bool,
+) -> HealthReport {
+    with_verdict(facts, raised, facts.state.map(|state| summarize(state, facts.now, is_included)))
+}
+
+fn with_verdict(
+    facts: &HealthInputs<'_>,
+    raised: &[RaisedAlarm],
+    cluster: Option<ClusterSummary>,
+) -> HealthReport {
     let mut problems = Vec::new();
     match facts.local.phase {
         NodePhase::Outside => problems.push("this node is not part of a swarm".to_owned()),
@@ -136,8 +162,7 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
         (true, count) => format!("everything runs, with {count} hints"),
         (false, _) => problems.join(", "),
     };
-    let upgrade = facts.state.and_then(|state| upgrade(state, facts.local.formats.as_ref()));
-    HealthReport { is_healthy: problems.is_empty(), verdict, cluster, upgrade }
+    HealthReport { is_healthy: problems.is_empty(), verdict, cluster, upgrade: None }
 }
 
 /// Returns the pending upgrade of the data format version and the managers that block it; `planner/format` waits for the
@@ -166,15 +191,18 @@ fn upgrade(state: &State, formats: Option<&BTreeMap<NodeId, Format>>) -> Option<
     Some(DataFormatUpgrade { used, known, blockers })
 }
 
-fn summarize(state: &State, now: Timestamp) -> ClusterSummary {
+fn summarize(
+    state: &State,
+    now: Timestamp,
+    is_included: &dyn Fn(ServiceId) -> bool,
+) -> ClusterSummary {
     let mut summary = ClusterSummary { nodes: state.nodes.len(), ..ClusterSummary::default() };
     for node in state.nodes.values() {
         count_node(&mut summary, node);
     }
     summary.quorum = summary.managers / 2 + 1;
-    summary.encryption = encryption(state);
-    summary.services = state.user_services().count();
-    for service in state.user_services() {
+    for service in state.user_services().filter(|service| is_included(service.id)) {
+        summary.services += 1;
         let behind = service_health(state, service);
         let description = problem(state, service, now);
         summary.wanted += behind.progress.wanted;
@@ -192,11 +220,6 @@ fn summarize(state: &State, now: Timestamp) -> ClusterSummary {
         }
     }
     summary.behind.sort_by(|a, b| a.service.cmp(&b.service));
-    summary.hints.extend(
-        state.cluster.iter().flat_map(|it| &it.spec.former_managers).map(former_manager_hint),
-    );
-    let expiring_keys = super::accounts::expiry_warnings(state, now);
-    summary.hints.extend(expiring_keys.map(|(service, text)| ServiceHint { service, text }));
     summary
 }
 

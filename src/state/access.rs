@@ -2,11 +2,15 @@
 
 mod by_label;
 mod canary;
+mod exec;
 mod network_rules;
 mod revocation;
 mod routes;
 mod subnets;
 mod system_secrets;
+mod volume_operations;
+
+pub use volume_operations::VolumeOperation;
 
 use super::{Change, Object, ObjectKey, State};
 use crate::domain::access::{

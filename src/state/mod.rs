@@ -38,6 +38,7 @@ pub mod subnets;
 mod tunnels;
 mod view;
 
+pub use access::VolumeOperation;
 pub use addresses::AddressOwner;
 pub use apply::apply;
 pub use change::{

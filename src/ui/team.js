@@ -199,11 +199,6 @@ export const subscribe = async (subscriber) => {
     return subscribe(subscriber);
   }
   streamMap(listener);
-  if (!account.Grants.some((it) => !it.Stack && !it.Label)) {
-    // An account whose grants are all limited to stacks or labels may not read the cluster's status.
-    setInterval(() => listener("status", { Verdict: "live", Raft: { Leader: true }, Alarms: [] }), POLL_INTERVALS_MS.status);
-    return;
-  }
   poll("status", "/x/v1/status", listener);
   poll("usage", "/x/v1/usage", listener);
   poll("links", "/x/v1/usage/links", listener);

@@ -26,6 +26,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 pub(super) use connection::RemoteConnection;
 use relayed::ForwardedReadRequest;
 
+use super::account_exec::ExecStep;
 use super::audit::AuditedRequest;
 use super::context::Ctx;
 use super::error::Error;
@@ -61,7 +62,9 @@ pub(super) async fn auth_middleware(
     mut request: Request<Body>,
     next: Next,
 ) -> Response {
-    let rule = table.access_rule(request.method().as_str(), path);
+    let is_exec = path.is_empty() && ExecStep::of(request.method(), request.uri()).is_some();
+    let rule =
+        if is_exec { AccessRule::EXEC } else { table.access_rule(request.method().as_str(), path) };
     let connection = match request.extensions().get::<RequestSource>() {
         Some(RequestSource::Socket(user)) => {
             let actor = Actor::at_socket(*user);
@@ -163,10 +166,11 @@ fn set_caller(parts: &mut Parts, account: &Arc<Account>) {
     }
 }
 
-/// Returns the `id` path parameter, which refers to the object of the request.
+/// Returns the `id` or `name` path parameter, which refers to the object of the request.
 async fn object_reference(parts: &mut Parts) -> String {
     let names = parts.extract::<Path<BTreeMap<String, String>>>().await;
-    names.map(|Path(names)| names).unwrap_or_default().get("id").cloned().unwrap_or_default()
+    let mut names = names.map(|Path(names)| names).unwrap_or_default();
+    names.remove("id").or_else(|| names.remove("name")).unwrap_or_default()
 }
 
 /// Handles an authenticated request, and records it in the audit log if required.

@@ -26,8 +26,16 @@ const PUBLIC_CLUSTER_FIELDS: [&str; 9] = [
     "SubnetSize",
     "DataPathPort",
 ];
-const PUBLIC_CLUSTER_SPEC_FIELDS: [&str; 7] =
-    ["Name", "Labels", "Orchestration", "Raft", "Dispatcher", "TaskDefaults", "EncryptionConfig"];
+const PUBLIC_CLUSTER_SPEC_FIELDS: [&str; 8] = [
+    "Name",
+    "Labels",
+    "Orchestration",
+    "Raft",
+    "Dispatcher",
+    "TaskDefaults",
+    "EncryptionConfig",
+    "Policy",
+];
 
 /// Redacts a response for an account. Streams and plain text contain no sensitive values and pass unchanged.
 pub(super) async fn redact_response(
@@ -61,10 +69,10 @@ fn redact_value(
     value: &mut Value,
 ) {
     match row.1 {
-        "/swarm" => redact_cluster(value),
+        "/swarm" => redact_cluster(account, value),
         "/info" => {
             if let Some(shown) = value.pointer_mut("/Swarm/Cluster") {
-                redact_cluster(shown);
+                redact_cluster(account, shown);
             }
         }
         _ => {}
@@ -72,6 +80,7 @@ fn redact_value(
     // An account that may change an object must see all of it, or it would write the placeholders back.
     let may_change =
         |labels: Option<&Labels>| account.may(Permission::Deploy, labels, None).is_ok();
+    let sees = |labels: &Labels| account.may(Permission::See, Some(labels), None).is_ok();
     match (row.3, value) {
         (PermissionScope::Each(kind), Value::Array(items)) if row.0 == "GET" => {
             items.retain_mut(|item| {
@@ -79,14 +88,21 @@ fn redact_value(
                 if !may_change(Some(&labels)) {
                     hide(item);
                 }
-                account.may(Permission::See, Some(&labels), None).is_ok()
+                if sees(&labels) {
+                    return true;
+                }
+                hide_users(item);
+                authorization::is_shared(kind, &labels)
             })
         }
         (PermissionScope::One(kind), value) => {
             // The request was authorized against the same object.
-            if !authorization::labels(state, kind, id).is_ok_and(|labels| may_change(Some(labels)))
-            {
+            let labels = authorization::labels(state, kind, id).ok();
+            if !labels.is_some_and(|labels| may_change(Some(labels))) {
                 hide(value);
+            }
+            if !sees(labels.unwrap_or(NO_LABELS)) {
+                hide_users(value);
             }
         }
         (_, value) => {
@@ -94,6 +110,13 @@ fn redact_value(
                 hide(value);
             }
         }
+    }
+}
+
+/// Removes the users of a shared network, secret or config, which may belong to other stacks.
+fn hide_users(value: &mut Value) {
+    if let Some(members) = value.as_object_mut() {
+        members.retain(|name, _| !matches!(name.as_str(), "Containers" | "Services" | "UsedBy"));
     }
 }
 
@@ -118,15 +141,21 @@ fn labels(state: &State, kind: ResourceKind, item: &Value) -> Option<Labels> {
 
 /// Keeps only the public fields of a cluster. The join tokens are masked rather than removed, because clients expect
 /// strings.
-fn redact_cluster(value: &mut Value) {
+fn redact_cluster(account: &Account, value: &mut Value) {
     let Some(members) = value.as_object_mut() else { return };
     let had_tokens = members.contains_key("JoinTokens");
     let spec = members.remove("Spec");
     members.retain(|name, _| PUBLIC_CLUSTER_FIELDS.contains(&name.as_str()));
     if let Some(Value::Object(mut spec)) = spec {
         let expiry = spec.get("CAConfig").and_then(|it| it.get("NodeCertExpiry")).cloned();
+        let stack_limits = spec.remove("Stacks");
         spec.retain(|name, _| PUBLIC_CLUSTER_SPEC_FIELDS.contains(&name.as_str()));
         spec.values_mut().for_each(hide);
+        if let Some(Value::Array(mut limits)) = stack_limits {
+            let sees = |stack: &str| account.may_in_stack(Permission::See, stack).is_ok();
+            limits.retain(|it| it["Name"].as_str().is_some_and(sees));
+            spec.insert("Stacks".to_owned(), Value::Array(limits));
+        }
         let expiry = expiry.map(|expiry| ("NodeCertExpiry".to_owned(), expiry));
         spec.insert("CAConfig".to_owned(), Value::Object(expiry.into_iter().collect()));
         members.insert("Spec".to_owned(), Value::Object(spec));

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::domain::Timestamp;
 use crate::domain::node::Description;
-use crate::domain::{Network, Node, Service};
+use crate::domain::{Labels, Network, Node, Service};
 use crate::state::{Event, EventKind, Object, State};
 
 /// A cluster event in Docker's format.
@@ -18,6 +18,8 @@ pub(in crate::api) struct ApiEventMessage {
     pub(in crate::api) id: String,
     pub(in crate::api) attributes: BTreeMap<String, String>,
     pub(in crate::api) at: Timestamp,
+    /// The labels that the event's object had, which decide who may see the event. They are not sent.
+    pub(in crate::api) labels: Labels,
 }
 
 impl ApiEventMessage {
@@ -35,8 +37,32 @@ impl ApiEventMessage {
     }
 }
 
-/// The event that Docker sends for a change; `None` where Docker sends none.
-pub(in crate::api) fn docker_event(event: &Event, state: &State) -> Option<ApiEventMessage> {
+/// Returns the labels of an event's object. The spec of a service that was just removed may be in the earlier state only.
+fn object_labels(object: &Object, state: &State, earlier: &State) -> Option<Labels> {
+    match object {
+        Object::Service(service) => {
+            let spec = state.current_spec(service).or_else(|| earlier.current_spec(service))?;
+            Some(spec.labels.clone())
+        }
+        Object::Secret(secret) => Some(secret.spec.labels.clone()),
+        Object::Config(config) => Some(config.spec.labels.clone()),
+        Object::Network(network) => Some(network.labels.clone()),
+        _ => None,
+    }
+}
+
+/// The event that Docker sends for a change; `None` where Docker sends none. `earlier` is a state before the change.
+pub(in crate::api) fn docker_event(
+    event: &Event,
+    state: &State,
+    earlier: &State,
+) -> Option<ApiEventMessage> {
+    let message = unlabelled_event(event, state)?;
+    let labels = object_labels(&event.object, state, earlier).unwrap_or_default();
+    Some(ApiEventMessage { labels, ..message })
+}
+
+fn unlabelled_event(event: &Event, state: &State) -> Option<ApiEventMessage> {
     let action = match event.kind {
         EventKind::Created => "create",
         EventKind::Updated => "update",
@@ -44,7 +70,7 @@ pub(in crate::api) fn docker_event(event: &Event, state: &State) -> Option<ApiEv
     };
     let message_for = |kind, id: String, name: &str| {
         let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
-        Some(ApiEventMessage { kind, action, id, attributes, at: event.at })
+        Some(ApiEventMessage { kind, action, id, attributes, at: event.at, labels: Labels::new() })
     };
     match &event.object {
         Object::Service(service) => service_event(event, service, state),
@@ -142,6 +168,7 @@ fn service_event(event: &Event, service: &Service, state: &State) -> Option<ApiE
         id: service.id.to_string(),
         attributes,
         at: event.at,
+        labels: Labels::new(),
     })
 }
 

@@ -161,7 +161,8 @@ pub(in crate::api) async fn health(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    let all = tasks(&read.view).filter(|it| it.is_live()).map(|task| health_of(&read.view, task));
+    let visible = tasks(&read.view).filter(|it| req.by.caller.sees_service(&read.view, it.service));
+    let all = visible.filter(|it| it.is_live()).map(|task| health_of(&read.view, task));
     Ok(read.json(&all.collect::<Vec<_>>()))
 }
 

@@ -22,7 +22,9 @@ use crate::app::slots;
 /// `GET /api/services/map`.
 pub(super) async fn map(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    Ok(read.json(&super::map::snapshot(&read.view)))
+    let mut map = super::map::snapshot(&read.view);
+    super::map::keep_visible(&mut map, &req.by.caller, &read.view);
+    Ok(read.json(&map))
 }
 
 /// `GET /api/metrics/{id}`.

@@ -21,9 +21,9 @@ pub(in crate::api) async fn list(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    Ok(read.json(
-        &read.view.user_services().filter_map(|service| policy_json(service)).collect::<Vec<_>>(),
-    ))
+    let visible =
+        read.view.user_services().filter(|it| req.by.caller.sees_service(&read.view, it.id));
+    Ok(read.json(&visible.filter_map(|service| policy_json(service)).collect::<Vec<_>>()))
 }
 
 /// `GET /api/scaling/policies/{id}`.

@@ -22,6 +22,7 @@ mod route_owners;
 mod serving;
 #[path = "../../../tests/support/skip.rs"]
 mod skip;
+mod stack_accounts;
 mod stack_limits;
 mod streams;
 mod swarm;

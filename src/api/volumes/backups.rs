@@ -32,6 +32,8 @@ pub(in crate::api) async fn back_up(
     let (view, caller) = (ctx.read(&req).await?.view, &req.by.caller);
     let node = backups::resolve_node(&view, &name, req.params.non_empty("node"))?;
     let text = |key: &str| req.params.get(key).unwrap_or_default().to_owned();
+    let credentials =
+        backups::credentials(caller, &view, &name, req.params.non_empty("credentials"))?;
     let request = BackupOptions {
         volume: name,
         directory: text("directory"),
@@ -41,7 +43,7 @@ pub(in crate::api) async fn back_up(
         after: text("post"),
         passphrase: passphrase(&headers)?,
         keep: text("keep"),
-        credentials: backups::credentials(caller, &view, req.params.non_empty("credentials"))?,
+        credentials,
         data_set: None,
         service: text("service"),
         timeout_seconds: timeout(&req)?,

@@ -20,6 +20,7 @@ use crate::api_types::volumes::{
     ApiVolume, DetachResponse, StandbyCopyStatus, UnusedVolume, VolumeBackupStatus, VolumeRemoval,
     VolumeSelection,
 };
+use crate::app::Caller;
 use crate::app::volumes::choices::{self, named};
 use crate::app::volumes::space::{self, RemoveVolumeRequest, VolumeUsageByNode, disk_usage};
 use crate::domain::Timestamp;
@@ -32,7 +33,7 @@ use crate::state::View;
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let filters = FilterMap::only(&req.params, &["name", "node", "service", "state"])?;
     let read = ctx.read(&req).await?;
-    let mut rows = volumes(&read.view);
+    let mut rows = visible_volumes(&read.view, &req.by.caller);
     rows.retain(|row| {
         let owner = |text: &str| row.owners.iter().any(|it| it.starts_with(text));
         filters.any("name", |text| row.name.contains(text))
@@ -53,6 +54,22 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     Ok(read.json(
         &rows.iter().map(|row| api_volume(&read.view, row, spaces.as_ref())).collect::<Vec<_>>(),
     ))
+}
+
+/// Returns the volumes that the caller may see, without the slots of services that the caller may not see.
+fn visible_volumes(view: &View, caller: &Caller) -> Vec<VolumeRow> {
+    let mut rows = volumes(view);
+    rows.retain(|row| caller.sees_volume(view, &row.name));
+    for row in &mut rows {
+        row.owners.retain(|slot| is_slot_visible(view, caller, slot));
+        row.tied.retain(|slot| is_slot_visible(view, caller, slot));
+    }
+    rows
+}
+
+/// Whether the caller may see the service of a slot such as `shop_db.1`.
+fn is_slot_visible(view: &View, caller: &Caller, slot: &str) -> bool {
+    caller.sees_service_named(view, slot.rsplit_once('.').map_or(slot, |(service, _)| service))
 }
 
 fn api_volume(view: &View, row: &VolumeRow, spaces: Option<&VolumeUsageByNode>) -> ApiVolume {
@@ -117,7 +134,11 @@ pub(super) async fn adopt(
 pub(super) async fn unused(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let (view, all) = (&read.view, req.params.flag("all"));
-    let found = space::unused(&ctx.app, view, req.params.non_empty("node")).await?;
+    let mut found = space::unused(&ctx.app, view, req.params.non_empty("node")).await?;
+    found.retain(|it| req.by.caller.sees_volume(view, &it.name));
+    for volume in &mut found {
+        volume.owners.retain(|slot| is_slot_visible(view, &req.by.caller, slot));
+    }
     let shown = |it: space::UnusedVolume| UnusedVolume {
         node: it.node.to_string(),
         hostname: view.node(it.node).map(|node| name_of(node)),

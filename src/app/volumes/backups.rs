@@ -2,21 +2,20 @@
 
 use bytes::Bytes;
 
-use super::replacement;
 use super::steps::{self, ProgressEvent, ProgressReceiver};
 use super::stored_backups::{BackupSource, backup_labels, choose};
 use super::users::node_with_volume;
+use super::{permissions, replacement};
 use crate::app::admit::policy;
 use crate::app::{App, Caller, Error, lookup};
 use crate::dispatcher::BackupOptions;
 use crate::domain::NodeId;
-use crate::domain::access::Permission;
 use crate::domain::admission::MountAccess;
 use crate::domain::backup::name::BackupKind;
 use crate::domain::backup::plan::is_bucket;
 use crate::domain::backup::retention::RetentionPolicy;
 use crate::domain::volume::data_set::DataSet;
-use crate::state::View;
+use crate::state::{View, VolumeOperation};
 
 /// Returns the node on which a volume operation runs: the node that the user named, or else the node that has the volume.
 pub(crate) fn resolve_node(view: &View, volume: &str, node: Option<&str>) -> Result<NodeId, Error> {
@@ -31,10 +30,11 @@ pub(crate) fn resolve_node(view: &View, volume: &str, node: Option<&str>) -> Res
 pub(crate) fn credentials(
     caller: &Caller,
     view: &View,
+    volume: &str,
     secret: Option<&str>,
 ) -> Result<Bytes, Error> {
-    caller.authorize(Permission::Admin)?;
     let Some(name) = secret else { return Ok(Bytes::new()) };
+    permissions::authorize_credentials(caller, view, volume, name)?;
     let secret = view.secrets_named(name).ok_or_else(|| Error::not_found("secret", name))?;
     Ok(Bytes::copy_from_slice(secret.data.expose()))
 }
@@ -60,7 +60,7 @@ pub(crate) fn back_up(
     node: NodeId,
     mut request: BackupOptions,
 ) -> Result<ProgressReceiver, Error> {
-    caller.authorize(Permission::Admin)?;
+    permissions::authorize_backup(caller, view, &request)?;
     request.keep.parse::<RetentionPolicy>().map_err(Error::invalid)?;
     if request.directory.is_empty() == request.command.is_empty() {
         return Err(Error::invalid(
@@ -112,13 +112,15 @@ pub(crate) fn snapshot(
     volume: String,
     copy: String,
 ) -> Result<ProgressReceiver, Error> {
-    caller.authorize(Permission::Admin)?;
+    let view = app.store()?.view();
+    caller.authorize_volume(&view, VolumeOperation::Snapshot, &volume)?;
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it);
     let begins_well = copy.chars().next().is_some_and(|it| it.is_ascii_alphanumeric());
     if !begins_well || !copy.chars().all(is_plain) {
         let text = "as: expected a name for the new volume: letters, digits, dots, hyphens and underscores";
         return Err(Error::invalid(text));
     }
+    caller.authorize_volume(&view, VolumeOperation::Snapshot, &copy)?;
     let tunnels = app.tunnels()?;
     Ok(steps::begin(app, |steps| async move {
         steps.report(ProgressEvent::Reading);
@@ -144,9 +146,9 @@ pub(crate) fn restore(
     caller: &Caller,
     request: RestoreVolumeRequest,
 ) -> Result<ProgressReceiver, Error> {
-    caller.authorize(Permission::Admin)?;
-    let (volume, node) = (request.volume.clone(), request.node);
-    replacement::check(&app.store()?.view(), &volume, node)?;
+    let (view, volume, node) = (app.store()?.view(), request.volume.clone(), request.node);
+    caller.authorize_volume(&view, VolumeOperation::Restore, &volume)?;
+    replacement::check(&view, &volume, node)?;
     let (tunnels, own) = (app.tunnels()?, app.clone());
     Ok(steps::begin(app, |steps| async move {
         let request = choose(&own, request, (BackupKind::Files, " --exec COMMAND"), &steps).await?;

@@ -6,9 +6,8 @@ use super::steps::{self, ProgressEvent, ProgressReceiver};
 use super::stored_backups::choose;
 use crate::app::{App, Caller, Error};
 use crate::dispatcher::DumpLoadCommand;
-use crate::domain::access::Permission;
 use crate::domain::backup::name::BackupKind;
-use crate::state::View;
+use crate::state::{View, VolumeOperation};
 
 /// Starts to stream a dump to a command, or to the client if there is no command.
 pub(crate) fn restore(
@@ -18,7 +17,7 @@ pub(crate) fn restore(
     request: RestoreVolumeRequest,
     mut command: Option<DumpLoadCommand>,
 ) -> Result<ProgressReceiver, Error> {
-    caller.authorize(Permission::Admin)?;
+    caller.authorize_volume(view, VolumeOperation::Restore, &request.volume)?;
     if request.source.is_snapshot() {
         return Err(Error::invalid(
             "a volume snapshot cannot be restored as a dump: give the absolute path of a dump \
@@ -32,6 +31,7 @@ pub(crate) fn restore(
                 "name the command that reads the dump, such as 'psql -U postgres'",
             ));
         }
+        caller.authorize_volume_commands(view, &request.volume)?;
         flags = format!(" --exec '{}'", load.command.replace('\'', r"'\''"));
         if !load.service.is_empty() {
             flags += &format!(" --service {}", load.service);

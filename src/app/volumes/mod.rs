@@ -11,6 +11,7 @@ pub(crate) mod choices;
 pub(crate) mod dumps;
 pub(crate) mod maintenance;
 mod moves;
+mod permissions;
 mod relocation;
 mod replacement;
 pub(crate) mod space;

@@ -8,14 +8,14 @@ use futures::future::join_all;
 use super::maintenance::busy;
 use super::put_claims;
 use super::users::tasks_using;
-use crate::app::{App, Error, ErrorKind, Read, Requester, lookup};
+use crate::app::{App, Caller, Error, ErrorKind, Read, Requester, lookup};
 use crate::dispatcher::VolumeDiskUsage;
-use crate::domain::access::Permission;
 use crate::domain::node::Reachability;
 use crate::domain::volume::claim::{MaintenanceOperation, VolumePresence};
 use crate::domain::{NodeId, TaskState, VolumeClaim};
 use crate::health::name_of;
 use crate::health::volumes::{VolumeRow, find, volumes};
+use crate::state::VolumeOperation;
 use crate::state::{Change, ObjectKey, Precondition, View};
 
 /// The disk usage of volumes by node and volume name. Unreachable nodes have no entries.
@@ -128,14 +128,17 @@ pub(crate) async fn remove(
     read: &Read,
     request: &RemoveVolumeRequest,
 ) -> Result<(), Error> {
-    by.caller.authorize(Permission::Admin)?;
+    let volume = request.volume.split_once('/').map_or(request.volume.as_str(), |(_, name)| name);
+    by.caller.authorize_volume(&read.view, VolumeOperation::Remove, volume)?;
     let (node, name) = match resolve_volume(read, &request.volume) {
         Err(error) if request.force && error.kind == ErrorKind::NotFound => return Ok(()),
         other => other?,
     };
     check(&read.view, node, &name)?;
     app.tunnels()?.remove_volume(node, &name).await?;
-    app.change(by, |read| Ok(forget(&read.view, node, &name))).await
+    // Only admins may change volume claims, which just record the removal here.
+    let by = Requester { caller: Caller::Root, ..by.clone() };
+    app.change(&by, |read| Ok(forget(&read.view, node, &name))).await
 }
 
 /// Returns the changes to the volume claims after a volume was removed from a node, so that no service is scheduled back

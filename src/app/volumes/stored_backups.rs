@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::backups::{
     RestoreVolumeRequest, check_host_path, credentials, data_set_of, resolve_node,
 };
+use super::permissions::authorize_source;
 use super::steps::{ProgressEvent, ProgressSender};
 use crate::app::{App, Caller, Error};
 use crate::dispatcher::{BackupLocationContent, RestoreOptions};
@@ -20,7 +21,7 @@ use crate::domain::node::Reachability;
 use crate::domain::volume::data_set::DataSet;
 use crate::domain::volume::volume_name;
 use crate::health::name_of;
-use crate::state::View;
+use crate::state::{View, VolumeOperation};
 
 /// How long a node may take to list backups; shorter than the command line's timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(50);
@@ -47,8 +48,10 @@ impl BackupSource {
         location: Option<&str>,
         secret: Option<&str>,
     ) -> Result<Self, Error> {
+        caller.authorize_volume(view, VolumeOperation::ListBackups, volume)?;
         let plans = backup_labels(view, volume);
         let location = location.map_or_else(|| labelled_location(&plans, volume), Ok)?;
+        authorize_source(caller, view, volume, location)?;
         if location.starts_with('/') {
             check_host_path(view, location, MountAccess::Read)?;
         } else if location.is_empty() || (location.contains('/') && !is_bucket(location)) {
@@ -64,7 +67,7 @@ impl BackupSource {
             files.find(|it| !it.is_empty() && check_host_path(view, it, MountAccess::Read).is_ok());
         Ok(Self {
             location: location.to_owned(),
-            credentials: credentials(caller, view, secret.or(labelled))?,
+            credentials: credentials(caller, view, volume, secret.or(labelled))?,
             named_secret: secret.map(str::to_owned),
             passphrase_file: passphrase_file.cloned().unwrap_or_default(),
         })

@@ -1,26 +1,70 @@
-//! Builds the archive that `docker context import` reads: the context's metadata and its TLS files.
+//! The archive that `docker context import` and `swarm context import` read: a context's metadata and its TLS files.
 
-use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use anyhow::Context as _;
 
 use crate::api_types::accounts::IssuedCredential;
+use crate::client::docker_config::{
+    DockerContextEndpoint, DockerContextMeta, DockerContextMetadata, TCP_SCHEME,
+};
 
-/// Returns a Docker context archive that connects to `host` with the client certificate in `issued`.
+const META_FILE: &str = "meta.json";
+const TLS_DIRECTORY: &str = "tls/docker/";
+const TLS_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
+
+/// The content of a context archive.
+pub(in crate::cli) struct ContextArchive {
+    pub(in crate::cli) meta: DockerContextMeta,
+    /// The TLS files by name.
+    pub(in crate::cli) tls_files: BTreeMap<&'static str, Vec<u8>>,
+}
+
+impl ContextArchive {
+    /// Parses an archive, and ignores the files that a context does not need.
+    pub(in crate::cli) fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
+        let (mut meta, mut tls_files) = (None, BTreeMap::new());
+        for entry in tar::Archive::new(bytes).entries()? {
+            let (mut entry, mut content) = (entry?, Vec::new());
+            let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+            entry.read_to_end(&mut content)?;
+            let file = path.strip_prefix(TLS_DIRECTORY);
+            if path == META_FILE {
+                meta = Some(serde_json::from_slice(&content)?);
+            } else if let Some(name) = TLS_FILES.into_iter().find(|name| file == Some(*name)) {
+                tls_files.insert(name, content);
+            }
+        }
+        Ok(Self { meta: meta.context("it has no meta.json")?, tls_files })
+    }
+}
+
+/// Returns a context archive that connects to `host` with the client certificate in `issued`. It also lists the other
+/// hosts, which only `swarm` uses.
 pub(super) fn context_archive(
     name: &str,
-    host: &str,
+    (host, hosts): (&String, &[String]),
     issued: &IssuedCredential,
 ) -> std::io::Result<Vec<u8>> {
-    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     let port = if issued.connection.port == 0 { 2376 } else { issued.connection.port };
-    let endpoint = json!({"Host": format!("tcp://{host}:{port}"), "SkipTLSVerify": false});
-    let meta = json!({"Name": name, "Metadata": {}, "Endpoints": {"docker": endpoint}});
+    let with_port = |host: &String| {
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    };
+    let swarm_managers = hosts.iter().filter(|other| *other != host).map(with_port).collect();
+    let host = format!("{TCP_SCHEME}{}", with_port(host));
+    let meta = DockerContextMeta {
+        name: name.to_owned(),
+        metadata: DockerContextMetadata { description: String::new(), swarm_managers },
+        endpoints: [("docker".to_owned(), DockerContextEndpoint { host, skip_tls_verify: false })]
+            .into(),
+    };
+    let meta = serde_json::to_string(&meta)?;
+    let paths = TLS_FILES.map(|name| format!("{TLS_DIRECTORY}{name}"));
+    let tls_files =
+        paths.into_iter().zip([&issued.connection.root, &issued.certificate, &issued.key]);
     let mut archive = tar::Builder::new(Vec::new());
-    for (path, content) in [
-        ("meta.json", meta.to_string().as_str()),
-        ("tls/docker/ca.pem", &issued.connection.root),
-        ("tls/docker/cert.pem", &issued.certificate),
-        ("tls/docker/key.pem", &issued.key),
-    ] {
+    for (path, content) in std::iter::once((META_FILE.to_owned(), &meta)).chain(tls_files) {
         let mut header = tar::Header::new_ustar();
         header.set_size(u64::try_from(content.len()).unwrap_or_default());
         header.set_mode(0o600);

@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 
+pub(super) use bundle::ContextArchive;
 pub(crate) use can::CanArgs;
 pub(crate) use provider::ProviderCommand;
 
@@ -170,6 +171,8 @@ pub(crate) struct RemoveKeyArgs {
   swarm grant anna viewer                    read everything except secrets
   swarm grant anna deployer --stack shop     deploy the stack shop, without access to hosts
   swarm grant anna deployer --label team=a   change objects with this label, in any stack
+  swarm grant anna deployer --stack shop --exec
+                                             also run commands in the stack's containers
   swarm revoke anna viewer
   swarm grant gitlab deployer --stack shop --claim project_id=42 --claim ref_protected=true
                                              for a project's CI jobs: see `swarm provider add`
@@ -186,6 +189,9 @@ pub(crate) struct GrantArgs {
     /// Limit the role to services, secrets, configs and networks with this label
     #[arg(long, value_name = "KEY=VALUE", conflicts_with = "stack")]
     label: Option<String>,
+    /// Also allow `swarm exec` in containers that have no access to their host
+    #[arg(long)]
+    exec: bool,
     /// Apply to OIDC logins whose token has this claim; if repeated, all claims must match
     #[arg(long = "claim", value_name = "NAME=VALUE", value_parser = provider::parse_claim)]
     claims: Vec<(String, String)>,
@@ -331,7 +337,7 @@ impl ContextFileArgs {
             let context =
                 if index == 0 { name.to_owned() } else { format!("{name}-{}", index + 1) };
             let file = format!("{context}.dockercontext");
-            let bytes = bundle::context_archive(&context, host, &made)?;
+            let bytes = bundle::context_archive(&context, (host, &hosts), &made)?;
             os::write_private(Path::new(&file), &bytes).with_context(|| {
                 format!("cannot write {file}; run `swarm user renew {name}` to try again")
             })?;
@@ -341,7 +347,7 @@ impl ContextFileArgs {
         shell.out.note(format_args!(
             "The file contains a private key; send it to {name} securely (valid until {until}). \
              To use it: docker context import {name} {name}.dockercontext && docker context use \
-             {name}"
+             {name}; or the same with `swarm` instead of `docker`"
         ))?;
         if let Some(page) = dashboard_url(&made.connection, self.address.as_deref()) {
             shell.out.note(format_args!(
@@ -350,8 +356,9 @@ impl ContextFileArgs {
         }
         if hosts.len() > 1 {
             shell.out.note(
-                "Each file connects to a different manager. For a single file, pass a DNS name \
-                 that resolves to all managers with --address.",
+                "With `docker`, each file connects to a different manager; `swarm` tries all managers \
+                 with any of them. For a single file, pass a DNS name that resolves to all managers \
+                 with --address.",
             )?;
         }
         Ok(())
@@ -447,7 +454,8 @@ impl GrantArgs {
     }
 
     async fn send(self, shell: &mut Shell, change: GrantChange) -> anyhow::Result<()> {
-        let grant = RoleGrant { role: self.role, stack: self.stack, label: self.label };
+        let grant =
+            RoleGrant { role: self.role, stack: self.stack, label: self.label, exec: self.exec };
         if !self.claims.is_empty() {
             let to = Entitlement::Role(grant);
             return provider::update_claim_grant(shell, change, &self.name, self.claims, to).await;

@@ -249,6 +249,7 @@ pub(crate) struct UnlockArgs {}
 impl JoinTokenArgs {
     /// Prints a token or the command that uses it.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
+        shell.client.require_admin("join-token").await?;
         if self.rotate {
             let cluster = shell.client.inspect_swarm().await?;
             let rotated = match self.role {

@@ -13,6 +13,7 @@ use crate::cli::DaemonPaths;
 use crate::cli::os::{self, Moment};
 use crate::cli::shell::Shell;
 use crate::client::address::{Address, DEFAULT_SOCKET};
+use crate::client::context::DEFAULT_STATE_DIR;
 
 /// How long to wait for a newly started daemon to respond.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,8 +21,6 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of lines from the end of the daemon's log that the error for a failed start quotes.
 const LOG_TAIL_LINES: usize = 8;
-/// The default state directory, which holds the log of a background daemon.
-const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
 /// The paths at which a systemd unit may be installed.
 const SYSTEMD_UNIT_PATHS: [&str; 4] = [
     "/etc/systemd/system/swarm.service",
@@ -37,7 +36,7 @@ const SYSTEMD_UNIT_PATHS: [&str; 4] = [
 /// quotes the end of the daemon's log.
 pub(crate) async fn ensure_daemon_running(shell: &mut Shell) -> anyhow::Result<()> {
     // A remote daemon must be started on its own machine. If it is not running, the command's request reports that.
-    if matches!(shell.client.address(), Address::Ssh(_)) || shell.client.ping().await? {
+    if !matches!(shell.client.address(), Address::Socket(_)) || shell.client.ping().await? {
         return Ok(());
     }
     let DaemonPaths { socket, state_dir } = &shell.paths;

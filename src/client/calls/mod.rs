@@ -11,12 +11,14 @@ use std::path::Path;
 
 use super::address::Address;
 use super::context::{ContextStore, DaemonSelection};
+use super::docker_config::DockerConfig;
 use super::tls::TlsEndpoint;
 use super::{ApiPath, Client, Error};
 
 impl Client {
     /// Creates a client for the daemon that `swarm` uses without options: the one from `SWARM_HOST`, `SWARM_SOCKET` or
-    /// `SWARM_CONTEXT`, else that of the current context, else the local daemon.
+    /// `SWARM_CONTEXT`, else that of the current context, else the local daemon. On a machine that is not a node, a
+    /// TLS address in `DOCKER_HOST` or in Docker's current context takes the place of the local daemon.
     ///
     /// # Errors
     /// Fails if the address is invalid or the context does not exist.
@@ -34,20 +36,16 @@ impl Client {
 
     /// Creates a client for an address: `unix:///run/swarm/swarm.sock`, `ssh://user@host` or `tcp://host:2376`. A
     /// `tcp://` address uses the TLS files in `DOCKER_CERT_PATH`, as Docker's client does, and the token in `SWARM_TOKEN`
-    /// if it is set.
+    /// or `DOCKER_CUSTOM_HEADERS` if one is set. It may list several managers, as in `tcp://host-1,host-2`; the client
+    /// uses the next one if one is unreachable.
     ///
     /// The client connects on the first request; [`check`](Self::check) sends one.
     ///
     /// # Errors
     /// Fails if the address is invalid.
     pub fn at(address: &str) -> Result<Self, Error> {
-        let address = match address.strip_prefix("tcp://") {
-            Some(endpoint) => Address::Tls(
-                TlsEndpoint::from_env(endpoint).map_err(|error| Error::invalid(&error))?,
-            ),
-            None => address.parse().map_err(anyhow::Error::from)?,
-        };
-        Ok(Self::new(address))
+        let address = Address::resolve(address, None, &DockerConfig::from_env());
+        Ok(Self::new(address.map_err(|error| Error::invalid(&error))?))
     }
 
     /// Creates a client that connects to the manager at `HOST[:PORT]` over TLS. `folder` must contain `ca.pem`; `swarm
@@ -58,8 +56,8 @@ impl Client {
     /// Fails if the address is invalid or a file cannot be read.
     pub fn over_tls(endpoint: &str, folder: &Path, token: Option<&str>) -> Result<Self, Error> {
         let endpoint =
-            TlsEndpoint::new(endpoint, folder, token).map_err(|error| Error::invalid(&error))?;
-        Ok(Self::new(Address::Tls(endpoint)))
+            TlsEndpoint::new(endpoint, folder, token.map(|token| format!("Bearer {token}")));
+        Ok(Self::new(Address::Tls(endpoint.map_err(|error| Error::invalid(&error))?)))
     }
 
     /// Checks that the daemon is reachable.

@@ -5,7 +5,9 @@ use crate::api_types::accounts::{
     CreatedProvider, IssueKeyRequest, IssuedCredential, ProviderResponse, UpdateAccountRequest,
     UpdateProviderRequest,
 };
-use crate::client::{ApiPath, Client};
+use crate::api_types::login::CallerResponse;
+use crate::client::{ApiPath, Client, is_not_found};
+use crate::domain::access::AccessRole;
 
 fn users_path() -> ApiPath {
     ApiPath::new(["x", "v1", "users"])
@@ -16,6 +18,21 @@ fn providers_path() -> ApiPath {
 }
 
 impl Client {
+    /// Fails unless the caller is an admin. It is for commands whose requests would return redacted data to others.
+    pub(crate) async fn require_admin(&self, command: &str) -> anyhow::Result<()> {
+        let CallerResponse { name, grants } = match self.get(&ApiPath::new(["x", "v1", "me"])).await
+        {
+            // A daemon without this route has no accounts.
+            Err(error) if is_not_found(&error) => return Ok(()),
+            caller => caller?,
+        };
+        anyhow::ensure!(
+            grants.iter().any(|grant| grant.role == AccessRole::Admin),
+            "{name} may not run `swarm {command}`: it requires the admin role"
+        );
+        Ok(())
+    }
+
     /// Lists the accounts with their grants and keys.
     pub(crate) async fn list_accounts(&self) -> anyhow::Result<Vec<AccountResponse>> {
         self.get(&users_path()).await

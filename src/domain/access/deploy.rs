@@ -53,20 +53,45 @@ pub fn stack_owns_name<'a>(
 }
 
 impl ServiceSpec {
+    /// Lists the settings that give the service's containers access to their host or to the cluster's API, each with its
+    /// field. Whoever can run a command in such a container has that access too.
+    #[must_use]
+    pub fn host_access(&self) -> Vec<String> {
+        let template = &self.task_template;
+        let mut found = self.privileged_options();
+        let mounts = template.containers().flat_map(|it| &it.mounts);
+        let with_driver = mounts.filter(|mount| {
+            let driver = mount.extra.get("VolumeOptions").and_then(|it| it.get("DriverConfig"));
+            driver.is_some_and(|driver| !is_plain_driver(driver))
+        });
+        found.extend(with_driver.map(|it| format!("the volume {} with driver options", it.source)));
+        found.extend(template.containers().flat_map(unknown_fields));
+        if !matches!(template.runtime.as_str(), "" | "container") {
+            found.push(format!("TaskTemplate.Runtime: {}", template.runtime));
+        }
+        found.extend(self.api_role().map(|role| format!("the API role {}", role.as_str())));
+        found
+    }
+
+    /// Lists the host mounts, devices, capabilities and other options that the restricted policy forbids.
+    fn privileged_options(&self) -> Vec<String> {
+        let policy = SpecPolicy {
+            bind_mounts: ["/etc/localtime:ro", "/etc/timezone:ro"].map(str::to_owned).to_vec(),
+            ..SpecPolicy::default()
+        };
+        let violations = policy.violations(self);
+        violations
+            .iter()
+            .map(|it| format!("{}: {}", it.field, it.what.trim_end_matches(',')))
+            .collect()
+    }
+
     /// Lists the settings of the spec that require the admin role, each with its field. Ports that the service already
     /// published are not listed.
     #[must_use]
     pub fn beyond_deployers(&self, before: Option<&Self>) -> Vec<String> {
         let template = &self.task_template;
-        let policy = SpecPolicy {
-            bind_mounts: ["/etc/localtime:ro", "/etc/timezone:ro"].map(str::to_owned).to_vec(),
-            ..SpecPolicy::default()
-        };
-        let judged = policy.violations(self);
-        let mut found: Vec<String> = judged
-            .iter()
-            .map(|it| format!("{}: {}", it.field, it.what.trim_end_matches(',')))
-            .collect();
+        let mut found = self.privileged_options();
         let mounts = template.containers().flat_map(|it| &it.mounts);
         found.extend(mounts.filter_map(|it| admin_only_volume_setting(it, &self.name)));
         found.extend(template.containers().flat_map(unknown_fields));
@@ -150,11 +175,7 @@ fn admin_only_volume_setting(mount: &Mount, service: &str) -> Option<String> {
                 let labels = value.as_object().into_iter().flatten();
                 labels.into_iter().all(|(key, _)| deployer_may_set(key, LabelTarget::Volume))
             }
-            "DriverConfig" => {
-                let driver = value.get("Name").and_then(Value::as_str).unwrap_or_default();
-                let options = value.get("Options");
-                matches!(driver, "" | "local") && !options.is_some_and(is_set)
-            }
+            "DriverConfig" => is_plain_driver(value),
             _ => false,
         };
         if !is_plain {
@@ -162,6 +183,12 @@ fn admin_only_volume_setting(mount: &Mount, service: &str) -> Option<String> {
         }
     }
     None
+}
+
+/// Whether a volume's `DriverConfig` selects the local driver without options.
+fn is_plain_driver(config: &Value) -> bool {
+    let driver = config.get("Name").and_then(Value::as_str).unwrap_or_default();
+    matches!(driver, "" | "local") && !config.get("Options").is_some_and(is_set)
 }
 
 /// Lists the container fields that this release passes to the engine without interpreting them.

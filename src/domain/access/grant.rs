@@ -4,7 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AccessRole, Permission, STACK, check_name, stack_of};
+use super::{
+    AccessRole, Account, AccountOrigin, Permission, PermissionDenied, STACK, check_name, stack_of,
+};
 use crate::domain::Labels;
 
 /// The maximum length of a grant's label, in bytes.
@@ -22,13 +24,21 @@ pub struct RoleGrant {
     /// If set, limits the grant to objects with this label, written as `KEY=VALUE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
+    /// Whether the grant also allows commands in the containers that it covers, if they have no access to their host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exec: bool,
 }
 
 impl RoleGrant {
     /// Creates a cluster-wide grant.
     #[must_use]
     pub const fn of(role: AccessRole) -> Self {
-        Self { role, stack: None, label: None }
+        Self { role, stack: None, label: None, exec: false }
+    }
+
+    /// Whether two grants have the same role and scope. An account has at most one such grant, with or without `exec`.
+    pub(super) fn has_same_role_and_scope(&self, other: &Self) -> bool {
+        (self.role, &self.stack, &self.label) == (other.role, &other.stack, &other.label)
     }
 
     /// Whether the grant allows a permission on an object with these labels. `None` stands for the whole cluster.
@@ -44,6 +54,11 @@ impl RoleGrant {
 
     /// Validates the stack or label, and checks that the role can be scoped.
     pub(super) fn check(&self) -> Result<(), String> {
+        if self.exec && self.role == AccessRole::Viewer {
+            return Err(
+                "exec: a viewer cannot run commands: grant deployer, or omit --exec".to_owned()
+            );
+        }
         let field = match (&self.stack, &self.label) {
             (None, None) => return Ok(()),
             (Some(stack), None) => check_name("stack", stack).map(|()| "stack")?,
@@ -60,6 +75,45 @@ impl RoleGrant {
         }
         let role = self.role.as_str();
         Err(format!("{field}: {role} is a cluster-wide role: omit --{field}"))
+    }
+}
+
+impl Account {
+    /// Checks that the account has a permission for every object of a stack.
+    ///
+    /// # Errors
+    /// Returns the missing permission.
+    pub fn may_in_stack(
+        &self,
+        permission: Permission,
+        stack: &str,
+    ) -> Result<(), PermissionDenied> {
+        self.may(permission, Some(&Labels::from([(STACK.to_owned(), stack.to_owned())])), None)
+    }
+
+    /// Checks that a grant allows commands in the containers of a service with these labels. With `None`, a grant for
+    /// any scope is enough.
+    ///
+    /// # Errors
+    /// Returns the missing grant.
+    pub fn may_exec(&self, labels: Option<&Labels>) -> Result<(), String> {
+        let covers = |it: &&RoleGrant| labels.is_none() || it.allows(Permission::Deploy, labels);
+        if self.is_admin() || self.grants.iter().filter(covers).any(|it| it.exec) {
+            return Ok(());
+        }
+        let stack = labels.map(stack_of).filter(|it| !it.is_empty()).map(str::to_owned);
+        let deploys = self.grants.iter().filter(covers).find(|it| it.role >= AccessRole::Deployer);
+        let grant =
+            deploys.cloned().unwrap_or(RoleGrant { stack, ..RoleGrant::of(AccessRole::Deployer) });
+        let (name, grant) = (&self.name, RoleGrant { exec: true, ..grant });
+        let remedy = match &self.origin {
+            AccountOrigin::Stored => format!("it requires `swarm grant {name} {grant}`"),
+            AccountOrigin::Provider(provider) => {
+                format!("it requires `swarm grant {provider} {grant} --claim NAME=VALUE`")
+            }
+            AccountOrigin::Containers => "it requires an account".to_owned(),
+        };
+        Err(format!("{name} may not run commands in this container: {remedy}"))
     }
 }
 
@@ -82,6 +136,7 @@ impl fmt::Display for RoleGrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.role.as_str())?;
         self.stack.iter().try_for_each(|stack| write!(f, " --stack {stack}"))?;
-        self.label.iter().try_for_each(|label| write!(f, " --label {label}"))
+        self.label.iter().try_for_each(|label| write!(f, " --label {label}"))?;
+        if self.exec { f.write_str(" --exec") } else { Ok(()) }
     }
 }

@@ -171,6 +171,14 @@ fn has_claim(claims: &Map<String, Value>, name: &str, value: &str) -> bool {
 }
 
 impl ClaimGrant {
+    fn is_replaced_by(&self, other: &Self) -> bool {
+        let is_same_entitlement = match (&self.to, &other.to) {
+            (Entitlement::Role(own), Entitlement::Role(new)) => own.has_same_role_and_scope(new),
+            (own, new) => own == new,
+        };
+        is_same_entitlement && self.claims == other.claims
+    }
+
     fn check(&self, provider: &str) -> Result<(), String> {
         if let Some(name) =
             self.claims.iter().find(|(name, value)| name.is_empty() || value.is_empty())
@@ -231,7 +239,7 @@ impl IdentityProvider {
         Ok(())
     }
 
-    /// Adds a grant, unless the provider already has it.
+    /// Adds a grant, or replaces the one with the same claims, role and scope.
     ///
     /// # Errors
     /// Fails if the grant is invalid or would match anyone, or if there are too many grants.
@@ -240,7 +248,8 @@ impl IdentityProvider {
         if let Entitlement::Role(role) = &grant.to {
             role.check()?;
         }
-        if self.grants.contains(&grant) {
+        if let Some(known) = self.grants.iter_mut().find(|it| it.is_replaced_by(&grant)) {
+            *known = grant;
             return Ok(());
         }
         if self.grants.len() >= GRANTS_MAX {
@@ -259,7 +268,7 @@ impl IdentityProvider {
     /// Fails if the provider does not have the grant.
     pub fn revoke(&mut self, grant: &ClaimGrant) -> Result<(), String> {
         let before = self.grants.len();
-        self.grants.retain(|it| it != grant);
+        self.grants.retain(|it| !it.is_replaced_by(grant));
         if self.grants.len() < before {
             return Ok(());
         }

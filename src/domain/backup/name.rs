@@ -109,6 +109,13 @@ impl BackupName {
         (name.to_string() == file).then_some(name)
     }
 
+    /// Returns the volume of a backup's file name; `None` if it is not the name of a verified backup.
+    #[must_use]
+    pub fn volume_of(file: &str) -> Option<&str> {
+        let mut prefixes = file.match_indices('-').map(|(end, _)| &file[..end]);
+        prefixes.find(|volume| Self::parse(volume, file).is_some())
+    }
+
     /// Whether two backups are known to hold the same history of writes. Without a data set, only the node distinguishes
     /// volumes of the same name.
     #[must_use]
@@ -151,6 +158,15 @@ fn parse_time(text: &str) -> Option<Timestamp> {
     let text = format!("{}:{}:{}", &text[..13], &text[13..15], &text[15..]);
     let time = OffsetDateTime::parse(&text, &Rfc3339).ok()?;
     u64::try_from(time.unix_timestamp_nanos()).ok().map(Timestamp)
+}
+
+/// Returns the original volume of a snapshot with the default name `VOLUME-TIME`, or of the volume `VOLUME-before-TIME`
+/// in which a restore keeps the previous data.
+#[must_use]
+pub fn original_of_snapshot(name: &str) -> Option<&str> {
+    let (rest, time) = name.split_at_checked(name.len().checked_sub(TIME_LENGTH)?)?;
+    parse_time(time)?;
+    rest.strip_suffix("-before-").or_else(|| rest.strip_suffix('-'))
 }
 
 #[cfg(test)]

@@ -87,6 +87,8 @@ impl Format {
     pub const AUTHORSHIP: Self = Self(5);
     /// The first data format version in which spec versions record the author of their routes and their host name claims.
     pub const ROUTE_CLAIMS: Self = Self(5);
+    /// The first data format version in which a grant can allow commands in containers.
+    pub const EXEC_GRANTS: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 

@@ -1,0 +1,124 @@
+//! `docker exec` for accounts other than admins.
+//!
+//! Such an account has no access to an engine. This module serves the five requests of an exec session for it, and
+//! authorizes each against the session's task. The engine gets a request that is built from the known fields only.
+
+use axum::body::Body;
+use axum::response::Response;
+use http::{Method, Request, StatusCode, Uri};
+use serde_json::json;
+
+use super::context::{Ctx, json};
+use super::error::Error;
+use super::exec_sessions::ExecOwner;
+use super::task_containers::{self, ExecConfig};
+use super::version::ApiVersion;
+use crate::app::{Caller, remote_access};
+use crate::domain::text::url;
+use crate::domain::{Task, TaskState};
+use crate::state::View;
+
+/// A request that is part of an exec session.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ExecStep {
+    /// Inspects the named container. Docker's client does this first.
+    InspectContainer(String),
+    /// Creates a session in the named container.
+    Create(String),
+    /// Starts, resizes or inspects the session with this ID.
+    Session(String),
+}
+
+impl ExecStep {
+    /// Parses a request; `None` if it is not part of an exec session.
+    pub(super) fn of(method: &Method, uri: &Uri) -> Option<Self> {
+        let (kind, rest) = uri.path().strip_prefix('/')?.split_once('/')?;
+        let (name, action) = rest.rsplit_once('/')?;
+        match (method.as_str(), kind, action) {
+            ("GET", "containers", "json") => Some(Self::InspectContainer(url::unescape(name))),
+            ("POST", "containers", "exec") => Some(Self::Create(url::unescape(name))),
+            ("POST", "exec", "start" | "resize") | ("GET", "exec", "json") => {
+                Some(Self::Session(name.to_owned()))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Authorizes and serves one request of an exec session.
+pub(super) async fn serve(
+    ctx: &Ctx,
+    step: ExecStep,
+    mut request: Request<Body>,
+    version: Option<ApiVersion>,
+) -> Result<Response, Error> {
+    let (view, caller) = (ctx.store()?.view(), Caller::of(request.extensions()));
+    let task = match &step {
+        ExecStep::InspectContainer(name) | ExecStep::Create(name) => {
+            let task = name.split_once('/').map_or(name.as_str(), |(task, _)| task);
+            remote_access::task_with_container(&view, task)?
+        }
+        ExecStep::Session(id) => {
+            let owner = ctx.execs.owner(id).filter(|owner| owner.account == caller.name());
+            let missing =
+                || Error::new(StatusCode::NOT_FOUND, format!("No such exec instance: {id}"));
+            owner.and_then(|owner| view.task(owner.task)).ok_or_else(missing)?
+        }
+    };
+    remote_access::authorize_exec(&view, &caller, task)?;
+    match step {
+        ExecStep::InspectContainer(_) => return Ok(container_summary(&view, task)),
+        ExecStep::Create(name) => {
+            let auxiliary = name.split_once('/').map_or("", |(_, auxiliary)| auxiliary);
+            request = creation_request(&view, task, auxiliary, request).await?;
+        }
+        ExecStep::Session(_) => {}
+    }
+    let node = task.node.ok_or_else(|| Error::unavailable("the task has no node yet"))?;
+    let exec = ctx.execs.before(&mut request)?;
+    let mut response = task_containers::forward_to_node(ctx, node, request, version).await?;
+    response
+        .extensions_mut()
+        .insert(ExecOwner { account: caller.name().to_owned(), task: task.id });
+    ctx.execs.after(exec, response).await
+}
+
+/// Builds the engine's request for a new session, in the task's main container or in one of its auxiliary containers.
+async fn creation_request(
+    view: &View,
+    task: &Task,
+    auxiliary: &str,
+    request: Request<Body>,
+) -> Result<Request<Body>, Error> {
+    let version = view.spec(task.service, task.spec);
+    let mut auxiliaries = version.iter().flat_map(|it| &it.spec.task_template.companions);
+    let is_known = auxiliary.is_empty() || auxiliaries.any(|it| it.name == auxiliary);
+    let id = task_containers::engine_container(view, task, auxiliary).filter(|_| is_known);
+    let missing = || {
+        let text = format!("the task has no container {auxiliary}: see `swarm service inspect`");
+        Error::new(StatusCode::NOT_FOUND, text)
+    };
+    let path = format!("/containers/{}/exec", id.ok_or_else(missing)?);
+    let (config, mut request) = ExecConfig::rebuild(request).await?;
+    if config.privileged {
+        return Err(Error::forbidden(
+            "only an admin may run a privileged command: omit --privileged",
+        ));
+    }
+    *request.uri_mut() = path.parse().map_err(|_| Error::no_route())?;
+    Ok(request)
+}
+
+/// Describes a task's container from the cluster's state. The engine's description would reveal details of the host.
+fn container_summary(view: &View, task: &Task) -> Response {
+    let spec = view.spec(task.service, task.spec).map(|version| &version.spec);
+    let container = spec.map(|spec| &spec.task_template.container_spec);
+    let is_running = task.status.state == TaskState::Running;
+    let summary = json!({
+        "Id": task.status.container.as_ref().map(|container| &container.id),
+        "Name": spec.map(|spec| format!("/{}", task.name(&spec.name))),
+        "State": {"Running": is_running, "Paused": task.paused},
+        "Config": {"Image": container.map(|it| &it.image), "Tty": container.is_some_and(|it| it.tty)},
+    });
+    json(StatusCode::OK, &summary)
+}

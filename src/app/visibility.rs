@@ -1,0 +1,52 @@
+//! The objects that a caller may see in cluster-wide reports, such as the status, events, routes and resource usage.
+
+use super::{Caller, Error};
+use crate::domain::access::{NO_LABELS, Permission};
+use crate::domain::{Labels, ServiceId};
+use crate::state::State;
+
+impl Caller {
+    /// Whether the caller may see the objects of all stacks.
+    pub(crate) fn sees_everything(&self) -> bool {
+        self.sees(NO_LABELS)
+    }
+
+    /// Whether the caller may see an object with these labels.
+    pub(crate) fn sees(&self, labels: &Labels) -> bool {
+        match self {
+            Self::Anonymous => false,
+            Self::Root => true,
+            Self::Account(account) => account.may(Permission::See, Some(labels), None).is_ok(),
+        }
+    }
+
+    /// Whether the caller may see a service.
+    pub(crate) fn sees_service(&self, state: &State, service: ServiceId) -> bool {
+        self.sees(state.labels_of_service(service))
+    }
+
+    /// Whether the caller may see the service with this name. A name that no service has belongs to no stack.
+    pub(crate) fn sees_service_named(&self, state: &State, name: &str) -> bool {
+        self.sees(state.service_named(name).map_or(NO_LABELS, |it| state.labels_of_service(it.id)))
+    }
+
+    /// Whether the caller may see a volume.
+    pub(crate) fn sees_volume(&self, state: &State, volume: &str) -> bool {
+        match self {
+            Self::Anonymous => false,
+            Self::Root => true,
+            Self::Account(account) => state.is_volume_visible(account, volume),
+        }
+    }
+
+    /// Checks that the caller may see a service that a request names.
+    ///
+    /// # Errors
+    /// Names the missing permission.
+    pub(crate) fn authorize_read(&self, state: &State, service: ServiceId) -> Result<(), Error> {
+        self.authorize_account(|account| {
+            let labels = state.labels_of_service(service);
+            account.may(Permission::See, Some(labels), None).map_err(|denied| denied.to_string())
+        })
+    }
+}

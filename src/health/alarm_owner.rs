@@ -1,0 +1,40 @@
+//! The service that an alarm is about, which decides whether accounts with a role for one stack see the alarm.
+
+use super::{Alarm, AlarmName};
+use crate::domain::ServiceId;
+use crate::domain::cluster::alert::AlertSubject;
+use crate::state::State;
+
+impl Alarm {
+    /// Returns the service that the alarm is about; `None` if it is about a node, the cluster or several services.
+    #[must_use]
+    pub fn service(&self, state: &State) -> Option<ServiceId> {
+        let named = |name: &str| state.service_named(name).map(|service| service.id);
+        match self.name {
+            AlarmName::DataAway
+            | AlarmName::DataMissing
+            | AlarmName::DataBlocked
+            | AlarmName::DataDrained
+            | AlarmName::ImageVolume
+            | AlarmName::JobFailed => named(&self.subject),
+            AlarmName::VolumeBackup | AlarmName::CopyOld => {
+                state.service_mounting(self.subject.rsplit_once('/')?.1)
+            }
+            AlarmName::CertificateMissing => {
+                let table = state.routes();
+                named(&table.routes.iter().find(|it| it.names.join(", ") == self.subject)?.service)
+            }
+            AlarmName::Alert => {
+                let (alert, name) = self.subject.rsplit_once('/')?;
+                let mut firing = state.cluster.iter().flat_map(|cluster| &cluster.firing);
+                let is_about_node = firing.any(|it| {
+                    it.cause.alert == alert
+                        && it.name == name
+                        && it.cause.kind == AlertSubject::Node
+                });
+                named(name).filter(|_| !is_about_node)
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Authorization of commands that an account runs inside the containers of tasks.
+
+use super::AuthorizationResult;
+use crate::domain::access::Account;
+use crate::domain::volume::volume_name;
+use crate::domain::{ServiceSpec, Task};
+use crate::state::State;
+
+impl State {
+    /// Checks that an account may run commands in the containers of a task. It needs a grant with the exec option for
+    /// the task's service, and the task must have no access to its host.
+    ///
+    /// # Errors
+    /// Returns the missing grant, or the setting that gives the task access to its host.
+    pub fn authorize_exec(&self, account: &Account, task: &Task) -> AuthorizationResult {
+        if account.is_admin() {
+            return Ok(());
+        }
+        account.may_exec(Some(self.labels_of_service(task.service)))?;
+        // During an update, the task may still run a version that had more privileges than the current one.
+        let Some(version) = self.spec(task.service, task.spec) else {
+            return Err("the task's service was removed: see `swarm service ls`".to_owned());
+        };
+        let mut settings = version.spec.host_access().into_iter();
+        match settings.next().or_else(|| self.volume_with_host_access(task, &version.spec)) {
+            None => Ok(()),
+            Some(setting) => Err(format!(
+                "only an admin may run commands in the containers of service {}, because they have \
+                 access to their host: {setting}",
+                version.spec.name
+            )),
+        }
+    }
+
+    /// Describes a volume that the task mounts by name and that has driver options on the task's node.
+    fn volume_with_host_access(&self, task: &Task, spec: &ServiceSpec) -> Option<String> {
+        let reported = self.node(task.node?)?.volumes();
+        let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
+        let mut names = mounts
+            .filter(|mount| mount.is_persistent_volume())
+            .filter_map(|mount| volume_name(&mount.source, &spec.name, task.slot));
+        let name = names
+            .find(|name| reported.iter().any(|it| it.name == *name && it.has_driver_options()))?;
+        Some(format!("the volume {name} with driver options"))
+    }
+}
