@@ -32,7 +32,8 @@ pub(super) async fn run(
     let mut volumes = shared.volumes.subscribe();
     let (mut node_problem, mut journal_error) =
         (shared.node_problem.subscribe(), shared.journal_error.subscribe());
-    let mut images = shared.images.subscribe();
+    let (mut images, mut connectivity) =
+        (shared.images.subscribe(), shared.connectivity.subscribe());
     let (mut image_volumes, mut alarms) =
         (shared.image_volumes.subscribe(), shared.alarms.subscribe());
     loop {
@@ -62,6 +63,7 @@ pub(super) async fn run(
                 local_images: images.borrow_and_update().clone(),
                 image_volumes: image_volumes.borrow_and_update().clone(),
                 alarms: alarms.borrow_and_update().clone(),
+                connectivity: connectivity.borrow_and_update().clone(),
                 volumes: volumes.borrow_and_update().to_vec(),
                 ..description.clone()
             };
@@ -82,6 +84,7 @@ pub(super) async fn run(
                 changed = images.changed() => if changed.is_err() { return },
                 changed = image_volumes.changed() => if changed.is_err() { return },
                 changed = alarms.changed() => if changed.is_err() { return },
+                changed = connectivity.changed() => if changed.is_err() { return },
                 () = env.clock.sleep(rest) => break,
             }
         }

@@ -15,6 +15,7 @@
 mod attachment;
 mod auxiliary;
 mod codec;
+mod connectivity;
 mod connector;
 mod describe;
 mod drain;
@@ -60,6 +61,7 @@ pub use network::OverlayDriver;
 pub use node_policy::NodePolicy;
 
 use crate::domain::cluster::timing::Timing;
+use crate::domain::node::connectivity::ProxyStatus;
 use crate::domain::node::usage::{ProxyTraffic, Usage};
 use crate::domain::node::{Description, ReportedAlarm, Role};
 use crate::domain::{AssignmentSet, NodeId, Position, TaskId, TaskState};
@@ -179,6 +181,7 @@ pub async fn start(settings: Settings, deps: AgentDeps, scope: &Scope) -> Result
         scope,
     };
     handle.spawn_background_tasks();
+    handle.spawn_connectivity_checks();
     Ok(handle)
 }
 
@@ -229,6 +232,7 @@ impl Handle {
             shared: Arc::clone(shared),
             runtime: Arc::clone(&runtime),
             tunnels: tunnels::TunnelServer {
+                node: settings.node,
                 volumes: self.volume_manager(),
                 link: Arc::clone(&link),
                 scope: self.scope.child("tunnels"),
@@ -264,6 +268,16 @@ impl Handle {
         work.spawn("usage", meter.run(queries, work.clone()));
         work.spawn("worker", worker::run(Arc::new(context)));
         self.scope.spawn("session", connector.run());
+    }
+
+    fn spawn_connectivity_checks(&self) {
+        let (env, node, work) = (&self.deps.env, self.settings.node, &self.work);
+        let shared = || Arc::clone(&self.shared);
+        work.spawn(
+            "backend checks",
+            connectivity::backends::run(env.clone(), shared(), node, work.clone()),
+        );
+        work.spawn("overlay probes", connectivity::peers::run(env.clone(), shared(), node));
     }
 
     fn runner_context(&self) -> RunnerContext {
@@ -414,6 +428,17 @@ impl Handle {
     /// reverse proxy. The node's heartbeats confirm no later position to the managers.
     pub fn set_proxy_position(&self, at: Option<Position>) {
         self.shared.proxy_position.send_if_modified(|known| std::mem::replace(known, at) != at);
+    }
+
+    /// Sets the status of the node's reverse proxy.
+    pub fn set_proxy_status(&self, status: ProxyStatus) {
+        self.shared.proxy_status.send_replace(status);
+    }
+
+    /// Why the node's reverse proxy serves no requests although there are routes; `None` if it works.
+    #[must_use]
+    pub fn proxy_error(&self) -> Option<String> {
+        self.shared.proxy_status.borrow().error.clone()
     }
 
     /// Sets the request counters of the node's reverse proxy.

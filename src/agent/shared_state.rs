@@ -14,6 +14,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use super::fencing::LeaderContact;
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use crate::domain::network::tunnel::TunnelEndpoint;
+use crate::domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
 use crate::domain::node::usage::{ProxyTraffic, Usage};
 use crate::domain::node::{Description, LocalImages, ReportedAlarm, Role, TakenPorts};
 use crate::domain::task::ContainerStatus;
@@ -105,6 +106,10 @@ pub(super) struct SharedState {
     /// The Raft log position of the assignments up to which the reverse proxy has stopped sending requests to tasks that
     /// were removed from load balancing; `None` without a reverse proxy. Written through the agent's `Handle`.
     pub(super) proxy_position: watch::Sender<Option<Position>>,
+    /// The status of the reverse proxy; written through the agent's `Handle`.
+    pub(super) proxy_status: watch::Sender<ProxyStatus>,
+    /// The failures that the checks in `connectivity` currently find.
+    pub(super) connectivity: watch::Sender<ConnectivityFailures>,
     /// Request counters of the reverse proxy; written through the agent's `Handle`.
     pub(super) traffic: watch::Sender<Arc<ProxyTraffic>>,
     /// Why this node cannot run tasks although its engine and network work; empty if there is no such problem. Written
@@ -196,6 +201,8 @@ impl SharedState {
             draining: watch::Sender::default(),
             removed: watch::Sender::default(),
             proxy_position: watch::Sender::default(),
+            proxy_status: watch::Sender::default(),
+            connectivity: watch::Sender::default(),
             traffic: watch::Sender::default(),
             node_problem: watch::Sender::default(),
             leaving: watch::Sender::default(),

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
+use super::connectivity::tunnel_port;
 use super::ports;
 use super::volume::VolumeManager;
+use crate::domain::NodeId;
 use crate::domain::admission::MountAccess;
 use crate::env::Scope;
 use crate::transport::{ManagerLink, Tunnel, TunnelError};
@@ -21,6 +23,7 @@ const MAX_TUNNELS: usize = 256;
 /// Serves the tunnel requests of managers: engine API, task ports and volume operations.
 #[derive(Clone, Debug)]
 pub(super) struct TunnelServer {
+    pub(super) node: NodeId,
     pub(super) volumes: VolumeManager,
     pub(super) link: Arc<dyn ManagerLink>,
     pub(super) scope: Scope,
@@ -76,6 +79,10 @@ impl TunnelServer {
                 let port = port.map_err(TunnelError::Refused)?;
                 tunnel.to.send(Bytes::new()).await?;
                 ports::relay(tunnel, port).await
+            }
+            Some(Kind::TunnelPortCheck(check)) => {
+                let VolumeManager { env, shared, .. } = &self.volumes;
+                tunnel_port::serve(env, (shared, self.node), &check, tunnel).await
             }
             Some(Kind::VolumeSource(options)) => self.volumes.send_volume(options, tunnel).await,
             Some(Kind::VolumeTarget(options)) => self.volumes.receive_volume(options, tunnel).await,

@@ -161,6 +161,7 @@ fn cluster(check: &AlarmCheck, summary: &ClusterSummary, store: Option<&Store>) 
         encryption: summary.encryption.clone(),
         behind: behind.collect(),
         hints: hints.collect(),
+        omitted_hints: Some(summary.omitted_hints).filter(|count| *count > 0),
     }
 }
 

@@ -98,6 +98,19 @@ pub(crate) struct ClusterStatus {
     /// Daemons that predate state format 3 omit this field.
     #[serde(default)]
     pub(crate) hints: Vec<StatusHint>,
+    /// The number of further hints, which are not listed; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) omitted_hints: Option<usize>,
+}
+
+/// The reason why running tasks of a service cannot take the requests of its route.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct RouteFailure {
+    /// What is wrong, and what to do.
+    pub(crate) message: String,
+    /// Whether waiting will not help, because the tasks listen on another port or address.
+    pub(crate) is_misconfigured: bool,
 }
 
 /// The number of managers, and how many a quorum needs.

@@ -10,7 +10,7 @@ use crate::domain::certificate::AcmeSpec;
 use crate::domain::cluster::unlock::UnlockKeyRotation;
 use crate::domain::cluster::{ClusterSpec, TrustBundle};
 use crate::domain::node::Availability;
-use crate::domain::{Cluster, Format, Node, NodeId, Revision, SpecPolicy, UnlockKey};
+use crate::domain::{Cluster, Format, NodeId, Revision, SpecPolicy, UnlockKey};
 use crate::state::{Change, Object, Precondition, View};
 
 /// How long [`init`] waits for the daemon to open the replicated store of the new cluster.
@@ -166,12 +166,12 @@ pub(crate) async fn update(
     (mut spec, at): (ClusterSpec, Revision),
     replaced: &[RotatableCredential],
 ) -> Result<(), Error> {
+    if spec.encrypt_networks == Some(true) {
+        super::encryption::check_nodes_can_encrypt(app).await?;
+    }
     let read = app.read_to_change().await?;
     let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
     preserve_omitted_settings(&mut spec, &cluster.spec);
-    if spec.encrypt_networks == Some(true) && !read.view.encrypts_all() {
-        check_encryption_support(&read.view)?;
-    }
     check_name(&spec)?;
     "default".clone_into(&mut spec.name);
     check_spec(cluster, &spec)?;
@@ -214,22 +214,6 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.worker_reads = spec.worker_reads.or(known.worker_reads);
     spec.former_managers.clone_from(&known.former_managers);
     spec.access.clone_from(&known.access);
-}
-
-/// Checks that every node supports encrypted networks, because any other node would lose connectivity.
-fn check_encryption_support(view: &View) -> Result<(), Error> {
-    let name = |node: &Arc<Node>| node.description.as_ref().map(|it| it.hostname.clone());
-    let old: Vec<_> = view.nodes_without_tunnel_key().filter_map(name).collect();
-    if old.is_empty() {
-        return Ok(());
-    }
-    let text = format!(
-        "networks cannot be encrypted yet: the release on {} does not support it; upgrade or \
-         remove the node; encryption becomes available ten minutes after the last manager is \
-         upgraded",
-        old.join(", ")
-    );
-    Err(Error::control(Code::FailedPrecondition, text))
 }
 
 /// Checks that the secrets that the ACME settings refer to exist and have valid content.

@@ -16,6 +16,7 @@ mod canaries;
 pub(crate) mod cluster;
 pub(crate) mod credentials;
 mod dry_run;
+mod encryption;
 mod error;
 pub(crate) mod full_disks;
 mod image_volumes;

@@ -105,6 +105,9 @@ fn push_cluster_lines(reply: &StatusResponse, cluster: &ClusterStatus, lines: &m
         lines.push(format!("  and {} more: `swarm service ls`", services.behind - named));
     }
     lines.extend(cluster.hints.iter().map(|it| format!("  hint: {}: {}", it.service, it.text)));
+    lines.extend(
+        cluster.omitted_hints.map(|count| format!("  and {count} more hints of these kinds")),
+    );
 }
 
 /// Describes a pending upgrade of the cluster's data format version, and the managers that block the upgrade.

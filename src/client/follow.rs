@@ -9,6 +9,7 @@ use super::os::{self, Moment};
 use super::progress::{self, ServiceProgress};
 use super::progress_deadline::ProgressDeadline;
 use super::{ApiPath, Client, reply};
+use crate::domain::route::has_routing_labels;
 use crate::domain::service::policy::UpdatePolicy;
 use crate::values::units;
 
@@ -16,6 +17,10 @@ use crate::values::units;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The additional time for which running tasks are monitored while the daemon reports an update as in progress.
 const UPDATE_GRACE_PERIOD: Duration = Duration::from_secs(30);
+/// The minimum monitor period of a service with a route, in which the nodes report a closed port.
+const ROUTE_CHECK_PERIOD: Duration = Duration::from_secs(3);
+/// How long running tasks that listen on no port, or fail their route's health check, may take to start.
+const ROUTE_START_TIMEOUT: Duration = Duration::from_secs(120);
 /// The prefix of the daemon's message for a completed rollback.
 const ROLLBACK_COMPLETED_PREFIX: &str = "rollback completed: ";
 
@@ -74,7 +79,24 @@ impl ServiceSnapshot {
         let policy = self.service.spec.update_config.as_ref();
         let given = policy.and_then(|policy| policy.monitor).filter(|monitor| monitor.0 > 0);
         let monitor = given.unwrap_or(UpdatePolicy::DEFAULT_MONITOR).duration();
+        let has_route = has_routing_labels(&self.service.spec.labels);
+        let monitor = if has_route { monitor.max(ROUTE_CHECK_PERIOD) } else { monitor };
         if self.is_updating() { monitor + UPDATE_GRACE_PERIOD } else { monitor }
+    }
+
+    /// Whether the service counts as converged after all its tasks have been running for this long.
+    ///
+    /// # Errors
+    /// Fails if the tasks will not take the requests of the service's route.
+    fn is_stable_after(&self, running_for: Duration) -> anyhow::Result<bool> {
+        if running_for < self.monitor_period() {
+            return Ok(false);
+        }
+        let Some(failure) = &self.service.route_failure else { return Ok(true) };
+        if failure.is_misconfigured || running_for >= ROUTE_START_TIMEOUT {
+            bail!("{}", failure.message);
+        }
+        Ok(false)
     }
 
     /// Returns a suffix with the error of a failed task, or an empty string if `message` already contains that error.
@@ -170,8 +192,10 @@ impl ServiceConvergenceTracker {
             return Ok(false);
         }
         let since = *self.converged.get_or_insert_with(Moment::now);
-        Ok(snapshot.progress.wanted == 0 && !snapshot.is_updating()
-            || since.elapsed() >= snapshot.monitor_period())
+        if snapshot.progress.wanted == 0 && !snapshot.is_updating() {
+            return Ok(true);
+        }
+        snapshot.is_stable_after(since.elapsed())
     }
 }
 
@@ -185,4 +209,30 @@ pub(crate) async fn wait_until_converged(client: &Client, id: &str) -> anyhow::R
         os::sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn closed_route_port_delays_convergence_and_then_fails_it() {
+        let outcome = |failure: serde_json::Value, seconds| {
+            let service = json!({"ID": "s", "Spec": {"Name": "web"}, "RouteFailure": failure});
+            let snapshot = ServiceSnapshot::new(serde_json::from_value(service).unwrap(), &[], &[]);
+            snapshot.is_stable_after(Duration::from_secs(seconds)).map_err(|it| it.to_string())
+        };
+        let failure = |is_final: bool| json!({"Message": "closed", "IsMisconfigured": is_final});
+        assert_eq!(outcome(json!(null), 10), Ok(true));
+        assert_eq!(outcome(failure(false), 100), Ok(false));
+        assert_eq!(outcome(failure(false), 120), Err("closed".to_owned()));
+        assert_eq!(outcome(failure(true), 10), Err("closed".to_owned()));
+        assert_eq!(
+            outcome(failure(true), 1),
+            Ok(false),
+            "the report may be about the previous port"
+        );
+    }
 }

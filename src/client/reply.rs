@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 
+use crate::api_types::status::RouteFailure;
 use crate::domain::cluster::ClusterSpec;
 use crate::domain::cluster::alert::FiringAlert;
 use crate::domain::container::auxiliary::Companion;
@@ -196,6 +197,8 @@ pub(crate) struct ApiService {
     pub(crate) data_nodes: Option<Vec<String>>,
     /// Warnings about the service that the nodes have reported after pulling its images.
     pub(crate) warnings: Vec<String>,
+    /// Why running tasks cannot take the requests of the service's route.
+    pub(crate) route_failure: Option<RouteFailure>,
 }
 
 impl ApiService {

@@ -23,6 +23,7 @@ mod node_report;
 mod session;
 mod status;
 mod trust;
+mod tunnel_port;
 mod tunnels;
 mod usage;
 mod volumes;

@@ -7,6 +7,7 @@ use tonic::Status;
 
 use crate::domain::network::nat;
 use crate::domain::node::Description;
+use crate::domain::node::connectivity::ConnectivityFailures;
 use crate::domain::volume::VOLUMES_MAX;
 use crate::domain::{Format, Node, NodeId};
 use crate::state::Change;
@@ -113,6 +114,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::IMAGE_VOLUMES) {
         known.image_volumes.clear();
     }
+    if !format.has(Format::CONNECTIVITY) {
+        known.connectivity = ConnectivityFailures::default();
+    }
     known
 }
 
@@ -139,6 +143,8 @@ pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     description.volumes.truncate(VOLUMES_MAX);
     description.local_images.retain(|name, image| is_clean(name) && is_clean(&image.id));
     description.image_volumes.retain(|name, paths| is_clean(name) && paths.iter().all(is_clean));
+    description.connectivity.backends.truncate(ConnectivityFailures::MAX_BACKENDS);
+    description.connectivity.peers.truncate(ConnectivityFailures::MAX_PEERS);
     description.alarms.truncate(MAX_ALARMS);
     for alarm in &mut description.alarms {
         sanitize(&mut alarm.subject, MAX_HOSTNAME_BYTES);

@@ -6,7 +6,9 @@ mod inventory;
 mod site;
 mod tsig_key;
 
-pub use acme_spec::{AcmeSecretKind, AcmeSpec, parse_eab_key, parse_env_vars};
+pub use acme_spec::{
+    AcmeSecretKind, AcmeSpec, is_private_host_name, parse_eab_key, parse_env_vars,
+};
 pub use inventory::{
     AcmeOrderRecord, AcmePlan, AcmeStep, CertificateInventory, CertificateProgress,
     CertificateState,

@@ -1,6 +1,7 @@
 //! A node: a machine enrolled in the cluster.
 
 pub mod assignment;
+pub mod connectivity;
 pub mod stored_image;
 pub mod usage;
 
@@ -9,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use self::connectivity::ConnectivityFailures;
 use super::container::resources::Resources;
 use super::container::{is_false, null_default};
 use super::network::tunnel::TunnelEndpoint;
@@ -209,6 +211,9 @@ pub struct Description {
     /// The `VOLUME` paths declared by the images whose containers have a persistent mount on this node.
     #[serde(rename = "ImageVolumes", skip_serializing_if = "ImageVolumes::is_empty")]
     pub image_volumes: ImageVolumes,
+    /// The tasks of this node that cannot take requests, and the nodes that it cannot reach.
+    #[serde(rename = "Connectivity", skip_serializing_if = "ConnectivityFailures::is_empty")]
+    pub connectivity: ConnectivityFailures,
 }
 
 /// An alarm that a node reports to the managers.
@@ -236,6 +241,7 @@ impl Description {
             local_images: LocalImages::new(),
             alarms: Vec::new(),
             image_volumes: ImageVolumes::new(),
+            connectivity: ConnectivityFailures::default(),
             ..self.clone()
         }
     }

@@ -3,6 +3,7 @@
 
 mod address;
 mod admission;
+mod backends;
 pub mod canary;
 mod claims;
 mod cors;
@@ -35,6 +36,7 @@ use serde::{Deserialize, Serialize};
 
 pub use address::RouteAddress;
 pub use admission::DeployerRouteChange;
+pub use backends::DEFAULT_BACKEND_PORT;
 pub use claims::{RouteAuthor, RouteClaims, RouteOrigin};
 pub use forward_auth::unrouted_auth_services;
 pub use front_spec::ProxySpec;

@@ -90,6 +90,13 @@ names! {
     /// A service cannot run where its data is, or only on a copy that is not the current one. A node takes a moment to report
     /// that a move has ended.
     DataBlocked = "data-blocked", Critical, 3;
+    /// Nodes that are up get no response from each other through the overlay network. The delay lets a node that has just
+    /// returned set up its network.
+    OverlayBlocked = "overlay-blocked", Critical, 8;
+    /// A node's reverse proxy process keeps exiting, or does not respond. A single restart takes less than the delay.
+    ProxyDown = "proxy-down", Critical, 5;
+    /// No running task of a service takes the requests of its route.
+    RouteUnreachable = "route-unreachable", Critical, 0;
     /// A certificate should have been renewed long ago.
     CertificateExpiring = "certificate-expiring", Critical, 0;
     /// This manager is not healthy enough to be the Raft leader, for example because of its disk or load.
@@ -174,6 +181,8 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(even_managers(state));
         found.extend(super::registries::alarms(state));
         found.extend(super::routes::alarms(state, facts.now));
+        found.extend(super::backends::alarms(state));
+        found.extend(super::overlay::alarms(state));
         found.extend(super::web_ports::alarms(state));
         found.extend(super::route_conflicts::alarms(state));
         found.extend(rotation(state));
@@ -230,6 +239,11 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     }
     if !local.degraded.is_empty() {
         alarm(AlarmName::NodeDegraded, format!("this node cannot run tasks: {}", local.degraded));
+    }
+    if let Some(error) = &local.proxy_error {
+        let text =
+            format!("this node's reverse proxy serves no routes: {error}; see the daemon's log");
+        alarm(AlarmName::ProxyDown, text);
     }
     if !local.unfit_reasons.is_empty() {
         let text = format!(

@@ -16,6 +16,7 @@ impl Alarm {
             | AlarmName::DataBlocked
             | AlarmName::DataDrained
             | AlarmName::ImageVolume
+            | AlarmName::RouteUnreachable
             | AlarmName::JobFailed => named(&self.subject),
             AlarmName::VolumeBackup | AlarmName::CopyOld => {
                 state.service_mounting(self.subject.rsplit_once('/')?.1)

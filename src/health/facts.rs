@@ -96,6 +96,8 @@ pub struct LocalNodeStatus {
     pub is_removed: bool,
     /// Why the node cannot run tasks; empty if it can.
     pub degraded: String,
+    /// Why the node's reverse proxy serves no requests although there are routes.
+    pub proxy_error: Option<String>,
     /// Free space for a manager's Raft log.
     pub log_disk: Option<LogDiskSpace>,
     /// Free space for containers and volumes, once it is measured.

@@ -60,10 +60,10 @@ pub fn different_images(state: &State, service: &Service) -> Option<String> {
 }
 
 /// Returns the hint for a service whose tasks do not all run the latest build of their image.
-pub(super) fn hint(state: &State, service: &Service) -> Option<String> {
+pub(super) fn newer_image_hint(state: &State, service: &Service) -> Option<String> {
     let newer: Vec<String> = newer_images(state, service).collect();
     if newer.is_empty() {
-        return different_images(state, service);
+        return None;
     }
     let image = &state.current_spec(service)?.task_template.container_spec.image;
     let (nodes, name) = (newer.join(", "), &service.name);
@@ -101,7 +101,8 @@ mod tests {
     fn newer_or_differing_builds_produce_hints() {
         let said = |images: &[(u8, &str, bool)]| {
             let state = state(images);
-            hint(&state, state.service_named("web1").unwrap())
+            let service = state.service_named("web1").unwrap();
+            newer_image_hint(&state, service).or_else(|| different_images(&state, service))
         };
         assert_eq!(said(&[(1, "a", false), (2, "a", false)]), None);
         let newer = said(&[(1, "b", true), (2, "a", false)]).unwrap();

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::facts::{HealthInputs, NodePhase, name_of};
-use super::services::{ServiceHealth, hint, problem, service_health};
+use super::hints::{self, HintKind};
+use super::route_findings::RouteFindings;
+use super::services::{ServiceHealth, problem, service_health};
 use super::tracker::RaisedAlarm;
 use super::tunnels::encryption;
 use crate::domain::cluster::FormerManager;
@@ -84,11 +86,13 @@ pub struct ClusterSummary {
     pub behind_count: usize,
     /// How many networks are encrypted, and by which implementation; `None` if no network is.
     pub encryption: Option<String>,
-    /// Hints for at most ten services.
+    /// The hints; at most ten of each kind.
     pub hints: Vec<ServiceHint>,
+    /// The number of further hints, which are not listed.
+    pub omitted_hints: usize,
 }
 
-/// Advice for a service that is otherwise in its desired state.
+/// Advice that does not make the swarm unhealthy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceHint {
     /// The name of the service, host or account that the hint is about.
@@ -155,7 +159,7 @@ fn with_verdict(
         1 => problems.push("1 service is not in its desired state".to_owned()),
         count => problems.push(format!("{count} services are not in their desired state")),
     }
-    let hints = cluster.as_ref().map_or(0, |summary| summary.hints.len());
+    let hints = cluster.as_ref().map_or(0, |summary| summary.hints.len() + summary.omitted_hints);
     let verdict = match (problems.is_empty(), hints) {
         (true, 0) => "all is well".to_owned(),
         (true, 1) => "everything runs, with 1 hint".to_owned(),
@@ -201,22 +205,36 @@ fn summarize(
         count_node(&mut summary, node);
     }
     summary.quorum = summary.managers / 2 + 1;
+    let mut routes = RouteFindings::of(state, now);
+    let mut hints_per_kind: BTreeMap<HintKind, usize> = BTreeMap::new();
     for service in state.user_services().filter(|service| is_included(service.id)) {
         summary.services += 1;
         let behind = service_health(state, service);
         let description = problem(state, service, now);
         summary.wanted += behind.progress.wanted;
         summary.running += behind.progress.running;
-        if behind.lacks_tasks() || description.is_some() {
-            let behind = ServiceHealth { reason: description.unwrap_or(behind.reason), ..behind };
+        let is_converged = !behind.lacks_tasks() && description.is_none();
+        let findings = routes.remove(&service.name).unwrap_or_default();
+        if !is_converged || !findings.problems.is_empty() {
+            let reason = Some(description.unwrap_or(behind.reason)).filter(|it| !it.is_empty());
+            let reasons: Vec<_> = reason.into_iter().chain(findings.problems).collect();
+            let behind = ServiceHealth { reason: reasons.join("; "), ..behind };
             summary.behind_count += 1;
             if summary.behind.len() < MAX_LISTED_SERVICES {
                 summary.behind.push(behind);
             }
-        } else if let Some(text) = hint(state, service)
-            && summary.hints.len() < MAX_LISTED_SERVICES
-        {
-            summary.hints.push(ServiceHint { service: service.name.clone(), text });
+        }
+        let of_routes = findings.hints.into_iter().map(|text| (HintKind::Route, text));
+        // Tasks that are still starting or being replaced are expected to be spread unevenly.
+        let applies = |(kind, _): &(HintKind, String)| is_converged || *kind != HintKind::Uneven;
+        for (kind, text) in of_routes.chain(hints::of_service(state, service)).filter(applies) {
+            let count = hints_per_kind.entry(kind).or_default();
+            *count += 1;
+            if *count <= MAX_LISTED_SERVICES {
+                summary.hints.push(ServiceHint { service: service.name.clone(), text });
+            } else {
+                summary.omitted_hints += 1;
+            }
         }
     }
     summary.behind.sort_by(|a, b| a.service.cmp(&b.service));

@@ -5,8 +5,9 @@ use super::facts::{HealthInputs, name_of};
 use crate::domain::Node;
 use crate::domain::node::{Reachability, ReportedAlarm};
 
-/// The alarms that endanger data or the node's membership, and that the replicated state does not show by itself.
-const REPORTED: [AlarmName; 6] = [
+/// The alarms that endanger data, routes or the node's membership, and that the replicated state does not show by itself.
+const REPORTED: [AlarmName; 7] = [
+    AlarmName::ProxyDown,
     AlarmName::NodeBroken,
     AlarmName::DiskFull,
     AlarmName::IdentityTwice,
@@ -84,6 +85,14 @@ mod tests {
         assert_eq!(seen_by_manager(&up), ["disk-full/n2", "backup-overdue/n2"]);
         let down = reported_by_worker(&local, Reachability::Unreachable);
         assert_eq!(seen_by_manager(&down), ["node-down/n2"]);
+    }
+
+    #[test]
+    fn managers_show_the_failing_reverse_proxy_of_a_worker() {
+        let proxy_error = Some("its process exits".to_owned());
+        let local = LocalNodeStatus { proxy_error, ..LocalNodeStatus::default() };
+        let state = reported_by_worker(&local, Reachability::Reachable);
+        assert_eq!(seen_by_manager(&state), ["proxy-down/n2"]);
     }
 
     #[test]

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::images;
 use super::progress::progress_with_slots;
 use crate::domain::service::UpdateState;
 use crate::domain::service::instance::InstanceHealth;
@@ -84,7 +83,8 @@ pub(super) fn problem(state: &State, service: &Service, now: Timestamp) -> Optio
     if service.job.is_some() {
         return super::jobs::problem(state, service, now).or_else(|| stalled_job(state, service));
     }
-    stuck_update(state, service, now).or_else(|| crash_loop(state, service, now))
+    let problems = [stuck_update(state, service, now), crash_loop(state, service, now)];
+    problems.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// Returns the message for a service in a crash loop, even if its task is running at the moment.
@@ -204,23 +204,4 @@ fn stalled_job(state: &State, service: &Service) -> Option<String> {
             service.name
         )
     })
-}
-
-/// Returns a hint for a service that is in its desired state.
-pub(super) fn hint(state: &State, service: &Service) -> Option<String> {
-    let update = service.update.as_ref().filter(|it| it.state == UpdateState::RollbackCompleted);
-    let undone = update.and_then(|it| it.message.strip_prefix("rollback completed: "));
-    if let Some(why) = undone {
-        return Some(format!("{why}: fix it with `swarm service update`"));
-    }
-    if let Some(text) = images::hint(state, service) {
-        return Some(text);
-    }
-    if let Some(slot) = service.stopped_slots().next() {
-        let name = &service.name;
-        return Some(format!(
-            "{name}.{slot} was stopped manually: `swarm service start {name}.{slot}`"
-        ));
-    }
-    super::balance::uneven(state, service)
 }

@@ -49,6 +49,7 @@ impl NodeHandle {
             is_connected: parts.agent.as_ref().map(|it| it.connected().borrow().is_some()),
             is_removed: parts.agent.as_ref().is_some_and(|it| *it.removed().borrow()),
             degraded: parts.agent.as_ref().map(|it| it.describe().degraded).unwrap_or_default(),
+            proxy_error: parts.agent.as_ref().and_then(agent::Handle::proxy_error),
             log_disk,
             data_disk: parts.data_disk,
             unfit_reasons: unfit_reasons.collect(),

@@ -239,7 +239,7 @@ async fn start_dns_when_port_is_free(
     }
 }
 
-/// Starts the reverse proxy, and passes its request metrics and the Raft log position that it has applied to the agent.
+/// Starts the reverse proxy, and passes its status, its request metrics and its applied Raft log position to the agent.
 fn start_reverse_proxy(
     settings: reverse_proxy::Settings,
     env: Env,
@@ -255,6 +255,7 @@ fn start_reverse_proxy(
     };
     let proxy = reverse_proxy::start(settings, env, sources, scope);
     let (mut applied_position, mut traffic) = (proxy.applied_position(), proxy.traffic());
+    let mut status = proxy.status();
     let (network, agent) = (agent.clone(), agent.clone());
     scope.spawn("reverse proxy activation", async move {
         network.wait_for_network().await;
@@ -268,6 +269,7 @@ fn start_reverse_proxy(
                 Ok(()) = traffic.changed() => {
                     agent.set_proxy_traffic(Arc::clone(&traffic.borrow_and_update()));
                 }
+                Ok(()) = status.changed() => agent.set_proxy_status(status.borrow_and_update().clone()),
                 else => return,
             }
         }

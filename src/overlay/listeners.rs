@@ -1,8 +1,9 @@
-//! Finds the ports on which programs of this host listen, so that published ports do not take them
-//! over.
+//! Finds the ports on which programs of this host listen, so that published ports do not take them over, and the ports on
+//! which containers listen.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::io::{BufRead as _, BufReader};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::published::HostPort;
 use crate::domain::service::Protocol;
@@ -32,6 +33,28 @@ pub(super) fn ports_in_use(wanted: &BTreeSet<HostPort>) -> BTreeSet<HostPort> {
     taken.extend(sctp_endpoints(&text));
     taken.retain(|host_port| wanted.iter().any(|wanted| conflicts_with(*host_port, *wanted)));
     taken
+}
+
+/// Returns the TCP listeners in the network namespace of a process if none of them accepts connections to `wanted`, and
+/// `None` if one does. A process that cannot be inspected has no listeners. Blocks briefly.
+#[must_use]
+pub fn other_tcp_listeners(pid: i64, wanted: SocketAddr) -> Option<Vec<SocketAddr>> {
+    let mut others = Vec::new();
+    for (name, protocol, state) in SOCKET_TABLES.into_iter().filter(|it| it.1 == Protocol::Tcp) {
+        let Ok(file) = std::fs::File::open(format!("/proc/{pid}/net/{name}")) else { continue };
+        // The rest of the table holds the connections, of which a server may have many thousands.
+        let lines = BufReader::new(file).lines().map_while(Result::ok).enumerate();
+        let head =
+            lines.take_while(|(row, it)| *row == 0 || it.split_whitespace().nth(3) == Some(state));
+        let text = head.map(|(_, line)| line).collect::<Vec<_>>().join("\n");
+        for (addr, _, port) in listening(&text, protocol, state) {
+            if port == wanted.port() && addr.is_none_or(|addr| addr == wanted.ip()) {
+                return None;
+            }
+            others.push(SocketAddr::new(addr.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port));
+        }
+    }
+    Some(others)
 }
 
 /// Whether a listener conflicts with a published port.
@@ -106,6 +129,15 @@ mod tests {
         let own = Some(IpAddr::from(Ipv6Addr::LOCALHOST));
         let on = |addr, port| (addr, Protocol::Tcp, port);
         assert_eq!(found, [on(None, 80), on(loopback, 81), on(own, 82)]);
+    }
+
+    #[test]
+    fn listener_on_another_address_is_not_the_wanted_one() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (pid, at) = (std::process::id().into(), listener.local_addr().unwrap());
+        assert_eq!(other_tcp_listeners(pid, at), None);
+        let elsewhere = SocketAddr::from(([127, 0, 0, 2], at.port()));
+        assert!(other_tcp_listeners(pid, elsewhere).unwrap().contains(&at));
     }
 
     #[test]

@@ -54,6 +54,7 @@ use conntrack::PendingConntrackScan;
 use desired::{DesiredNetworkState, LocalNetworkInputs};
 pub use error::Error;
 use firewall_check::FirewallCheck;
+pub use listeners::other_tcp_listeners;
 use netlink::RouteSocket;
 use nft::LoadedRuleset;
 use plan::{KernelState, LinkKind, LinkOp, bridge_name};

@@ -29,6 +29,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::domain::node::connectivity::ProxyStatus;
 use crate::domain::node::usage::ProxyTraffic;
 use crate::domain::{AssignmentSet, NodeId, Position, TaskId};
 use crate::env::{Env, Scope};
@@ -109,6 +110,7 @@ pub struct Sources {
 pub struct Handle {
     applied_position: watch::Receiver<Option<Position>>,
     traffic: watch::Receiver<Arc<ProxyTraffic>>,
+    status: watch::Receiver<ProxyStatus>,
 }
 
 impl Handle {
@@ -117,6 +119,12 @@ impl Handle {
     #[must_use]
     pub fn applied_position(&self) -> watch::Receiver<Option<Position>> {
         self.applied_position.clone()
+    }
+
+    /// Watches the proxy's routes, its unhealthy tasks, and whether its process works.
+    #[must_use]
+    pub fn status(&self) -> watch::Receiver<ProxyStatus> {
+        self.status.clone()
     }
 
     /// The request metrics of all routes and services.
@@ -131,7 +139,13 @@ impl Handle {
 pub fn start(settings: Settings, env: Env, sources: Sources, scope: &Scope) -> Handle {
     let (applied_position, applied_position_receiver) = watch::channel(None);
     let (traffic, traffic_receiver) = watch::channel(Arc::default());
-    let supervisor = process::ProxySupervisor { settings, env, sources, applied_position, traffic };
+    let (status, status_receiver) = watch::channel(ProxyStatus::default());
+    let supervisor =
+        process::ProxySupervisor { settings, env, sources, applied_position, traffic, status };
     scope.spawn("reverse proxy", supervisor.run());
-    Handle { applied_position: applied_position_receiver, traffic: traffic_receiver }
+    Handle {
+        applied_position: applied_position_receiver,
+        traffic: traffic_receiver,
+        status: status_receiver,
+    }
 }

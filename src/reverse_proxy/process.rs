@@ -20,12 +20,17 @@ use super::pid_files;
 use super::protocol::{ProxyCommand, ProxyReport, RouteMetricsReport};
 use super::{Settings, Sources};
 use crate::domain::Position;
+use crate::domain::node::connectivity::ProxyStatus;
 use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
 use crate::env::{Env, ExponentialBackoff};
 
 /// The backoff between restarts of a failing proxy process.
 const RESTART_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(30));
+/// The interval between pings of the proxy process, which must respond before the next one is due.
+const PING_INTERVAL: Duration = Duration::from_secs(6);
+/// The sequence number of a ping in [`ProxyCommand::Reach`]. Those of configuration changes start at 1.
+const PING: u64 = 0;
 /// The user ID and group ID of `nobody`, as which the proxy process runs if the daemon is root.
 const NOBODY: u32 = 65_534;
 
@@ -37,6 +42,7 @@ pub(super) struct ProxySupervisor {
     pub(super) sources: Sources,
     pub(super) applied_position: watch::Sender<Option<Position>>,
     pub(super) traffic: watch::Sender<Arc<ProxyTraffic>>,
+    pub(super) status: watch::Sender<ProxyStatus>,
 }
 
 /// A running proxy process and the configuration that was sent to it.
@@ -53,6 +59,8 @@ struct ProxyProcess {
     /// balancing.
     busy: BTreeMap<String, Option<Position>>,
     next: u64,
+    /// Whether the process has sent nothing since the last ping.
+    is_ping_pending: bool,
 }
 
 impl ProxySupervisor {
@@ -64,7 +72,9 @@ impl ProxySupervisor {
         let mut are_all_stopped = false;
         loop {
             config = self.current_config(&config);
+            self.set_routes(&config);
             if !config.is_needed() {
+                self.set_error(None);
                 self.applied_position.send_replace(None);
                 if !std::mem::replace(&mut are_all_stopped, true) {
                     pid_files::stop_all(&self.settings.run_dir);
@@ -85,7 +95,8 @@ impl ProxySupervisor {
                 Ok(StopReason::AgentShutdown) => return,
                 Ok(StopReason::NoRoutes) => continue,
                 Err(error) => {
-                    tracing::warn!(%error, "the reverse proxy process exited; restarting it")
+                    tracing::warn!(%error, "the reverse proxy process exited; restarting it");
+                    self.set_error(Some(format!("its process exits or cannot start ({error})")));
                 }
             }
             if self.env.clock.instant().since(began) > Duration::from_secs(60) {
@@ -103,6 +114,57 @@ impl ProxySupervisor {
         let mut config = before.next(&set, self.settings.node, &local);
         config.are_certificates_pending = are_pending;
         config
+    }
+
+    fn set_routes(&self, config: &ProxyConfig) {
+        self.status.send_if_modified(|status| {
+            let before = std::mem::replace(&mut status.routes, Arc::clone(&config.routes));
+            !Arc::ptr_eq(&before, &config.routes)
+        });
+    }
+
+    fn set_error(&self, error: Option<String>) {
+        self.status.send_if_modified(|status| {
+            let is_new = status.error != error;
+            status.error = error;
+            is_new
+        });
+    }
+
+    /// Applies a report of the proxy process, which also shows that the process works.
+    fn handle_report(&self, proxy: &mut ProxyProcess, report: ProxyReport) {
+        self.set_error(None);
+        proxy.is_ping_pending = false;
+        match report {
+            ProxyReport::Usage(usage) => {
+                self.traffic.send_modify(|all| add_usage(Arc::make_mut(all), &usage));
+            }
+            ProxyReport::Ready => {
+                self.status.send_modify(|status| status.unhealthy_tasks.clear());
+                self.applied_position.send_replace(proxy.applied_position());
+            }
+            ProxyReport::Unhealthy(tasks) => {
+                let tasks = tasks.iter().filter_map(|id| id.parse().ok()).collect();
+                self.status.send_modify(|status| status.unhealthy_tasks = tasks);
+            }
+            ProxyReport::Reached(PING) => {}
+            report => {
+                proxy.handle_report(report, self.position());
+                self.applied_position.send_replace(proxy.applied_position());
+            }
+        }
+    }
+
+    /// Pings the proxy process, unless it has not responded to the last ping.
+    async fn ping(&self, proxy: &mut ProxyProcess) -> io::Result<()> {
+        if !std::mem::replace(&mut proxy.is_ping_pending, true) {
+            return proxy.send(&ProxyCommand::Reach(PING)).await;
+        }
+        let pid = proxy.child.id().unwrap_or_default();
+        self.set_error(Some(format!(
+            "its process {pid} does not respond, and is replaced if you kill it"
+        )));
+        Ok(())
     }
 
     /// Spawns the proxy process and passes the listeners to it.
@@ -137,6 +199,7 @@ impl ProxySupervisor {
             reached: None,
             busy: BTreeMap::new(),
             next: 0,
+            is_ping_pending: false,
         })
     }
 
@@ -149,6 +212,7 @@ impl ProxySupervisor {
     ) -> io::Result<StopReason> {
         proxy.send_config(config, self.position()).await?;
         proxy.send(&ProxyCommand::Begin).await?;
+        let mut next_ping = self.env.clock.sleep(PING_INTERVAL);
         let (mut is_ready, mut has_taken_over) = (false, false);
         loop {
             if is_ready && !has_taken_over && *self.sources.is_open.borrow() {
@@ -164,6 +228,11 @@ impl ProxySupervisor {
                 Ok(()) = self.sources.local.changed() => {}
                 Ok(()) = self.sources.are_certificates_pending.changed() => {}
                 Ok(()) = self.sources.is_open.changed() => continue,
+                () = &mut next_ping => {
+                    next_ping = self.env.clock.sleep(PING_INTERVAL);
+                    self.ping(&mut proxy).await?;
+                    continue;
+                }
                 line = proxy.reports.next_line() => {
                     let Some(line) = line? else {
                         let status = proxy.child.wait().await?;
@@ -171,16 +240,12 @@ impl ProxySupervisor {
                     };
                     let report = serde_json::from_str(&line)?;
                     is_ready |= report == ProxyReport::Ready;
-                    if let ProxyReport::Usage(usage) = &report {
-                        self.traffic.send_modify(|all| add_usage(Arc::make_mut(all), usage));
-                        continue;
-                    }
-                    proxy.handle_report(report, self.position());
-                    self.applied_position.send_replace(proxy.applied_position());
+                    self.handle_report(&mut proxy, report);
                     continue;
                 }
             }
             *config = self.current_config(config);
+            self.set_routes(config);
             if !config.is_needed() {
                 return Ok(StopReason::NoRoutes);
             }
@@ -257,7 +322,7 @@ impl ProxyProcess {
                 tracing::warn!(problem, "the reverse proxy reported an error")
             }
             ProxyReport::Access(request) => tracing::info!(target: "access", "{request}"),
-            ProxyReport::Ready | ProxyReport::Usage(_) => {}
+            ProxyReport::Ready | ProxyReport::Usage(_) | ProxyReport::Unhealthy(_) => {}
         }
     }
 

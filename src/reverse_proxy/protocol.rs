@@ -1,7 +1,7 @@
 //! The protocol between the agent and the proxy process: JSON lines over the Unix socket that is the process's standard
 //! input.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -88,6 +88,8 @@ pub(super) enum ProxyReport {
     /// The tasks that receive no new requests but still have requests in flight. Sent on every change, so that no task is
     /// stopped in the middle of a request. WebSockets and server-sent event streams do not count.
     Busy(Vec<String>),
+    /// The tasks of the pools in which no task passes the health check. Sent within a second of a change.
+    Unhealthy(BTreeSet<String>),
     /// A line for the access log: a JSON object.
     Access(String),
     /// An error message for the node's log.

@@ -16,6 +16,7 @@ mod canaries;
 mod chaos;
 mod clients;
 mod compose;
+mod connectivity;
 mod crowd;
 mod daemon_away;
 mod dashboard;

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::network::addresses;
 use super::{common_members, put, spec_value, value};
 use crate::api::schemas;
+use crate::api_types::status::RouteFailure;
 use crate::app::services::CreatedService;
 use crate::domain::service::autoscale::AutoscaleState;
 use crate::domain::service::instance::ExternalInstance;
@@ -51,6 +52,13 @@ pub(in crate::api) fn service(
     let admin_rules = state.admin_rules_of(service);
     if !admin_rules.is_empty() {
         put(&mut members, "AdminRules", admin_rules.iter().map(ToString::to_string).collect());
+    }
+    if let Some(failing) = health::backends::FailingBackends::of(state, service) {
+        let failure = RouteFailure {
+            message: failing.message(),
+            is_misconfigured: failing.is_misconfigured(),
+        };
+        put(&mut members, "RouteFailure", value(&failure));
     }
     if let Some(nodes) = state.current_spec(service).and_then(|spec| state.data_nodes(spec)) {
         put(&mut members, "DataNodes", nodes.iter().map(ToString::to_string).collect());

@@ -162,6 +162,10 @@ impl ServiceConvergenceTracker {
                 "job complete".to_owned()
             } else if snapshot.is_updating() {
                 "verify: Waiting for the managers to finish the update...".to_owned()
+            } else if let Some(failure) =
+                snapshot.service.route_failure.as_ref().filter(|_| left.is_zero())
+            {
+                format!("verify: Waiting for the route: {}", failure.message)
             } else if left.is_zero() {
                 format!("verify: Service {} converged", snapshot.service.spec.name)
             } else {

@@ -31,7 +31,11 @@ impl WaitCondition {
     fn applies_to(&self, snapshot: &ServiceSnapshot) -> bool {
         let name = &snapshot.service.spec.name;
         match self {
-            Self::Stable(changed) => changed.contains(name) || !snapshot.progress.converged(),
+            Self::Stable(changed) => {
+                changed.contains(name)
+                    || !snapshot.progress.converged()
+                    || snapshot.service.route_failure.is_some()
+            }
             Self::RolledBack(changed) => changed.contains(name),
             Self::Running(one) | Self::Completed(one) => one == name,
         }
@@ -154,7 +158,10 @@ fn lines(
             (Some(Ok(())), _) => ", done".to_owned(),
             (Some(Err(_)), _) => ", failed".to_owned(),
             (None, Some(slot)) => format!(": {}", slot.error),
-            (None, None) => String::new(),
+            (None, None) => {
+                let failure = snapshot.service.route_failure.as_ref();
+                failure.map(|it| format!(", waiting: {}", it.message)).unwrap_or_default()
+            }
         };
         let text = format!("{name}: {} out of {} tasks{more}", progress.running, progress.wanted);
         Some((name.clone(), text))

@@ -167,7 +167,7 @@ impl AcmeSpec {
         if host.is_empty() || !host.chars().all(is_name) {
             return Some(format!("{name:?} is not a valid host name"));
         }
-        (self.is_public() && is_private(host)).then(|| {
+        (self.is_public() && is_private_host_name(host)).then(|| {
             let another = "or use a private ACME CA (swarm update --acme-server URL)";
             format!("public CAs do not issue certificates for {name}: {own}, {another}")
         })
@@ -261,7 +261,8 @@ fn host_of(rest: &str) -> &str {
 }
 
 /// Whether a name is only meaningful inside a private network.
-fn is_private(name: &str) -> bool {
+#[must_use]
+pub fn is_private_host_name(name: &str) -> bool {
     let is_address = name.parse::<std::net::IpAddr>().is_ok();
     is_address
         || !name.contains('.')

@@ -212,6 +212,12 @@ impl CertificateInventory {
         CertificateState { names: names.to_vec(), until, progress }
     }
 
+    /// When the last of the certificates for a host name expires or has expired; `None` if there is none.
+    #[must_use]
+    pub fn last_expiry(&self, name: &str) -> Option<Timestamp> {
+        self.sites.iter().filter(|site| site.covers(name)).map(|site| site.until).max()
+    }
+
     fn state_of(&self, name: &str, now: Timestamp) -> (Option<Timestamp>, CertificateProgress) {
         if let Some(own) = self.user_supplied(name, now) {
             return (Some(own.until), CertificateProgress::Done);

@@ -79,6 +79,8 @@ impl Format {
     pub const NODE_ALARMS: Self = Self(5);
     /// The first data format version in which nodes report the `VOLUME`s that the images of their tasks declare.
     pub const IMAGE_VOLUMES: Self = Self(5);
+    /// The first data format version in which nodes report closed ports of routes and of the overlay network.
+    pub const CONNECTIVITY: Self = Self(5);
     /// The first data format version in which durations in labels may have the unit `d`.
     pub const EXTENDED_DURATIONS: Self = Self(5);
     /// The first data format version in which admins can set limits for stacks.

@@ -20,12 +20,13 @@ use super::{
 use crate::domain::network::nat::is_tunnel_address;
 use crate::domain::network::tunnel::TunnelKey;
 use crate::domain::node::assignment::OverlayPeer;
+use crate::domain::node::connectivity::OverlayTransport;
 use crate::domain::{AssignmentSet, NodeId};
 
 /// The name of the tunnel's interface.
 pub(in crate::overlay) const WIREGUARD_INTERFACE: &str = "swarm-wg";
 /// The offset of the WireGuard port from the VXLAN port.
-const WIREGUARD_PORT_OFFSET: u16 = 1;
+const WIREGUARD_PORT_OFFSET: u16 = OverlayTransport::WireGuard.udp_port(0);
 /// The offset of the VXLAN port inside the WireGuard tunnel from the cluster's normal VXLAN port. Offset 2 is skipped,
 /// because RoCE (RDMA over Converged Ethernet) uses that port.
 const INNER_VXLAN_PORT_OFFSET: u16 = 3;

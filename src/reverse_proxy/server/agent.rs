@@ -1,5 +1,6 @@
 //! The proxy's connection to the agent, which supplies routes, tasks and certificates.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -49,6 +50,7 @@ impl AgentConnection {
         // Reports that are not sent yet. Commands are still applied meanwhile, because the agent may read only after its
         // last write.
         let mut send_buffer = BytesMut::new();
+        let mut unhealthy = BTreeSet::new();
         let mut next_usage = self.clock.sleep(METRICS_REPORT_INTERVAL);
         loop {
             let has_room = send_buffer.len() < MAX_SEND_BUFFER_BYTES;
@@ -70,7 +72,9 @@ impl AgentConnection {
                 }
                 () = &mut next_usage, if has_room => {
                     next_usage = self.clock.sleep(METRICS_REPORT_INTERVAL);
-                    self.report_metrics()
+                    let mut reports = self.report_metrics();
+                    reports.extend(self.report_unhealthy_tasks(&mut unhealthy));
+                    reports
                 }
                 Some(report) = self.reports.recv(), if has_room => vec![report],
                 () = closing.cancelled() => break,
@@ -127,6 +131,15 @@ impl AgentConnection {
         }
         self.busy.clone_from(&busy);
         vec![ProxyReport::Busy(busy)]
+    }
+
+    /// Reports the tasks of the pools without a healthy task, if they differ from those that were last reported.
+    fn report_unhealthy_tasks(&self, reported: &mut BTreeSet<String>) -> Option<ProxyReport> {
+        let tasks = self.state.tasks_of_unhealthy_pools();
+        (tasks != *reported).then(|| {
+            reported.clone_from(&tasks);
+            ProxyReport::Unhealthy(tasks)
+        })
     }
 
     fn report_metrics(&mut self) -> Vec<ProxyReport> {

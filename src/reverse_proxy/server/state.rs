@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ipnet::IpNet;
 use tokio::sync::Notify;
@@ -11,12 +11,9 @@ use tokio::sync::Notify;
 use super::matcher::{CompiledRoute, RouteIndex, parse_ip_range};
 use super::metrics::MetricsRegistry;
 use super::pools::{Backend, BackendOptions, BackendPool};
-use crate::domain::route::{PoolMember, RouteBackendPool};
+use crate::domain::route::{DEFAULT_BACKEND_PORT, PoolMember, RouteBackendPool};
 use crate::env::Instant;
 use crate::reverse_proxy::protocol::{ProxySettings, TaskEndpoint};
-
-/// The port that requests are forwarded to if neither the route nor the task specifies one.
-const DEFAULT_BACKEND_PORT: u16 = 80;
 
 /// The configuration that requests read. It is replaced atomically as a whole.
 #[derive(Clone, Debug, Default)]
@@ -111,6 +108,14 @@ impl ProxyState {
     /// Returns a snapshot of the current configuration.
     pub(super) fn snapshot(&self) -> ConfigSnapshot {
         self.snapshot.clone()
+    }
+
+    /// Returns the IDs of the tasks of the pools in which no task passes the health check.
+    pub(super) fn tasks_of_unhealthy_pools(&self) -> BTreeSet<String> {
+        let pools = self.snapshot.backend_pools.values().map(|pool| &pool.members);
+        let unhealthy =
+            pools.filter(|all| !all.iter().any(|(it, _)| it.is_healthy.load(Ordering::Relaxed)));
+        unhealthy.flatten().map(|(it, _)| it.task.clone()).collect()
     }
 
     /// Replaces the route table. Returns an error message for each invalid route.

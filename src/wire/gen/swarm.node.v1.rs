@@ -353,7 +353,7 @@ pub struct LineCall {
 pub struct LineRequest {
     #[prost(
         oneof = "line_request::Kind",
-        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10, 30"
+        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10, 30, 40"
     )]
     pub kind: ::core::option::Option<line_request::Kind>,
 }
@@ -390,6 +390,8 @@ pub mod line_request {
         VolumeSnapshot(super::VolumeSnapshot),
         #[prost(message, tag = "30")]
         VolumeSupersession(super::VolumeSupersession),
+        #[prost(message, tag = "40")]
+        TunnelPortCheck(super::TunnelPortCheck),
     }
 }
 /// The bytes of a connection to the engine's socket.
@@ -410,6 +412,13 @@ pub struct TaskPort {
     pub task: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "2")]
     pub port: u32,
+}
+/// The node listens on the WireGuard port. After the manager's next frame, it exchanges datagrams with the other nodes,
+/// and responds with a TunnelPortReport in JSON.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TunnelPortCheck {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub token: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LineFrame {

@@ -1,0 +1,181 @@
+//! Finds the nodes that do not respond through the overlay network, usually because a firewall drops its UDP packets.
+//!
+//! A probe is a TCP connection to the DNS port of the other node's gateway. It takes the same path as the traffic of
+//! tasks, no network policy applies to it, and the kernel responds to it under every release. Each round probes a fixed
+//! number of nodes in turn, so a node's cost does not grow with the cluster.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::Ipv4Addr;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::net::TcpSocket;
+
+use crate::agent::shared_state::SharedState;
+use crate::domain::node::connectivity::{ConnectivityFailures, OverlayPath, OverlayTransport};
+use crate::domain::{AssignmentSet, NodeId};
+use crate::env::Env;
+
+/// The interval between two rounds of probes.
+const ROUND_INTERVAL: Duration = Duration::from_secs(4);
+/// The timeout of a probe. It allows for one lost SYN packet, which is retransmitted after one second.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of paths that a round probes in addition to those that have failed before.
+const PATHS_PER_ROUND: usize = 4;
+/// The number of consecutive failed probes after which a path is reported.
+const FAILURE_THRESHOLD: u32 = 3;
+/// The port of a gateway that accepts connections from its network.
+const DNS_PORT: u16 = 53;
+
+/// The gateway addresses of this node and of the other node, in a network that uses a path.
+type Gateways = (Ipv4Addr, Ipv4Addr);
+
+/// Chooses the paths to probe, and counts their failures.
+#[derive(Debug)]
+struct ProbeSchedule {
+    /// The last path whose turn it was.
+    cursor: OverlayPath,
+    /// The number of consecutive failed probes of each path whose last probe has failed.
+    failures: BTreeMap<OverlayPath, u32>,
+}
+
+impl ProbeSchedule {
+    /// Creates a schedule that starts behind this node's own ID, so that the nodes of a cluster start with different
+    /// peers.
+    const fn new(node: NodeId) -> Self {
+        let cursor = OverlayPath { node, transport: OverlayTransport::Vxlan };
+        Self { cursor, failures: BTreeMap::new() }
+    }
+
+    /// Returns the paths that have failed, and the next few in turn.
+    fn next_round(&mut self, paths: &BTreeMap<OverlayPath, Gateways>) -> Vec<OverlayPath> {
+        self.failures.retain(|path, _| paths.contains_key(path));
+        let later = paths.range((Bound::Excluded(self.cursor), Bound::Unbounded));
+        let in_turn = later.chain(paths.range(..=self.cursor)).map(|(path, _)| *path);
+        let room = ConnectivityFailures::MAX_PEERS.saturating_sub(self.failures.len());
+        let passing = in_turn.filter(|path| !self.failures.contains_key(path));
+        let mut round: Vec<_> = passing.take(PATHS_PER_ROUND.min(room)).collect();
+        self.cursor = round.last().copied().unwrap_or(self.cursor);
+        round.extend(self.failures.keys());
+        round
+    }
+
+    fn record(&mut self, path: OverlayPath, outcome: ProbeOutcome) {
+        match outcome {
+            ProbeOutcome::NoResponse => *self.failures.entry(path).or_default() += 1,
+            ProbeOutcome::Response | ProbeOutcome::NotSent => drop(self.failures.remove(&path)),
+        }
+    }
+
+    fn failed_paths(&self) -> Vec<OverlayPath> {
+        let failed = self.failures.iter().filter(|(_, count)| **count >= FAILURE_THRESHOLD);
+        failed.map(|(path, _)| *path).collect()
+    }
+}
+
+/// The result of one probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ProbeOutcome {
+    Response,
+    NoResponse,
+    /// This node has not set up the network.
+    NotSent,
+}
+
+/// Probes the other nodes for as long as the agent runs.
+pub(in crate::agent) async fn run(env: Env, shared: Arc<SharedState>, node: NodeId) {
+    let mut sets = shared.assignments.subscribe();
+    sets.mark_changed();
+    let (mut schedule, mut paths) = (ProbeSchedule::new(node), BTreeMap::new());
+    loop {
+        env.clock.sleep(env.clock.aligned_interval(ROUND_INTERVAL)).await;
+        if sets.has_changed().unwrap_or_default() {
+            let set = Arc::clone(&sets.borrow_and_update());
+            paths = paths_in_use(&set, node);
+        }
+        let round = schedule.next_round(&paths);
+        let outcomes = join_all(round.iter().map(|path| probe(&env, paths[path]))).await;
+        round.into_iter().zip(outcomes).for_each(|(path, outcome)| schedule.record(path, outcome));
+        let failed = schedule.failed_paths();
+        shared.connectivity.send_if_modified(|known| {
+            let is_new = known.peers != failed;
+            known.peers = failed;
+            is_new
+        });
+    }
+}
+
+/// Returns the paths to the nodes with which this node shares a network that has a service.
+fn paths_in_use(set: &AssignmentSet, node: NodeId) -> BTreeMap<OverlayPath, Gateways> {
+    let mut paths = BTreeMap::new();
+    let Some(own) = set.peer(node) else { return paths };
+    for network in set.networks().filter(|it| set.endpoints_in(it.id).next().is_some()) {
+        let Some(own_part) = set.network_node(network.id, node) else { continue };
+        for part in set.gateways_in(network.id).filter(|part| part.node != node) {
+            let Some(peer) = set.peer(part.node) else { continue };
+            let is_encrypted = network.is_encrypted() || own.nat.is_some() || peer.nat.is_some();
+            let transport =
+                if is_encrypted { OverlayTransport::WireGuard } else { OverlayTransport::Vxlan };
+            let path = OverlayPath { node: part.node, transport };
+            paths.entry(path).or_insert((own_part.gateway, part.gateway));
+        }
+    }
+    paths
+}
+
+/// Connects from this node's gateway to the other node's. A refused connection is a response, too: the other node's
+/// daemon is restarting.
+async fn probe(env: &Env, (own, other): Gateways) -> ProbeOutcome {
+    // The address exists only while the network's bridge does, so no probe takes the host's default route.
+    let socket = TcpSocket::new_v4().and_then(|it| it.bind((own, 0).into()).map(|()| it));
+    let Ok(socket) = socket else { return ProbeOutcome::NotSent };
+    match env.clock.timeout(PROBE_TIMEOUT, socket.connect((other, DNS_PORT).into())).await {
+        Ok(Ok(_)) => ProbeOutcome::Response,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => ProbeOutcome::Response,
+        Ok(Err(_)) | Err(_) => ProbeOutcome::NoResponse,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn path(number: u8) -> OverlayPath {
+        OverlayPath { node: NodeId::from_bytes([number; 16]), transport: OverlayTransport::Vxlan }
+    }
+
+    fn paths(count: u8) -> BTreeMap<OverlayPath, Gateways> {
+        (1..=count).map(|it| (path(it), (Ipv4Addr::LOCALHOST, Ipv4Addr::LOCALHOST))).collect()
+    }
+
+    #[test]
+    fn rounds_have_a_fixed_size_and_cover_all_paths() {
+        let (mut schedule, paths) = (ProbeSchedule::new(path(50).node), paths(100));
+        let rounds: Vec<_> = (0..25).map(|_| schedule.next_round(&paths)).collect();
+        assert!(rounds.iter().all(|round| round.len() == PATHS_PER_ROUND));
+        assert_eq!(rounds.into_iter().flatten().collect::<BTreeSet<_>>().len(), 100);
+    }
+
+    #[test]
+    fn path_is_reported_from_its_third_failure_until_it_responds_or_is_unused() {
+        let (mut schedule, all) = (ProbeSchedule::new(path(0).node), paths(100));
+        for expected in [vec![], vec![], vec![path(1), path(2)]] {
+            for probed in schedule.next_round(&all) {
+                let is_closed = probed <= path(2);
+                let outcome =
+                    if is_closed { ProbeOutcome::NoResponse } else { ProbeOutcome::Response };
+                schedule.record(probed, outcome);
+            }
+            assert_eq!(schedule.failed_paths(), expected);
+        }
+        schedule.record(path(1), ProbeOutcome::Response);
+        assert_eq!(schedule.failed_paths(), [path(2)]);
+        assert_eq!(schedule.next_round(&paths(1)), [path(1)]);
+        assert_eq!(schedule.failed_paths(), []);
+    }
+}

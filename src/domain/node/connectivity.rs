@@ -1,0 +1,123 @@
+//! What a node finds out about the path from clients to services: its reverse proxy, the tasks that routes lead to, and
+//! the overlay network to other nodes.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::route::RouteTable;
+use crate::domain::{NodeId, TaskId};
+
+/// The failures that a node's connectivity checks currently find. The node reports them in its description.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ConnectivityFailures {
+    /// The running tasks of this node that cannot take the requests of their routes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backends: Vec<BackendFailure>,
+    /// The nodes that do not respond through the overlay network.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<OverlayPath>,
+}
+
+impl ConnectivityFailures {
+    /// The maximum number of failed backends that a node reports.
+    pub const MAX_BACKENDS: usize = 256;
+    /// The maximum number of failed overlay paths that a node reports.
+    pub const MAX_PEERS: usize = 32;
+
+    /// Whether all checks pass.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.backends.is_empty() && self.peers.is_empty()
+    }
+}
+
+/// A running task that cannot take the requests of a route.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct BackendFailure {
+    /// The task.
+    pub task: TaskId,
+    /// The port to which the route forwards requests.
+    pub port: u16,
+    /// Why the task takes no requests.
+    pub cause: BackendFailureCause,
+    /// Whether the task has had enough time to start listening, so that the failure counts as lasting.
+    pub is_lasting: bool,
+}
+
+/// The reason why a running task takes no requests.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackendFailureCause {
+    /// The task listens on no port that other containers can reach.
+    NotListening,
+    /// The task listens on these addresses, but not on the route's port of its network address.
+    ListensElsewhere(Vec<SocketAddr>),
+    /// The task fails the route's health check, like all other tasks of its pool.
+    HealthCheck,
+}
+
+/// One way in which a node sends the traffic of tasks to another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct OverlayPath {
+    /// The other node.
+    pub node: NodeId,
+    /// The protocol between the two hosts.
+    pub transport: OverlayTransport,
+}
+
+/// The protocol that carries the traffic of tasks between two hosts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum OverlayTransport {
+    /// Unencrypted VXLAN.
+    Vxlan,
+    /// WireGuard, for encrypted networks and for nodes behind NAT.
+    WireGuard,
+}
+
+impl OverlayTransport {
+    /// Returns the protocol's UDP port in a cluster with this data path port.
+    #[must_use]
+    pub const fn udp_port(self, data_path_port: u16) -> u16 {
+        match self {
+            Self::Vxlan => data_path_port,
+            Self::WireGuard => data_path_port.saturating_add(1),
+        }
+    }
+}
+
+/// A node's result of the check that precedes the encryption of all networks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TunnelPortReport {
+    /// The node has listened on the WireGuard port, and has received nothing from these nodes.
+    Missing(BTreeSet<NodeId>),
+    /// Another program uses the WireGuard port on the node.
+    InUse,
+}
+
+/// The state of a node's reverse proxy process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProxyStatus {
+    /// The routes that the proxy is to serve.
+    pub routes: Arc<RouteTable>,
+    /// The tasks of the pools in which no task passes the health check.
+    pub unhealthy_tasks: BTreeSet<TaskId>,
+    /// Why the proxy serves no requests although there are routes; `None` if it works.
+    pub error: Option<String>,
+}
+
+/// Formats the first few items of a list, and counts the others.
+#[must_use]
+pub fn abbreviated_list(items: &[String]) -> String {
+    const MAX_LISTED: usize = 8;
+    match items.split_at_checked(MAX_LISTED) {
+        Some((listed, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", listed.join(", "), rest.len())
+        }
+        _ => items.join(", "),
+    }
+}

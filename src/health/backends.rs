@@ -1,0 +1,159 @@
+//! Finds the services whose running tasks cannot take the requests of their routes, from the reports of the tasks' nodes.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use super::alarm::{Alarm, AlarmName};
+use crate::domain::node::Reachability;
+use crate::domain::node::connectivity::{BackendFailure, BackendFailureCause};
+use crate::domain::{Node, Service, Task};
+use crate::state::State;
+
+/// The running tasks of a service that cannot take the requests of a route.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailingBackends<'a> {
+    service: &'a str,
+    /// The failure of one of the tasks; a lasting one if there is any.
+    example: &'a BackendFailure,
+    failing: usize,
+    running: usize,
+}
+
+impl<'a> FailingBackends<'a> {
+    /// Returns the failing tasks of a service; `None` if there are none.
+    #[must_use]
+    pub fn of(state: &'a State, service: &'a Service) -> Option<Self> {
+        let (mut failures, mut running) = (Vec::new(), 0);
+        for task in state.tasks_of(service.id).filter(|task| gets_requests(task)) {
+            running += 1;
+            let node = task.node.and_then(|id| state.node(id));
+            let own = node.into_iter().flat_map(|it| reported(it)).filter(|it| it.task == task.id);
+            failures.extend(own.max_by_key(|it| it.is_lasting));
+        }
+        let example = failures.iter().copied().max_by_key(|it| it.is_lasting)?;
+        Some(Self { service: &service.name, example, failing: failures.len(), running })
+    }
+
+    /// Whether waiting will not help: the task has started its server, but on another port or address.
+    #[must_use]
+    pub const fn is_misconfigured(&self) -> bool {
+        self.example.is_lasting
+            && matches!(self.example.cause, BackendFailureCause::ListensElsewhere(_))
+    }
+
+    /// Whether clients get errors. As long as one task works, the reverse proxy retries their requests there.
+    const fn is_outage(&self) -> bool {
+        self.example.is_lasting && self.failing == self.running
+    }
+
+    /// Says what is wrong with the tasks, and what to do.
+    #[must_use]
+    pub fn message(&self) -> String {
+        let Self { service, example: BackendFailure { port, cause, .. }, failing, running } = self;
+        let tasks = format!("{failing} of {running} tasks of {service}");
+        match cause {
+            BackendFailureCause::NotListening => format!(
+                "nothing listens on the route's port {port} in {tasks}: see `swarm service logs \
+                 {service}`; if the program starts slowly, give it a health check"
+            ),
+            BackendFailureCause::ListensElsewhere(listeners) => {
+                let advice = match listeners.iter().any(|it| it.port() == *port) {
+                    true => "make the program listen on 0.0.0.0",
+                    false => {
+                        "correct the route's port (--route-port, swarm.route.port or Traefik's \
+                         loadbalancer.server.port)"
+                    }
+                };
+                let listeners: Vec<_> = listeners.iter().map(describe_listener).collect();
+                format!(
+                    "the route's port {port} is closed in {tasks}, which listen on {}: {advice}",
+                    listeners.join(", ")
+                )
+            }
+            BackendFailureCause::HealthCheck => format!(
+                "the route's health check fails for {tasks}: check its path, and see `swarm service \
+                 logs {service}`"
+            ),
+        }
+    }
+}
+
+fn describe_listener(at: &SocketAddr) -> String {
+    if at.ip().is_unspecified() { format!("port {}", at.port()) } else { at.to_string() }
+}
+
+fn gets_requests(task: &Task) -> bool {
+    task.is_live() && task.status.serves()
+}
+
+/// Returns the failures that a node reports. Those of a node that is down are stale.
+fn reported(node: &Node) -> impl Iterator<Item = &BackendFailure> {
+    let is_up = node.status.reachability == Reachability::Reachable;
+    node.description.iter().filter(move |_| is_up).flat_map(|it| &it.connectivity.backends)
+}
+
+/// Returns an alarm for each service in which no running task takes the requests of its route.
+pub(super) fn alarms(state: &State) -> Vec<Alarm> {
+    let lasting = state.nodes.values().flat_map(|it| reported(it)).filter(|it| it.is_lasting);
+    let services: BTreeSet<_> =
+        lasting.filter_map(|it| Some(state.task(it.task)?.service)).collect();
+    let failing =
+        services.into_iter().filter_map(|id| FailingBackends::of(state, state.service(id)?));
+    let alarm = |it: FailingBackends<'_>| Alarm {
+        name: AlarmName::RouteUnreachable,
+        subject: it.service.to_owned(),
+        text: it.message(),
+    };
+    failing.filter(FailingBackends::is_outage).map(alarm).collect()
+}
+
+/// Returns the hint for a service in which only some tasks fail to take requests.
+pub(super) fn hint(state: &State, service: &Service) -> Option<String> {
+    let failing = FailingBackends::of(state, service)?;
+    (failing.example.is_lasting && !failing.is_outage()).then(|| failing.message())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::TaskState;
+    use crate::state::Precondition;
+    use crate::state::fixtures::{commit, node, placed, put, small, task_id};
+
+    /// Returns the alarm and the hint for a service with one task on each of two nodes. `reports` holds, for each node,
+    /// whether its task's failure is lasting; `None` if the node reports nothing.
+    fn findings(reports: [Option<bool>; 2], task: TaskState) -> (Option<String>, Option<String>) {
+        let (mut state, mut changes) = (small(), Vec::new());
+        for (number, report) in (1..).zip(reports) {
+            let cause = BackendFailureCause::ListensElsewhere(vec!["0.0.0.0:80".parse().unwrap()]);
+            let failure = report.map(|is_lasting| BackendFailure {
+                task: task_id(number),
+                port: 3000,
+                cause,
+                is_lasting,
+            });
+            let mut node = node(number);
+            node.description.as_mut().unwrap().connectivity.backends.extend(failure);
+            changes.push(put(node, Precondition::Any));
+            changes.push(put(placed(number, 1, number, task), Precondition::Any));
+        }
+        commit(&mut state, changes).0.unwrap();
+        let hint = hint(&state, state.service_named("web1").unwrap());
+        (alarms(&state).pop().map(|it| it.text), hint)
+    }
+
+    #[test]
+    fn closed_port_is_an_alarm_for_all_tasks_and_a_hint_for_some() {
+        let (alarm, hint) = findings([Some(true), Some(false)], TaskState::Running);
+        let expected = "port 3000 is closed in 2 of 2 tasks of web1, which listen on port 80:";
+        assert!(alarm.unwrap().contains(expected) && hint.is_none());
+        let (alarm, hint) = findings([Some(true), None], TaskState::Running);
+        assert!(alarm.is_none() && hint.unwrap().contains("1 of 2 tasks"));
+    }
+
+    #[test]
+    fn starting_and_stopped_tasks_are_not_reported() {
+        assert_eq!(findings([Some(false); 2], TaskState::Running), (None, None));
+        assert_eq!(findings([Some(true); 2], TaskState::Shutdown), (None, None));
+    }
+}

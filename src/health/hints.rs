@@ -1,0 +1,75 @@
+//! Hints: advice about a service that does not make the swarm unhealthy. A service can have several.
+
+use crate::domain::Service;
+use crate::domain::service::UpdateState;
+use crate::state::State;
+
+/// The subject of a hint. The report limits the number of hints per kind, so that a frequent kind hides no other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum HintKind {
+    Route,
+    FailingBackends,
+    RolledBack,
+    NewerImage,
+    DifferentImages,
+    StoppedSlots,
+    Uneven,
+}
+
+/// Returns all hints about the tasks of a service.
+pub(super) fn of_service(state: &State, service: &Service) -> Vec<(HintKind, String)> {
+    let hints = [
+        (HintKind::FailingBackends, super::backends::hint(state, service)),
+        (HintKind::RolledBack, rolled_back(service)),
+        (HintKind::NewerImage, super::images::newer_image_hint(state, service)),
+        (HintKind::DifferentImages, super::images::different_images(state, service)),
+        (HintKind::StoppedSlots, stopped_slots(service)),
+        (HintKind::Uneven, super::balance::uneven(state, service)),
+    ];
+    hints.into_iter().filter_map(|(kind, text)| Some((kind, text?))).collect()
+}
+
+fn rolled_back(service: &Service) -> Option<String> {
+    let update = service.update.as_ref().filter(|it| it.state == UpdateState::RollbackCompleted)?;
+    let why = update.message.strip_prefix("rollback completed: ")?;
+    Some(format!("{why}: fix it with `swarm service update`"))
+}
+
+fn stopped_slots(service: &Service) -> Option<String> {
+    let slots: Vec<_> =
+        service.stopped_slots().map(|it| format!("{}.{it}", service.name)).collect();
+    let verb = if slots.len() == 1 { "was" } else { "were" };
+    let first = slots.first()?;
+    Some(format!("{} {verb} stopped manually: `swarm service start {first}`", slots.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::node::LocalImage;
+    use crate::domain::service::Mode;
+    use crate::domain::{ServiceSpec, TaskState};
+    use crate::state::Precondition;
+    use crate::state::fixtures::{commit, node, placed, put, service, small, version};
+
+    #[test]
+    fn differing_images_do_not_hide_uneven_tasks() {
+        let mode = Mode::Replicated { replicas: Some(2) };
+        let mut changes = vec![
+            put(version(1, 2, ServiceSpec { mode, ..ServiceSpec::default() }), Precondition::Any),
+            put(service(1, 2), Precondition::Any),
+        ];
+        for number in [1, 2] {
+            let image = LocalImage { id: format!("sha256:{number}"), is_outdated: number == 1 };
+            let mut node = node(number);
+            node.description.as_mut().unwrap().local_images.insert("web1".to_owned(), image);
+            changes.push(put(node, Precondition::Any));
+            changes.push(put(placed(number, 1, 1, TaskState::Running), Precondition::Any));
+        }
+        let mut state = small();
+        commit(&mut state, changes).0.unwrap();
+        let hints = of_service(&state, state.service_named("web1").unwrap());
+        let kinds: Vec<_> = hints.into_iter().map(|(kind, _)| kind).collect();
+        assert_eq!(kinds, [HintKind::NewerImage, HintKind::DifferentImages, HintKind::Uneven]);
+    }
+}

@@ -1,0 +1,95 @@
+//! The routes that clients cannot use because of their labels or certificates. Finding them parses all routing labels
+//! and certificates, so only the status report does it, and no periodic check.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::domain::Timestamp;
+use crate::domain::certificate::{CertificateProgress, is_private_host_name};
+use crate::domain::route::has_routing_labels;
+use crate::state::State;
+
+/// What is wrong with the routes of one service.
+#[derive(Debug, Default)]
+pub(super) struct RouteFindings {
+    /// The causes of errors for clients of a route that has worked before.
+    pub(super) problems: BTreeSet<String>,
+    /// The causes that may be intended, such as leftover labels or TLS that another proxy terminates.
+    pub(super) hints: BTreeSet<String>,
+}
+
+impl RouteFindings {
+    /// Returns the findings by service name.
+    pub(super) fn of(state: &State, now: Timestamp) -> BTreeMap<String, Self> {
+        let mut found: BTreeMap<String, Self> = BTreeMap::new();
+        let traefik = state.traefik_labels();
+        for service in state.user_services() {
+            let Some(spec) = state.current_spec(service) else { continue };
+            if has_routing_labels(&spec.labels)
+                && !traefik.routing_labels(&spec.labels).is_empty()
+                && state.proxy_network(spec, traefik).is_none()
+            {
+                let text = "its routes are not served, because the reverse proxy reaches none of its \
+                            networks: attach it to an overlay network that is not internal";
+                found.entry(service.name.clone()).or_default().hints.insert(text.to_owned());
+            }
+        }
+        let (table, certificates) = (state.routes(), state.certificates());
+        for note in table.notes.iter().filter(|note| note.drops_route) {
+            let text = format!("{} disables its route: {}", note.label, note.text);
+            found.entry(note.service.clone()).or_default().hints.insert(text);
+        }
+        let names = table.routes.iter().flat_map(|it| it.names.iter().map(move |name| (it, name)));
+        for (route, name) in names {
+            let certificate = certificates.state(std::slice::from_ref(name), now);
+            let CertificateProgress::Declined(reason) = certificate.progress else { continue };
+            let findings = found.entry(route.service.clone()).or_default();
+            match certificates.last_expiry(name) {
+                Some(at) if at <= now => {
+                    let at = at.brief();
+                    findings
+                        .problems
+                        .insert(format!("the certificate for {name} expired at {at}: {reason}"));
+                }
+                None if !is_private_host_name(name) => {
+                    findings.hints.insert(format!("{name} has no certificate: {reason}"));
+                }
+                Some(_) | None => {}
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::ServiceSpec;
+    use crate::domain::route::ROUTE;
+    use crate::state::Precondition;
+    use crate::state::fixtures::{commit, put, service, small, version};
+
+    fn hints(labels: &[(&str, &str)]) -> Vec<String> {
+        let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let spec = ServiceSpec { labels: labels.collect(), ..ServiceSpec::default() };
+        let mut state = small();
+        let changes = vec![
+            put(version(1, 2, spec), Precondition::Any),
+            put(service(1, 2), Precondition::Any),
+        ];
+        commit(&mut state, changes).0.unwrap();
+        RouteFindings::of(&state, state.clock).into_values().flat_map(|it| it.hints).collect()
+    }
+
+    #[test]
+    fn disabled_routes_and_public_names_without_a_certificate_are_named() {
+        assert_eq!(hints(&[(ROUTE, "shop.test")]), [""; 0]);
+        let wildcard = hints(&[(ROUTE, "*.my-shop.de")]);
+        assert!(wildcard[0].starts_with("*.my-shop.de has no certificate"), "{wildcard:?}");
+        let disabled = hints(&[
+            ("traefik.http.routers.a.rule", "Host(`a.test`)"),
+            ("traefik.http.routers.a.middlewares", "absent"),
+            ("traefik.http.services.a.loadbalancer.server.port", "80"),
+        ]);
+        assert!(disabled[0].contains("disables its route"), "{disabled:?}");
+    }
+}
