@@ -85,7 +85,8 @@ async fn an_admins_labels_neither_block_a_deployer_nor_get_lost() {
     let plain = service("shop_db", 1, 0);
     assert_eq!(post("/services/create", &plain).await.status, StatusCode::CREATED);
     let mut labelled = plain.clone();
-    let backup = json!({"swarm.backup.schedule": "0 3 * * *", "swarm.backup.to": "/backups"});
+    let backup =
+        json!({"swarm.backup.schedule": "0 3 * * *", "swarm.backup.to": "s3://backups/shop"});
     labelled["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"] =
         json!({"Labels": backup});
     labelled["Labels"]["swarm.priority"] = "10".into();
@@ -107,7 +108,10 @@ async fn an_admins_labels_neither_block_a_deployer_nor_get_lost() {
     assert_kept(omitted).await;
     for (pointer, value) in [
         ("/Labels/swarm.priority", "99"),
-        ("/TaskTemplate/ContainerSpec/Mounts/0/VolumeOptions/Labels/swarm.backup.to", "/etc"),
+        (
+            "/TaskTemplate/ContainerSpec/Mounts/0/VolumeOptions/Labels/swarm.backup.to",
+            "s3://elsewhere/shop",
+        ),
         ("/TaskTemplate/ContainerSpec/Mounts/0/Source", "shop_other"),
     ] {
         let mut changed = labelled.clone();

@@ -356,7 +356,7 @@ mod tests {
             ),
             (
                 r#"{"Address": "192.0.2.5:1", "Healthcheck": {"Test": ["TCP"], "Interval": 5}}"#,
-                "invalid Healthcheck.Interval: 1 second",
+                "invalid Healthcheck.Interval: the duration must be from 1 second",
             ),
         ] {
             let error = read(text).unwrap_err();
