@@ -2,9 +2,12 @@
 
 use super::error::{Code, Error};
 use super::{Read, services};
-use crate::domain::access::swarm_api::LABEL_API;
+use crate::domain::labels::{API, PRIORITY, TOLERATE};
 use crate::domain::{Service, ServiceSpec};
 use crate::state::{Change, State};
+
+/// The labels with which an admin gives a service privileges. A managed canary gains and loses them with its service.
+const PRIVILEGE_LABELS: [&str; 3] = [API, PRIORITY, TOLERATE];
 
 /// Rejects a canary that its primary service cannot have, and a replica count below a managed canary's share. Problems
 /// that the `current` spec already has do not block an update.
@@ -58,20 +61,22 @@ pub(super) fn is_removed_with_primary(state: &State, text: &str) -> bool {
     primaries.any(|name| state.service_named(&name).is_none_or(|it| it.removing))
 }
 
-/// The changes that give a service's managed canary the same access to the cluster API, if an update changes that access.
-pub(super) fn api_access_changes(
+/// The changes that apply an update of a service's [`PRIVILEGE_LABELS`] to its managed canary.
+pub(super) fn privilege_changes(
     read: &Read,
     before: &ServiceSpec,
     after: &ServiceSpec,
 ) -> Result<Vec<Change>, Error> {
-    let access = after.labels.get(LABEL_API);
-    let canary = read.view.managed_canary(&after.name);
-    let Some(canary) = canary.filter(|_| access != before.labels.get(LABEL_API)) else {
+    let is_changed = |key: &&str| before.labels.get(*key) != after.labels.get(*key);
+    let changed: Vec<&str> = PRIVILEGE_LABELS.into_iter().filter(is_changed).collect();
+    let Some(canary) = read.view.managed_canary(&after.name).filter(|_| !changed.is_empty()) else {
         return Ok(Vec::new());
     };
     let mut spec = ServiceSpec::clone(&services::current_version(read, canary)?.spec);
-    spec.labels.remove(LABEL_API);
-    spec.labels.extend(access.map(|role| (LABEL_API.to_owned(), role.clone())));
+    for key in changed {
+        spec.labels.remove(key);
+        spec.labels.extend(after.labels.get(key).map(|value| (key.to_owned(), value.clone())));
+    }
     let changes = services::with_new_spec(read, canary, spec)?;
     Ok(services::with_precondition(changes, canary.meta.spec_revision))
 }

@@ -191,7 +191,7 @@ pub(crate) async fn update(
         force_update_for_newer_build(view, service, &current.spec, &mut spec);
         warnings.extend(crate::health::different_images(view, service));
     }
-    let of_canary = canaries::api_access_changes(&target.read, &current.spec, &spec)?;
+    let of_canary = canaries::privilege_changes(&target.read, &current.spec, &spec)?;
     let changes = with_new_spec(&target.read, service, spec)?;
     commit_update(app, by, target, (changes, warnings), of_canary).await
 }

@@ -197,7 +197,9 @@ impl Authorizer<'_> {
             let name = &spec.name;
             return Err(format!("only an admin may remove an admin's labels from service {name}"));
         }
-        let own = before.map(|before| spec.without_admin_labels_of(before));
+        // A new managed canary starts with the labels that an admin gave its primary service.
+        let known = before.or_else(|| Some(self.state.primary_of_managed(spec)?.spec));
+        let own = known.map(|known| spec.without_admin_labels_of(known));
         let beyond = own.as_ref().unwrap_or(spec).beyond_deployers(before);
         if !beyond.is_empty() {
             let name = &spec.name;

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use super::State;
 use crate::domain::access::{stack_of, stack_owns_name};
 use crate::domain::network::rule::RulePeer;
-use crate::domain::route::canary::Canary;
 use crate::domain::service::VersionNumber;
 use crate::domain::service::autoscale::Autoscale;
 use crate::domain::{Service, ServiceId, ServiceSpec, SpecVersion};
@@ -29,8 +28,6 @@ pub(super) fn index_key(version: &SpecVersion) -> Option<CanaryVersionKey> {
 pub(crate) struct PrimaryService<'a> {
     pub(crate) service: &'a Arc<Service>,
     pub(crate) spec: &'a ServiceSpec,
-    /// The canary's label, with its share of the traffic.
-    pub(crate) canary: Canary,
 }
 
 /// The reason why a service cannot be the canary of the service that its label names.
@@ -66,6 +63,31 @@ pub(crate) enum ReplicaSource {
     Primary(u64),
 }
 
+impl ReplicaSource {
+    /// Determines what sets the number of replicas of a service; `primary` is given for a managed canary. Such a canary
+    /// stops with its primary service, inherits its autoscaling policy unless it has its own, and otherwise runs at least
+    /// its share of the service's replicas. A canary that was scaled to zero stays there.
+    pub(super) fn of(
+        (service, spec): (&Service, &ServiceSpec),
+        primary: Option<(&Service, &ServiceSpec)>,
+    ) -> Self {
+        let own = service.autoscale.clone().map_or(Self::Spec, Self::Autoscaling);
+        let Some((primary, primary_spec)) = primary else { return own };
+        let (Some(canary), Some(requested @ 1..)) = (spec.canary(), spec.replicas()) else {
+            return own;
+        };
+        match (&primary.autoscale, primary_spec.replicas()) {
+            (None, Some(0)) => Self::Primary(0),
+            _ if service.autoscale.is_some() => own,
+            (Some(policy), _) => Self::Autoscaling(canary.inherited_policy(policy)),
+            (None, Some(count)) if canary.share_of(count) > requested => {
+                Self::Primary(canary.share_of(count))
+            }
+            (None, _) => own,
+        }
+    }
+}
+
 impl State {
     /// Resolves the canary label of a spec; `None` if it has none, or if the named service does not exist. A service that
     /// is being removed still counts, so that its rules apply until the canary's tasks have stopped.
@@ -98,7 +120,7 @@ impl State {
         } else if !matches!(spec.name.parse(), Ok(RulePeer::Service(_))) {
             Err(CanaryRefusal::ReservedName)
         } else {
-            Ok(Some(PrimaryService { service, spec: primary, canary }))
+            Ok(Some(PrimaryService { service, spec: primary }))
         }
     }
 
@@ -152,27 +174,10 @@ impl State {
         spec.managed_canary_of().is_none() && !self.primary_of(spec).is_some_and(is_of_primary)
     }
 
-    /// Determines what sets the number of replicas of a service with this spec. A managed canary stops with its primary
-    /// service, inherits its autoscaling policy unless it has its own, and otherwise runs at least its share of the
-    /// service's replicas. A canary that was scaled to zero stays there.
+    /// Determines what sets the number of replicas of a service with this spec.
     pub(crate) fn replica_source(&self, service: &Service, spec: &ServiceSpec) -> ReplicaSource {
-        let own = service.autoscale.clone().map_or(ReplicaSource::Spec, ReplicaSource::Autoscaling);
-        let (Some(primary), Some(requested @ 1..)) =
-            (self.primary_of_managed(spec), spec.replicas())
-        else {
-            return own;
-        };
-        match (&primary.service.autoscale, primary.spec.replicas()) {
-            (None, Some(0)) => ReplicaSource::Primary(0),
-            _ if service.autoscale.is_some() => own,
-            (Some(policy), _) => {
-                ReplicaSource::Autoscaling(primary.canary.inherited_policy(policy))
-            }
-            (None, Some(count)) if primary.canary.share_of(count) > requested => {
-                ReplicaSource::Primary(primary.canary.share_of(count))
-            }
-            (None, _) => own,
-        }
+        let primary = self.primary_of_managed(spec).map(|it| (&**it.service, it.spec));
+        ReplicaSource::of((service, spec), primary)
     }
 
     /// The autoscaling policy that applies to a service: its own, or the one that it inherits as a canary.

@@ -1,11 +1,12 @@
 //! Resource quotas of stacks: the CPUs, memory and tasks that a stack's services can take at most, against the limits
 //! that an admin has set.
 //!
-//! A service counts with the most tasks that its settings permit, so that autoscaling and cron jobs never exceed a quota
-//! later.
+//! A service counts with the most tasks that its settings permit, so that autoscaling, canaries and cron jobs never exceed
+//! a quota later.
 
 use std::collections::BTreeSet;
 
+use super::canary::ReplicaSource;
 use super::fit::ResourceRequests;
 use super::{Change, Object, State};
 use crate::domain::access::stack_of;
@@ -92,22 +93,27 @@ impl State {
         stack: &str,
         services: impl Iterator<Item = (&'a Service, &'a ServiceSpec)>,
     ) -> QuotaUsage {
-        services
+        let services: Vec<_> = services
             .filter(|(service, spec)| !service.removing && stack_of(&spec.labels) == stack)
-            .map(|(service, spec)| self.service_usage(service, spec))
-            .fold(QuotaUsage::default(), QuotaUsage::plus)
+            .collect();
+        let usage = services.iter().map(|&(service, spec)| {
+            let named = |name: String| services.iter().copied().find(|(it, _)| it.name == name);
+            let source =
+                ReplicaSource::of((service, spec), spec.managed_canary_of().and_then(named));
+            self.service_usage(service, spec, self.most_tasks(spec, &source))
+        });
+        usage.fold(QuotaUsage::default(), QuotaUsage::plus)
     }
 
     /// A lowered reservation counts only once no task runs with the higher one, since an update can pause halfway.
-    fn service_usage(&self, service: &Service, spec: &ServiceSpec) -> QuotaUsage {
+    fn service_usage(&self, service: &Service, spec: &ServiceSpec, tasks: u64) -> QuotaUsage {
         let is_live =
             |state: TaskState, desired| !state.is_terminal() && desired <= TaskState::Running;
-        let tasks = self.tasks_of(service.id).filter(|it| is_live(it.status.state, it.desired));
-        let versions: BTreeSet<_> = tasks.map(|task| task.spec).collect();
+        let live = self.tasks_of(service.id).filter(|it| is_live(it.status.state, it.desired));
+        let versions: BTreeSet<_> = live.map(|task| task.spec).collect();
         let running = versions.into_iter().filter_map(|number| self.spec(service.id, number));
         let requests: Vec<_> =
             running.map(|it| &*it.spec).chain([spec]).map(ResourceRequests::of).collect();
-        let tasks = self.most_tasks(service, spec);
         let total = |one: fn(&ResourceRequests) -> i64| {
             let largest = requests.iter().map(one).max().unwrap_or_default();
             u64::try_from(largest).unwrap_or_default().saturating_mul(tasks)
@@ -119,16 +125,20 @@ impl State {
         }
     }
 
-    fn most_tasks(&self, service: &Service, spec: &ServiceSpec) -> u64 {
+    fn most_tasks(&self, spec: &ServiceSpec, source: &ReplicaSource) -> u64 {
         if spec.mode.is_per_node() {
             return self.nodes.len() as u64;
         }
         let fixed = spec.replicas().or_else(|| spec.mode.extent().map(|it| it.at_once));
-        let autoscaled = service.autoscale.iter().flat_map(|policy| {
-            let scheduled = policy.schedules.iter().flat_map(|it| [it.min, it.max]);
-            scheduled.flatten().chain([policy.max])
-        });
-        autoscaled.chain(fixed).max().unwrap_or_default()
+        let scaled = match source {
+            ReplicaSource::Spec => None,
+            ReplicaSource::Primary(replicas) => Some(*replicas),
+            ReplicaSource::Autoscaling(policy) => {
+                let scheduled = policy.schedules.iter().flat_map(|it| [it.min, it.max]);
+                scheduled.flatten().chain([policy.max]).max()
+            }
+        };
+        scaled.max(fixed).unwrap_or_default()
     }
 }
 

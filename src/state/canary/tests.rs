@@ -3,10 +3,13 @@
 use serde_json::json;
 
 use super::*;
+use crate::domain::Cluster;
 use crate::domain::access::{AccessRole, Account, RoleGrant, STACK};
-use crate::domain::labels::{API, NETWORK_RULES};
+use crate::domain::cluster::stack_limits::StackLimits;
+use crate::domain::labels::{API, NETWORK_RULES, PRIORITY};
 use crate::domain::network::endpoint::EndpointSet;
 use crate::domain::network::rule::{ProtectedDestinations, parse_destination};
+use crate::domain::route::canary::Canary;
 use crate::domain::service::Mode;
 use crate::state::affinity::ServiceAffinity;
 use crate::state::endpoints::{self, EndpointIndex};
@@ -66,6 +69,13 @@ fn check(state: &State, from: &str, to: &str) -> (bool, String) {
     let ((to, port), guarded) = (parse_destination(to).unwrap(), ProtectedDestinations::default());
     let result = state.check_connection((&from.parse().unwrap(), &to), port, &guarded).unwrap();
     (result.is_permitted, result.reason)
+}
+
+fn deployer() -> Account {
+    let mut account = Account { name: "ci".to_owned(), ..Account::default() };
+    let stack = Some("shop".to_owned());
+    account.grant(RoleGrant { stack, ..RoleGrant::of(AccessRole::Deployer) }).unwrap();
+    account
 }
 
 fn endpoint_set(index: &EndpointIndex, number: u8) -> &EndpointSet {
@@ -164,9 +174,7 @@ fn a_deployer_needs_the_permission_to_change_the_primary_service() {
     operator.labels.insert(API.to_owned(), "operator".to_owned());
     add(&mut state, 14, operator);
     add(&mut state, 15, declared("shop_eu", "web", ""));
-    let mut account = Account { name: "ci".to_owned(), ..Account::default() };
-    let stack = Some("shop".to_owned());
-    account.grant(RoleGrant { stack, ..RoleGrant::of(AccessRole::Deployer) }).unwrap();
+    let account = deployer();
     let judged = |number, key, of| {
         let spec = canary_by_label(declared("shop", key, ""), of);
         state.authorize(&account, &creation(number, spec))
@@ -205,4 +213,37 @@ fn a_managed_canary_inherits_autoscaling_unless_it_was_scaled_to_zero() {
     let mode = Mode::Replicated { replicas: Some(0) };
     let stopped = ServiceSpec { mode, ..ServiceSpec::clone(state.current_spec(canary).unwrap()) };
     assert_eq!(state.replica_source(canary, &stopped), ReplicaSource::Spec);
+}
+
+#[test]
+fn a_deployers_canary_may_have_the_labels_that_an_admin_gave_its_service() {
+    let with_priority = |priority: &str| {
+        let mut spec = declared("shop", "web", "");
+        spec.labels.insert(PRIORITY.to_owned(), priority.to_owned());
+        spec
+    };
+    let mut state = small();
+    add(&mut state, WEB, with_priority("5"));
+    let judged = |priority| {
+        let canary = with_priority(priority).into_managed_canary(10, 4);
+        state.authorize(&deployer(), &creation(CANARY, canary))
+    };
+    assert_eq!(judged("5"), Ok(()));
+    assert!(judged("6").unwrap_err().contains(PRIORITY));
+}
+
+#[test]
+fn a_quota_counts_the_replicas_that_a_canary_inherits() {
+    let mut state = shop("");
+    let mut cluster = Cluster::clone(state.cluster.as_ref().unwrap());
+    let limits = StackLimits { name: "shop".to_owned(), tasks: Some(20), ..StackLimits::default() };
+    cluster.spec.stacks = Some(vec![limits]);
+    state.cluster = Some(Arc::new(cluster));
+    let autoscaled = |max| {
+        let autoscale = Some(Autoscale { cpu: Some(70), ..Autoscale::up_to(max) });
+        let web = Service { autoscale, ..Service::clone(state.service(service_id(WEB)).unwrap()) };
+        state.check_quotas(&[put(web, Precondition::Present)])
+    };
+    assert_eq!(autoscaled(6), Ok(()));
+    assert!(autoscaled(7).unwrap_err().contains("up to 22 tasks"));
 }
