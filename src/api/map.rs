@@ -25,7 +25,6 @@ use crate::api_types::map::{
     MapAlert, MapInstance, MapNode, MapRows, MapService, MapTask, MapUpdate,
 };
 use crate::app::Caller;
-use crate::domain::access::{NO_LABELS, Permission};
 use crate::domain::node::Role;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::instance::ExternalInstance;
@@ -46,7 +45,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(super) async fn stream(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     // The grants of an account with a limited scope may have changed since that revision, and with them its rows.
-    let since = req.params.get("since").filter(|_| sees(&req.by.caller, NO_LABELS));
+    let since = req.params.get("since").filter(|_| req.by.caller.sees_everything());
     let follower = ClusterMapStream {
         env: ctx.deps.env.clone(),
         views: read.store.watch(),
@@ -115,11 +114,7 @@ pub(super) fn keep_visible(line: &mut MapUpdate, caller: &Caller, view: &View) {
 /// Whether a service has entered or left the scope of the caller's grants.
 fn has_visibility_changed(caller: &Caller, view: &View, before: &View) -> bool {
     let mut relabelled = view.relabelled_services(before);
-    relabelled.any(|(_, old, new)| sees(caller, old) != sees(caller, new))
-}
-
-fn sees(caller: &Caller, labels: &crate::domain::Labels) -> bool {
-    !matches!(caller, Caller::Account(account) if account.may(Permission::See, Some(labels), None).is_err())
+    relabelled.any(|(_, old, new)| caller.sees(old) != caller.sees(new))
 }
 
 /// Returns a full snapshot of the state as one line.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{Caller, Error, ErrorKind, accounts, lookup, remote_access, slots};
-use crate::domain::Labels;
 use crate::domain::access::{Account, NO_LABELS, Permission, SHARED};
+use crate::domain::{Labels, ServiceId};
 use crate::state::{Change, Object, Precondition, State, VolumeOperation};
 
 /// The objects to which a request's required permission applies.
@@ -145,11 +145,7 @@ pub(crate) fn labels<'a>(
 }
 
 /// Returns the service that a request names, directly or by one of its tasks.
-pub(crate) fn named_service(
-    state: &State,
-    scope: PermissionScope,
-    id: &str,
-) -> Option<crate::domain::ServiceId> {
+pub(crate) fn named_service(state: &State, scope: PermissionScope, id: &str) -> Option<ServiceId> {
     match scope {
         PermissionScope::One(ResourceKind::Service) => Some(lookup::service(state, id).ok()?.id),
         PermissionScope::One(ResourceKind::Task) => Some(lookup::task(state, id).ok()?.service),

@@ -10,9 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::context::Ctx;
 use super::super::route_entry::AccessRule;
-use crate::app::authorization;
+use crate::app::authorization::{self, PermissionScope};
 use crate::domain::access::{Account, Credential};
-use crate::domain::{Labels, ServiceId};
+use crate::domain::{Labels, ServiceId, TaskId};
 use crate::state::View;
 
 /// How often the accounts that use an open connection are checked again.
@@ -47,7 +47,12 @@ struct WatchedRequest {
 impl WatchedRequest {
     /// Whether the account has kept its permission for the services that the request concerns.
     fn revalidate(&mut self, view: &View) -> bool {
-        let allows = |labels: &Labels| self.account.may(self.rule.2, Some(labels), None).is_ok();
+        let allows = |labels: &Labels| {
+            if self.rule.3 == PermissionScope::Exec {
+                return self.account.may_exec(Some(labels)).is_ok();
+            }
+            self.account.may(self.rule.2, Some(labels), None).is_ok()
+        };
         let is_revoked = view.relabelled_services(&self.view).any(|(service, before, after)| {
             self.service.is_none_or(|own| own == service) && allows(before) && !allows(after)
         });
@@ -88,6 +93,13 @@ impl RemoteConnection {
         let service = authorization::named_service(view, rule.3, id);
         let (account, view) = (Arc::clone(account), view.clone());
         *self.request() = Some(WatchedRequest { account, rule, service, view });
+    }
+
+    /// Limits the watched request to the service of a task, which only the handler of an exec session can resolve.
+    pub(super) fn limit_request_to_task(&self, task: TaskId) {
+        if let Some(request) = self.request().as_mut() {
+            request.service = request.view.task(task).map(|task| task.service);
+        }
     }
 
     /// Closes the connection when it is no longer authorized; returns once it is closed.

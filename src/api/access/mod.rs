@@ -30,6 +30,7 @@ use super::account_exec::ExecStep;
 use super::audit::AuditedRequest;
 use super::context::Ctx;
 use super::error::Error;
+use super::exec_sessions::ExecOwner;
 use super::route_entry::{AccessRule, RouteTable};
 use crate::app::accounts::digest;
 use crate::app::audit::Actor;
@@ -110,6 +111,9 @@ pub(super) async fn auth_middleware(
     set_caller(&mut parts, &account);
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
     let response = run_audited(&ctx, path, actor, Request::from_parts(parts, body), next).await;
+    if let Some(owner) = response.extensions().get::<ExecOwner>() {
+        connection.limit_request_to_task(owner.task);
+    }
     let response = ctx.rate_limiters.limit_streams(&account.name, path, response);
     if !matches!(method, Method::GET | Method::HEAD) {
         let (status, from) = (response.status().as_u16(), connection.addr);

@@ -92,6 +92,23 @@ async fn streams_close_when_their_service_loses_its_label_or_leaves_its_stack() 
 }
 
 #[tokio::test]
+async fn exec_connection_closes_when_only_the_permission_for_exec_is_lost() {
+    let api = TestApi::manager().await;
+    api.create_labelled_service("web", &json!({"team": "a"}), 1).await;
+    let anna = api.account("anna", json!({"Role": "deployer"})).await;
+    let grant = json!({"Grant": {"Role": "deployer", "Label": "team=a", "Exec": true}});
+    assert_eq!(api.post("/x/v1/users/anna/update", &grant).await.status, StatusCode::OK);
+    let exec = api.open_remote(&anna, Method::GET, "/containers/web.1/json").await;
+    let port = api.open_remote(&anna, Method::GET, "/x/v1/ports/web/80").await;
+    assert_eq!([exec.response.status(), port.response.status()], [StatusCode::OK; 2]);
+    api.replace_labels("web", &json!({})).await;
+    let clock = &api.control.env.clock;
+    clock.timeout(Duration::from_secs(10), exec.connection.cancelled()).await.unwrap();
+    clock.sleep(REVALIDATION_TIME).await;
+    assert!(!port.connection.is_cancelled());
+}
+
+#[tokio::test]
 async fn map_replaces_its_rows_when_a_service_leaves_the_scope() {
     let api = TestApi::manager().await;
     api.create_labelled_service("web", &json!({"team": "a"}), 1).await;
