@@ -66,13 +66,14 @@ impl DiskSpaceMonitor {
     }
 
     /// Whether a revocation of access or a vote can be written although other writes are refused. Releases the ballast
-    /// for revocations if necessary, which blocks the caller briefly.
+    /// files one by one if necessary, which blocks the caller briefly.
     pub(super) fn make_room_for_revocation(&self) -> bool {
         let has_room = || {
             let free = self.device.free_space(&self.dir);
             free.is_ok_and(|free| free >= MIN_FREE_BYTES_FOR_REVOCATIONS)
         };
-        has_room() || self.device.remove(&self.revocation_ballast).is_ok() && has_room()
+        let release = |ballast: &Path| self.device.remove(ballast).is_ok() && has_room();
+        has_room() || release(&self.ballast) || release(&self.revocation_ballast)
     }
 
     fn restore_revocation_ballast(&self, free: u64, needed: u64) -> std::io::Result<()> {
