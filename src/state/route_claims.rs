@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{Change, Object, State};
 use crate::domain::access::{SHARED, stack_of};
+use crate::domain::labels::ROUTE_SHARE;
 use crate::domain::route::{
     RouteAuthor, RouteClaims, RouteOrigin, TraefikLabelOwner, has_routing_labels, host_ranks,
 };
@@ -66,6 +67,12 @@ impl State {
             Some(current) if has_same_routing_labels(&current.spec, &next.spec) => {
                 current.route_claims.author
             }
+            // An admin who shares a deployer's host names does not take over the other labels.
+            Some(current)
+                if requester.is_admin() && differ_only_in_sharing(&current.spec, &next.spec) =>
+            {
+                current.route_claims.author
+            }
             Some(current) => requester.after(current.route_claims.author),
             None => requester,
         };
@@ -121,6 +128,15 @@ fn has_same_routing_labels(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         (labels, spec.labels.contains_key(SHARED), is_traefik(spec))
     };
     stack_of(&one.labels) == stack_of(&other.labels) && facts(one) == facts(other)
+}
+
+fn differ_only_in_sharing(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let unshared = |spec: &ServiceSpec| {
+        let mut spec = spec.clone();
+        spec.labels.remove(ROUTE_SHARE);
+        spec
+    };
+    has_same_routing_labels(&unshared(one), &unshared(other))
 }
 
 #[cfg(test)]

@@ -249,6 +249,8 @@ fn traefik_names_resolve_inside_the_stack() {
     for (reference, by_admin) in [("service=web", "shop_web"), ("middlewares=guard", "x_web")] {
         cluster.deploy(By::Deployer, "x_web", &format!("{router}.{reference}"));
         assert_eq!(cluster.serving("x.test"), "", "{reference}");
+        cluster.deploy(By::Admin, "x_web", &format!("{router}.{reference}\nswarm.route.share=y"));
+        assert_eq!(cluster.serving("x.test"), "", "{reference}");
         cluster.deploy(By::Admin, "x_web", &format!("{router}.{reference}\ntraefik.enable=1"));
         assert_eq!(cluster.serving("x.test"), by_admin);
         // The deployer can update the service, but cannot change labels that need the admin's reach.
