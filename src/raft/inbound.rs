@@ -7,6 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::EntryPayload;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
 use serde::Serialize;
 use tokio::sync::watch;
@@ -19,7 +21,7 @@ use super::store::ProposeError;
 use super::types::{Entry, Raft, Snapshot, TypeConfig, Vote};
 use crate::domain::{RaftId, RequestId};
 use crate::env::{Env, Instant};
-use crate::state::Change;
+use crate::state::{Change, State};
 use crate::wire::manager::{ProposeReply, ProposeRequest, propose_reply};
 use crate::wire::types;
 
@@ -220,19 +222,30 @@ impl InboundRpcHandler {
     fn check_space_for_entries(&self, entries: &[Entry]) -> Result<(), PeerError> {
         let Err(error) = self.check_space() else { return Ok(()) };
         let view = self.local.machine.views().borrow().clone();
-        let is_allowed = |entry: &Entry| match &entry.payload {
-            EntryPayload::Blank => true,
-            EntryPayload::Normal(batch) => {
-                batch.commands.iter().all(|command| view.only_revokes_access(&command.changes))
-            }
-            EntryPayload::Membership(_) => false,
-        };
-        let fits = entries.iter().all(is_allowed) && self.space.make_room_for_revocation();
+        let metrics = self.raft.metrics();
+        let last_index = metrics.borrow_watched().last_log_index.unwrap_or_default();
+        let fits = entries.iter().all(|entry| is_accepted_on_full_disk(entry, last_index, &view))
+            && self.space.make_room_for_revocation();
         if fits { Ok(()) } else { Err(error) }
     }
 
     fn check_space(&self) -> Result<(), PeerError> {
         self.space.space_error().map_or(Ok(()), |reason| Err(PeerError::NoSpace(reason)))
+    }
+}
+
+/// Whether a member whose log ends at `last_index` accepts an entry although its disk is full. A new leader also sends
+/// entries that the member already has, which need no more space.
+fn is_accepted_on_full_disk(entry: &Entry, last_index: u64, state: &State) -> bool {
+    if entry.log_id().index <= last_index {
+        return true;
+    }
+    match &entry.payload {
+        EntryPayload::Blank => true,
+        EntryPayload::Normal(batch) => {
+            batch.commands.iter().all(|command| state.only_revokes_access(&command.changes))
+        }
+        EntryPayload::Membership(_) => false,
     }
 }
 
@@ -242,4 +255,26 @@ fn reply<T: Serialize>(response: &T) -> Result<Bytes, PeerError> {
 
 fn failed(error: &impl std::fmt::Display) -> PeerError {
     PeerError::Other(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::Format;
+    use crate::raft::codec::EntryId;
+    use crate::raft::types::{Batch, LogId};
+    use crate::state::Command;
+
+    #[test]
+    fn full_disk_accepts_what_a_new_leader_sends_but_no_new_change() {
+        let id = |index| LogId::from(EntryId { term: 2, leader: 1, index });
+        let change = |index| {
+            let batch =
+                Batch { format: Format::FIRST, commands: Arc::new(vec![Command::default()]) };
+            Entry::new(id(index), EntryPayload::Normal(batch))
+        };
+        let accepts = |entry: Entry| is_accepted_on_full_disk(&entry, 33, &State::default());
+        assert!(accepts(change(33)) && accepts(Entry::new_blank(id(34))));
+        assert!(!accepts(change(34)));
+    }
 }
