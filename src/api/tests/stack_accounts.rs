@@ -181,6 +181,32 @@ async fn deployer_backs_up_own_volumes_to_named_locations_only() {
 }
 
 #[tokio::test]
+async fn exec_is_refused_in_a_container_with_acme_credentials() {
+    let api = TestApi::manager().await;
+    let mut secret = crate::state::fixtures::secret(1);
+    secret.spec.labels.insert(crate::domain::certificate::ACME.to_owned(), "account".to_owned());
+    let reference = json!({
+        "SecretID": secret.id.to_string(), "SecretName": secret.spec.name,
+        "File": {"Name": "key", "UID": "0", "GID": "0", "Mode": 256},
+    });
+    let spec = json!({"Name": "edge", "TaskTemplate": {"ContainerSpec": {"Secrets": [reference]}}});
+    let mut service = crate::state::fixtures::service(5, 1);
+    service.name = "edge".to_owned();
+    let version = crate::state::fixtures::version(5, 1, serde_json::from_value(spec).unwrap());
+    let task = running(&service, 1);
+    let objects = vec![
+        Object::Secret(Arc::new(secret)),
+        Object::Service(Arc::new(service)),
+        Object::SpecVersion(Arc::new(version)),
+        Object::Task(Arc::new(task)),
+    ];
+    put(&api.store(), objects).await;
+    let anna = api.account("anna", json!({"Role": "deployer", "Exec": true})).await;
+    let message = refusal(&api, &anna, "POST /containers/edge.1/exec", &json!({})).await;
+    assert!(message.contains("an ACME secret"), "{message}");
+}
+
+#[tokio::test]
 async fn exec_needs_its_grant_and_a_container_without_host_access() {
     let api = two_stacks().await;
     let mut grant = json!({"Role": "deployer", "Stack": "shop"});

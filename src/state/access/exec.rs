@@ -1,6 +1,6 @@
 //! Authorization of commands that an account runs inside the containers of tasks.
 
-use super::AuthorizationResult;
+use super::{AuthorizationResult, Authorizer};
 use crate::domain::access::Account;
 use crate::domain::volume::volume_name;
 use crate::domain::{ServiceSpec, Task};
@@ -8,10 +8,10 @@ use crate::state::State;
 
 impl State {
     /// Checks that an account may run commands in the containers of a task. It needs a grant with the exec option for
-    /// the task's service, and the task must have no access to its host.
+    /// the task's service, and the task must have no access to its host or to the cluster's own secrets.
     ///
     /// # Errors
-    /// Returns the missing grant, or the setting that gives the task access to its host.
+    /// Returns the missing grant, or the setting that makes the task admin-only.
     pub fn authorize_exec(&self, account: &Account, task: &Task) -> AuthorizationResult {
         if account.is_admin() {
             return Ok(());
@@ -21,6 +21,14 @@ impl State {
         let Some(version) = self.spec(task.service, task.spec) else {
             return Err("the task's service was removed: see `swarm service ls`".to_owned());
         };
+        let authorizer = Authorizer { state: self, account, changes: &[] };
+        if authorizer.check_mounted_secrets(&version.spec, Some(&version.spec)).is_err() {
+            return Err(format!(
+                "only an admin may run commands in the containers of service {}, because they \
+                 mount a certificate or an ACME secret",
+                version.spec.name
+            ));
+        }
         let mut settings = version.spec.host_access().into_iter();
         match settings.next().or_else(|| self.volume_with_host_access(task, &version.spec)) {
             None => Ok(()),
