@@ -18,8 +18,9 @@ A duration is a number of seconds, or numbers with the units `ms`, `s`, `m`, `h`
 ";
 
 /// The heading of each section with labels for users, and the kinds of objects that it covers.
-const SECTIONS: [(&str, &[LabelTarget]); 5] = [
+const SECTIONS: [(&str, &[LabelTarget]); 6] = [
     ("Service labels", &[LabelTarget::Service]),
+    ("Container labels", &[LabelTarget::Container]),
     ("Volume labels", &[LabelTarget::Volume]),
     ("Node labels", &[LabelTarget::Node]),
     ("Cluster labels", &[LabelTarget::Cluster]),
