@@ -75,6 +75,7 @@ impl CertificateResolver {
     }
 
     /// Records whether the node waits for its certificates.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a setter")]
     pub(super) fn set_pending(&self, are_pending: bool) {
         self.are_pending.store(are_pending, Ordering::Release);
     }
