@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::facts::{CertificateValidity, HealthInputs, NodePhase, name_of};
 use super::tunnels::connectivity_alarm;
-use crate::domain::Timestamp;
 use crate::domain::node::{Membership, Node, Reachability, Role};
+use crate::domain::{NodeId, Timestamp};
 use crate::state::State;
 
 /// How far a node's clock may lag behind cluster time: well below the hour by which certificates are backdated, and more
@@ -265,16 +265,19 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     if let Some(text) = &local.backup_overdue {
         alarm(AlarmName::BackupOverdue, text.clone());
     }
-    for id in &local.duplicate_identities {
-        let node = facts.state.and_then(|state| state.node(*id));
-        let subject = node.map_or_else(|| id.to_string(), |node| name_of(node));
-        let text = format!(
-            "two agents claim to be node {id}: a disk or virtual machine was cloned; on the \
-             clone, run `swarm leave --force` and join again"
-        );
-        found.push(Alarm { name: AlarmName::IdentityTwice, subject, text });
-    }
+    found.extend(local.duplicate_identities.iter().map(|id| duplicate_identity(facts.state, *id)));
     found
+}
+
+/// Returns the alarm for a node whose identity two agents use.
+fn duplicate_identity(state: Option<&State>, id: NodeId) -> Alarm {
+    let node = state.and_then(|state| state.node(id));
+    let subject = node.map_or_else(|| id.to_string(), |node| name_of(node));
+    let text = format!(
+        "two agents claim to be node {id}: a disk or virtual machine was cloned; on the clone, \
+         run `swarm leave --force` and join again"
+    );
+    Alarm { name: AlarmName::IdentityTwice, subject, text }
 }
 
 /// Returns the message for a clock that has jumped or that lags behind the time in the state. (A clock that is ahead

@@ -22,6 +22,30 @@ use crate::state::State;
 /// How long a rollback is shown as started, even if it has already completed.
 const MIN_ROLLBACK_DISPLAY_TIME: Duration = Duration::from_secs(2);
 
+/// Adds the autoscaling policy of a service, and its last decision.
+fn put_autoscaling(members: &mut Map<String, Value>, state: &State, service: &Service) {
+    if let Some(policy) = &state.autoscaling_policy(service) {
+        put(members, "Autoscale", value(policy));
+    }
+    if let Some(scaled) = &service.scaled {
+        let AutoscaleState { replicas, before, at, message, .. } = scaled;
+        let at = at.to_string();
+        let shown = json!({"Before": before, "Replicas": replicas, "At": at, "Message": message});
+        put(members, "Autoscaled", shown);
+    }
+}
+
+/// Adds the reason why running tasks of a service cannot take the requests of its route.
+fn put_route_failure(members: &mut Map<String, Value>, state: &State, service: &Service) {
+    if let Some(failing) = health::backends::FailingBackends::of(state, service) {
+        let failure = RouteFailure {
+            message: failing.message(),
+            is_misconfigured: failing.is_misconfigured(),
+        };
+        put(members, "RouteFailure", value(&failure));
+    }
+}
+
 /// A service as `GET /services/{id}` shows it.
 pub(in crate::api) fn service(
     state: &State,
@@ -37,28 +61,14 @@ pub(in crate::api) fn service(
     if let Some((shown, replicas)) = spec.pointer_mut("/Mode/Replicated/Replicas").zip(replicas) {
         *shown = replicas.into();
     }
-    if let Some(policy) = &state.autoscaling_policy(service) {
-        put(&mut members, "Autoscale", value(policy));
-    }
-    if let Some(scaled) = &service.scaled {
-        let AutoscaleState { replicas, before, at, message, .. } = scaled;
-        let at = at.to_string();
-        let shown = json!({"Before": before, "Replicas": replicas, "At": at, "Message": message});
-        put(&mut members, "Autoscaled", shown);
-    }
+    put_autoscaling(&mut members, state, service);
+    put_route_failure(&mut members, state, service);
     if health::newer_images(state, service).next().is_some() {
         put(&mut members, "NewerImage", true.into());
     }
     let admin_rules = state.admin_rules_of(service);
     if !admin_rules.is_empty() {
         put(&mut members, "AdminRules", admin_rules.iter().map(ToString::to_string).collect());
-    }
-    if let Some(failing) = health::backends::FailingBackends::of(state, service) {
-        let failure = RouteFailure {
-            message: failing.message(),
-            is_misconfigured: failing.is_misconfigured(),
-        };
-        put(&mut members, "RouteFailure", value(&failure));
     }
     if let Some(nodes) = state.current_spec(service).and_then(|spec| state.data_nodes(spec)) {
         put(&mut members, "DataNodes", nodes.iter().map(ToString::to_string).collect());
