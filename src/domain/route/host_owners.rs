@@ -182,15 +182,35 @@ impl<'a> HostOwners<'a> {
             kept.iter().map(|host| self.allowed_hosts(service, host, &denied)).collect();
         let is_whole =
             denied.is_empty() && allowed.iter().all(|it| matches!(it, RouteRule::Host(_)));
-        route.names.retain(|name| {
-            let is_exempt = service.is_by_admin() && service.origin.permits_host(name);
-            !denied.contains(&name.as_str())
-                && (is_exempt || self.objection(service, name).is_none())
-        });
+        let asked = route.names.len();
+        route.names.retain(|it| !denied.contains(&it.as_str()) && self.may_certify(service, it));
+        if route.names.len() < asked {
+            // A removed wildcard may have covered the route's own hosts.
+            for host in kept.iter().copied().filter(|it| !it.starts_with('*')) {
+                if native::may_have_certificate(host) && !route.names.iter().any(|it| it == host) {
+                    route.names.push(host.to_owned());
+                }
+            }
+        }
         if !is_whole {
             route.rule = RouteRule::Restricted(Box::new(route.rule), allowed);
         }
         Some(route)
+    }
+
+    /// Whether a service may ask for a certificate for a name. Each name is ordered once, so a deployer could otherwise
+    /// block the certificate of another stack by listing its name beside one that fails validation.
+    fn may_certify(&self, service: &RoutedService<'_>, name: &str) -> bool {
+        if service.is_by_admin() {
+            return service.origin.permits_host(name);
+        }
+        let overlaps = |other: &str| {
+            wildcard_includes(name, other) || other != ANY_HOST && wildcard_includes(other, name)
+        };
+        let is_foreign =
+            |other: &String| overlaps(other) && self.other_owner(service, other).is_some();
+        self.objection(service, name).is_none()
+            && (self.is_claimed_by_namespace(service, name) || !self.claims.keys().any(is_foreign))
     }
 
     /// The rule for the hosts that a service may match with a host name or wildcard that it is allowed to use.

@@ -196,6 +196,18 @@ fn no_rule_of_a_deployer_matches_the_host_of_another_stack() {
 }
 
 #[test]
+fn a_deployer_orders_no_certificate_that_covers_another_stack() {
+    let mut cluster = TestCluster::at(Format::NEWEST);
+    cluster.deploy(By::Admin, "shop_web", "swarm.route=shop.test *.apps.example");
+    let labels = "t.routers.x.rule=Host(`own.test`)
+        t.routers.x.tls=true
+        t.routers.x.tls.domains[0].main=*.test
+        t.routers.x.tls.domains[0].sans=one.apps.example,free.example";
+    cluster.deploy(By::Deployer, "blog_web", labels);
+    assert_eq!(cluster.route("own.test").unwrap().names, ["free.example", "own.test"]);
+}
+
+#[test]
 fn an_owner_shares_a_host_name_and_hands_it_over() {
     let mut cluster = TestCluster::at(Format::NEWEST);
     cluster.deploy(By::Deployer, "shop_web", "swarm.route=shop.test");
