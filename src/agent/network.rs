@@ -278,17 +278,13 @@ impl NetworkReconciler {
                 biased;
                 changed = sets.changed() => if changed.is_err() { return },
                 changed = engine.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
+                    let Ok(()) = changed else { return };
                     // The engine may have lost or recreated its bridges.
                     ensured.clear();
                     view = ReconcileDepth::Kernel;
                 }
                 changed = started.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
+                    let Ok(()) = changed else { return };
                     view = view.max(ReconcileDepth::Containers);
                 }
                 changed = local.changed() => if changed.is_err() { return },

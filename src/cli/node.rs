@@ -439,6 +439,7 @@ async fn missing_taint(shell: &Shell, args: &UpdateArgs) -> anyhow::Result<Optio
     Ok(args.taint_rm.iter().find(|taint| !has(taint)).cloned())
 }
 
+#[expect(clippy::fn_params_excessive_bools, reason = "the value of --force")]
 async fn remove(shell: &mut Shell, names: &[String], force: bool) -> anyhow::Result<()> {
     let mut failures = Vec::new();
     for name in names {

@@ -54,6 +54,7 @@ impl ApiPath {
 
     /// Appends a query parameter, if `is_set` is true.
     #[must_use]
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) fn flag(self, key: &str, value: &str, is_set: bool) -> Self {
         self.optional_query(key, is_set.then_some(value))
     }

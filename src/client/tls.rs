@@ -213,6 +213,7 @@ async fn first_success<T, F: Future<Output = io::Result<T>>>(attempts: Vec<F>) -
 }
 
 /// Builds the TLS configuration from the files in a directory.
+#[expect(clippy::fn_params_excessive_bools, reason = "the absence of a token")]
 fn client_config(directory: &Path, with_certificate: bool) -> anyhow::Result<ClientConfig> {
     let read = |name: &str, remedy: &str| {
         let path = directory.join(name);

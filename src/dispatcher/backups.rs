@@ -42,7 +42,7 @@ pub enum DumpOutputChunk {
     Stderr(Bytes),
 }
 
-/// The output stream of a dump that is being restored.
+/// The stream that a node sends while it restores a database dump from a volume backup.
 #[derive(Debug)]
 pub struct DumpStream {
     node: String,

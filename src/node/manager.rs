@@ -189,11 +189,8 @@ impl RunningManager {
             Arc::new(GrpcLeaseTransport::new(dial(TrafficClass::Control), Arc::clone(&env.clock)));
         // Task output may wait for a slow reader; leases and proposals must not wait behind it, so
         // it has its own connection.
-        let links = manager_services::ManagerPeerConnections {
-            timing,
-            leases,
-            dial: dial(TrafficClass::Bulk),
-        };
+        let dial = dial(TrafficClass::Bulk);
+        let links = manager_services::ManagerPeerConnections { timing, leases, dial };
         let ManagerServices { dispatcher, leases } =
             manager_services::start(&env, record.node, &raft, links, scope);
         let manager = duties::Manager {

@@ -51,7 +51,8 @@ pub fn other_tcp_listeners(pid: i64, wanted: SocketAddr) -> Option<Vec<SocketAdd
             if port == wanted.port() && addr.is_none_or(|addr| addr == wanted.ip()) {
                 return None;
             }
-            others.push(SocketAddr::new(addr.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port));
+            others
+                .push(SocketAddr::new(addr.unwrap_or_else(|| Ipv4Addr::UNSPECIFIED.into()), port));
         }
     }
     Some(others)

@@ -45,6 +45,7 @@ mod tests {
 
     use super::*;
 
+    #[expect(clippy::fn_params_excessive_bools, reason = "a field of the result")]
     fn leadership(term: u64, is_self: bool) -> Leadership {
         Leadership { term, leader: None, is_self }
     }

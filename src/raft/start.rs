@@ -28,8 +28,8 @@ use crate::domain::RaftId;
 use crate::env::disk::{LogDisk, OpenError};
 use crate::env::{Env, Scope};
 
-/// The interval of openraft's timers, as a multiple of the heartbeat interval. The timers can be this slow because they
-/// only trigger elections, which are due after more than a second; openraft checks them about five times per interval.
+/// The number of this crate's heartbeat intervals that make up one heartbeat interval of openraft. The longer interval
+/// suffices, because openraft uses it only to check whether an election is due, which takes more than a second.
 const HEARTBEATS_PER_TICK: u32 = 2;
 /// How long the start waits for another process to close the log.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -80,7 +80,7 @@ pub(super) async fn auth_middleware(
         Some(RequestSource::Monitor) => return next.run(request).await,
         Some(RequestSource::Container(role)) => {
             let role = *role;
-            return handle_container_request(&ctx, path, rule, role, request, next).await;
+            return handle_container_request(&ctx, (path, rule), role, request, next).await;
         }
         Some(RequestSource::Remote(connection)) => Arc::clone(connection),
         None => return unauthorized(&AuthenticationError::Nobody),
@@ -128,8 +128,7 @@ pub(super) async fn auth_middleware(
 /// Authorizes and handles a request from a container.
 async fn handle_container_request(
     ctx: &Ctx,
-    path: &'static str,
-    rule: AccessRule,
+    (path, rule): (&'static str, AccessRule),
     role: AccessRole,
     request: Request<Body>,
     next: Next,

@@ -288,6 +288,7 @@ impl UserCommand {
 }
 
 impl AccountNames {
+    #[expect(clippy::fn_params_excessive_bools, reason = "a setter")]
     async fn set_disabled(&self, shell: &mut Shell, disabled: bool) -> anyhow::Result<()> {
         let request =
             UpdateAccountRequest { disabled: Some(disabled), ..UpdateAccountRequest::default() };

@@ -271,8 +271,10 @@ impl RestoreArgs {
         start::ensure_daemon_running(shell).await?;
         let addresses = self.places.addresses();
         let (availability, access) = (self.availability, self.access.choice());
-        let id =
-            shell.client.restore_cluster(content, &secret, addresses, availability, access).await?;
+        let id = shell
+            .client
+            .restore_cluster((content, &secret), addresses, availability, access)
+            .await?;
         shell.out.text(format_args!(
             "Swarm restored: current node ({id}) is its only manager.\n\n\
              The old managers are no longer members: run `swarm leave --force` on each, then join it \

@@ -21,6 +21,7 @@ impl Client {
     }
 
     /// Returns a network as JSON text.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn inspect_network_raw(
         &self,
         network: &str,

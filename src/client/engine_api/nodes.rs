@@ -31,6 +31,7 @@ impl Client {
     }
 
     /// Removes a node from the swarm. With `force`, the node need not be down.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn remove_node(&self, node: &str, force: bool) -> anyhow::Result<()> {
         self.delete(&ApiPath::new(["nodes", node]).flag("force", "1", force)).await
     }

@@ -61,6 +61,7 @@ impl Client {
     }
 
     /// Removes a secret or config.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn remove_payload(
         &self,
         kind: SecretOrConfigKind,

@@ -37,6 +37,7 @@ impl Client {
     }
 
     /// Makes this node leave its swarm. A manager needs `force`.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn leave_swarm(&self, force: bool) -> anyhow::Result<()> {
         self.post_empty(&ApiPath::new(["swarm", "leave"]).flag("force", "1", force)).await
     }

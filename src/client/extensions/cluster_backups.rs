@@ -28,6 +28,7 @@ fn with_access(path: ApiPath, access: RecoveredAccess) -> ApiPath {
 
 impl Client {
     /// Returns the cluster's state as one encrypted file. A stale backup needs no leader.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn back_up_cluster(
         &self,
         passphrase: &[u8],
@@ -46,8 +47,7 @@ impl Client {
     /// Creates a cluster from a backup, and returns the ID of this node, its only manager.
     pub(crate) async fn restore_cluster(
         &self,
-        backup: Vec<u8>,
-        passphrase: &[u8],
+        (backup, passphrase): (Vec<u8>, &[u8]),
         addresses: ManagerAddresses<'_>,
         availability: Availability,
         access: RecoveredAccess,
@@ -62,6 +62,7 @@ impl Client {
     }
 
     /// Makes this manager the only one of its cluster. A dry run only returns the effects.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn recover_cluster(
         &self,
         addresses: ManagerAddresses<'_>,

@@ -97,6 +97,7 @@ fn volumes_path() -> ApiPath {
 
 impl Client {
     /// Lists the volumes of all nodes. Measuring their sizes can be slow.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn list_volumes(
         &self,
         filters: &FilterArgs,
@@ -117,6 +118,7 @@ impl Client {
     }
 
     /// Lists the unused volumes of one node or of all nodes.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn unused_volumes(
         &self,
         node: Option<&str>,

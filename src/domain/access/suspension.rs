@@ -35,6 +35,7 @@ impl Account {
     }
 
     /// Disables or enables the account. Either decision ends a suspension.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a setter")]
     pub const fn set_disabled(&mut self, disabled: bool) {
         (self.disabled, self.suspended) = (disabled, false);
     }

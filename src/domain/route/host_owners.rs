@@ -54,7 +54,7 @@ pub fn host_ranks(
         let claims = owners.claims.get(&host).map(Vec::as_slice).unwrap_or_default();
         let held = claims.iter().find(|it| is_own(it.service)).map(|it| it.rank);
         let last = claims.last().map_or(0, |it| it.rank);
-        (host, held.unwrap_or(last.saturating_add(1)))
+        (host, held.unwrap_or_else(|| last.saturating_add(1)))
     });
     ranks.collect()
 }

@@ -24,13 +24,7 @@ pub(super) fn apply(object: &KubeObject<'_>, workloads: &mut [Workload<'_>]) {
     let mut policy = Autoscale::up_to(fields.number("maxReplicas").unwrap_or_default());
     policy.min = fields.number("minReplicas").unwrap_or(1);
     let resources = workload.service.spec.task_template.resources.as_ref();
-    let cpus =
-        UtilizationBaseline::of(resources, |limit| limit.nano_cpus, |reserved| reserved.nano_cpus);
-    let memory = UtilizationBaseline::of(
-        resources,
-        |limit| limit.memory_bytes,
-        |reserved| reserved.memory_bytes,
-    );
+    let (cpus, memory) = baselines(resources);
     policy.cpu = fields.number("targetCPUUtilizationPercentage").map(|share| cpus.percent(share));
     for item in fields.list("metrics") {
         let metric = Fields::new(item, fields.path_of("metrics"), fields.log);
@@ -80,6 +74,16 @@ pub(super) fn apply(object: &KubeObject<'_>, workloads: &mut [Workload<'_>]) {
         object.fields.log.error(object.fields.position, message);
     }
     workload.service.autoscale = Some(policy);
+}
+
+/// Returns the amounts of CPU time and of memory that utilization targets refer to.
+fn baselines(
+    resources: Option<&ResourceRequirements>,
+) -> (UtilizationBaseline, UtilizationBaseline) {
+    (
+        UtilizationBaseline::of(resources, |it| it.nano_cpus, |it| it.nano_cpus),
+        UtilizationBaseline::of(resources, |it| it.memory_bytes, |it| it.memory_bytes),
+    )
 }
 
 /// Reads the stabilization windows as the cooldowns between scaling steps.

@@ -22,8 +22,9 @@ struct TestCluster(State);
 /// The spec of a service whose stack is the part of its name before `_`. `t.` abbreviates `traefik.http.`.
 fn spec(name: &str, labels: &str) -> ServiceSpec {
     let lines = labels.lines().filter_map(|line| line.trim().split_once('='));
-    let key =
-        |key: &str| key.strip_prefix("t.").map_or(key.into(), |it| format!("traefik.http.{it}"));
+    let key = |key: &str| {
+        key.strip_prefix("t.").map_or_else(|| key.into(), |it| format!("traefik.http.{it}"))
+    };
     let mut labels: Labels = lines.map(|(name, value)| (key(name), value.to_owned())).collect();
     labels.extend(name.split_once('_').map(|(stack, _)| (STACK.to_owned(), stack.to_owned())));
     ServiceSpec { name: name.to_owned(), labels, ..ServiceSpec::default() }

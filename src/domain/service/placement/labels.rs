@@ -174,6 +174,7 @@ impl ClusterSpec {
     }
 
     /// Enables or disables automatic rebalancing.
+    #[expect(clippy::fn_params_excessive_bools, reason = "a setter")]
     pub(crate) fn set_rebalance(&mut self, is_enabled: bool) {
         self.labels.insert(REBALANCE.to_owned(), is_enabled.to_string());
     }
