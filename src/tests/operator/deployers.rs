@@ -192,6 +192,9 @@ fn matches(rule: &RouteRule, host: &str, path: &str) -> bool {
         RouteRule::All(rules) => rules.iter().all(|it| matches(it, host, path)),
         RouteRule::Any(rules) => rules.iter().any(|it| matches(it, host, path)),
         RouteRule::Not(rule) => !matches(rule, host, path),
+        RouteRule::Restricted(rule, hosts) => {
+            matches(rule, host, path) && hosts.iter().any(|it| matches(it, host, path))
+        }
         other => panic!("no request generates the rule {other:?}"),
     }
 }
