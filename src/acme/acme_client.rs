@@ -20,8 +20,8 @@ use self::error::order_failure;
 pub(super) use self::error::{AcmeError, is_transient};
 use crate::domain::certificate::{
     ACME, ACME_CHALLENGE_SETTINGS, ACME_EMAIL, ACME_ERROR, ACME_FAILURES, ACME_KID, ACME_NAMES,
-    ACME_RECORDS, ACME_SERVER, ACME_URL, AcmeOrderRecord, AcmeSpec, AcmeStateKind, BY_ACME,
-    CERTIFICATE, ProxyCertificateInfo, parse_eab_key,
+    ACME_RECORDS, ACME_SERVER, ACME_URL, AcmeOrderRecord, AcmeSpec, BY_ACME, CERTIFICATE,
+    ProxyCertificateInfo, StoredAcmeRecordKind, parse_eab_key,
 };
 use crate::domain::secret::{PayloadSpec, Sensitive};
 use crate::domain::{Labels, Meta, Revision, Secret, SecretId, Timestamp};
@@ -93,9 +93,9 @@ impl AcmeClient {
         tracing::warn!(names = names.join(", "), error, "cannot obtain a certificate from the CA");
         let failures = AcmeOrderRecord::of(&order_secret).map_or(0, |order| order.failures) + 1;
         self.clean_up_records(order_secret.id).await;
-        let mut changes = self.garbage(AcmeStateKind::Challenge);
+        let mut changes = self.garbage(StoredAcmeRecordKind::Challenge);
         if is_account_unknown {
-            changes.extend(self.garbage(AcmeStateKind::Account));
+            changes.extend(self.garbage(StoredAcmeRecordKind::Account));
         }
         let error = error.chars().take(MAX_ERROR_CHARS).collect::<String>();
         let labels = [
@@ -117,7 +117,7 @@ impl AcmeClient {
             |error: crate::identity::IdentityError| ProposeError::Unavailable(error.to_string());
         let key = NodeKey::generate().map_err(unusable)?.pem();
         let labels = [
-            (ACME, AcmeStateKind::Order.as_str().to_owned()),
+            (ACME, StoredAcmeRecordKind::Order.as_str().to_owned()),
             (ACME_NAMES, names.join(",")),
             (ACME_SERVER, self.acme.directory().to_owned()),
         ];
@@ -193,7 +193,7 @@ impl AcmeClient {
         let site = site.ok_or_else(|| "the CA's response is not a valid certificate".to_owned())?;
         self.validate_certificate(&site, names)?;
         let mut changes = vec![put(&Arc::new(secret)), remove(order_secret.id)];
-        changes.extend(self.garbage(AcmeStateKind::Challenge));
+        changes.extend(self.garbage(StoredAcmeRecordKind::Challenge));
         self.write(changes).await?;
         Ok(site.until)
     }
@@ -245,13 +245,13 @@ impl AcmeClient {
             builder.create(&new_request, server.to_owned(), key.as_ref()).await?;
         let data = serde_json::to_vec(&credentials).map_err(|error| error.to_string())?;
         let labels = [
-            (ACME, AcmeStateKind::Account.as_str().to_owned()),
+            (ACME, StoredAcmeRecordKind::Account.as_str().to_owned()),
             (ACME_SERVER, server.to_owned()),
             (ACME_EMAIL, self.acme.email.clone()),
             (ACME_KID, self.acme.eab_kid.clone()),
         ];
         let secret = self.new_secret("acme-account", "", labels, Sensitive::new(&data));
-        let mut changes = self.garbage(AcmeStateKind::Account);
+        let mut changes = self.garbage(StoredAcmeRecordKind::Account);
         changes.push(put(&Arc::new(secret)));
         self.write(changes).await?;
         Ok(account)
@@ -281,7 +281,7 @@ impl AcmeClient {
         let view = self.store.view();
         let is_it = |secret: &&Arc<Secret>| {
             let label = |name: &str| secret.spec.labels.get(name).map(String::as_str);
-            AcmeStateKind::of(secret) == Some(AcmeStateKind::Account)
+            StoredAcmeRecordKind::of(secret) == Some(StoredAcmeRecordKind::Account)
                 && label(ACME_SERVER) == Some(self.acme.directory())
                 && label(ACME_KID).unwrap_or_default() == self.acme.eab_kid
         };
@@ -364,10 +364,10 @@ impl AcmeClient {
     }
 
     /// Returns the changes that delete all ACME secrets of one kind for the configured CA.
-    pub(super) fn garbage(&self, kind: AcmeStateKind) -> Vec<Change> {
+    pub(super) fn garbage(&self, kind: StoredAcmeRecordKind) -> Vec<Change> {
         let view = self.store.view();
         let acme_secrets =
-            view.secrets.values().filter(|secret| AcmeStateKind::of(secret) == Some(kind));
+            view.secrets.values().filter(|secret| StoredAcmeRecordKind::of(secret) == Some(kind));
         let is_here = |secret: &&Arc<Secret>| {
             let server = secret.spec.labels.get(ACME_SERVER);
             server.is_none_or(|server| server == self.acme.directory())

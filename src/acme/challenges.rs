@@ -9,9 +9,9 @@ use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, KeyAutho
 use super::acme_client::{AcmeClient, AcmeError, put};
 use super::cleanup;
 use super::records::DnsRecordWriter;
-use crate::dns::{PublicZoneClient, RecordChange, TxtRecord};
+use crate::dns::{DnsRecordChange, PublicZoneClient, TxtRecord};
 use crate::domain::SecretId;
-use crate::domain::certificate::{ACME, ACME_RECORDS, AcmeStateKind};
+use crate::domain::certificate::{ACME, ACME_RECORDS, StoredAcmeRecordKind};
 use crate::domain::secret::Sensitive;
 
 /// How long the nodes may take to receive the HTTP-01 challenge responses.
@@ -134,8 +134,8 @@ impl AcmeClient {
             return Ok(());
         }
         let data = serde_json::to_vec(&responses).map_err(|error| error.to_string())?;
-        let labels = [(ACME, AcmeStateKind::Challenge.as_str().to_owned())];
-        let mut changes = self.garbage(AcmeStateKind::Challenge);
+        let labels = [(ACME, StoredAcmeRecordKind::Challenge.as_str().to_owned())];
+        let mut changes = self.garbage(StoredAcmeRecordKind::Challenge);
         let secret = self.new_secret("acme-challenge", "", labels, Sensitive::new(&data));
         changes.push(put(&Arc::new(secret)));
         let revision = self.write(changes).await?;
@@ -204,7 +204,7 @@ async fn ensure_record(writer: &DnsRecordWriter, record: &TxtRecord) -> Result<(
     if writer.is_propagated(record).await {
         return Ok(());
     }
-    writer.write(record, RecordChange::Add).await
+    writer.write(record, DnsRecordChange::Add).await
 }
 
 /// Returns the challenges of one type for all pending authorizations of an order.

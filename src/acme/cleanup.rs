@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::acme_client::{AcmeClient, put, remove};
-use crate::dns::{RecordChange, TxtRecord};
-use crate::domain::certificate::{ACME, ACME_RECORDS, AcmeStateKind};
+use crate::dns::{DnsRecordChange, TxtRecord};
+use crate::domain::certificate::{ACME, ACME_RECORDS, StoredAcmeRecordKind};
 use crate::domain::secret::Sensitive;
 use crate::domain::{Secret, SecretId, Timestamp};
 use crate::raft::ProposeError;
@@ -36,8 +36,10 @@ impl AcmeClient {
                 reason,
                 "cannot remove ACME challenge records from DNS; retrying later"
             );
-            let labels =
-                [(ACME, AcmeStateKind::Leftover.as_str().to_owned()), (ACME_RECORDS, records)];
+            let labels = [
+                (ACME, StoredAcmeRecordKind::Leftover.as_str().to_owned()),
+                (ACME_RECORDS, records),
+            ];
             let why = Sensitive::new(reason.as_bytes());
             put(&Arc::new(self.new_secret("acme-leftover", "", labels, why)))
         });
@@ -61,8 +63,9 @@ impl AcmeClient {
             return Ok(());
         }
         *next = None;
-        let is_leftover =
-            |it: &&Arc<Secret>| AcmeStateKind::of(it) == Some(AcmeStateKind::Leftover);
+        let is_leftover = |it: &&Arc<Secret>| {
+            StoredAcmeRecordKind::of(it) == Some(StoredAcmeRecordKind::Leftover)
+        };
         for tracking_secret in view.secrets.values().filter(is_leftover) {
             let stored_records =
                 tracking_secret.spec.labels.get(ACME_RECORDS).map_or("", String::as_str);
@@ -93,7 +96,7 @@ impl AcmeClient {
         let (mut left, mut why) = (Vec::new(), None);
         for (name, value) in stored_records.split(',').filter_map(|text| text.split_once(' ')) {
             let record = TxtRecord { name: name.to_owned(), value: value.to_owned() };
-            if let Err(reason) = writer.write(&record, RecordChange::Remove).await {
+            if let Err(reason) = writer.write(&record, DnsRecordChange::Remove).await {
                 left.push(encode_record(&record));
                 why = Some(reason);
             }

@@ -58,7 +58,7 @@ type RenewalHints = BTreeMap<SecretId, (Option<Timestamp>, Timestamp)>;
 
 /// The schedule of the requests to the CA and to name servers. It outlasts a term, so that an election repeats none of them.
 #[derive(Default)]
-struct RequestSchedule {
+struct AcmeRequestPacing {
     hints: RenewalHints,
     /// The time of the next attempt to remove leftover DNS records.
     sweep: Option<Timestamp>,
@@ -71,11 +71,11 @@ async fn manage_certificates(acme_client: AcmeClient) {
     while_leading(&acme_client.store, duty).await;
 }
 
-async fn manage_in_term(mut acme_client: AcmeClient, schedule: &Mutex<RequestSchedule>) {
+async fn manage_in_term(mut acme_client: AcmeClient, schedule: &Mutex<AcmeRequestPacing>) {
     let (env, store) = (acme_client.env.clone(), acme_client.store.clone());
     let mut events = store.events();
     let mut schedule = schedule.lock().await;
-    let RequestSchedule { hints, sweep } = &mut *schedule;
+    let AcmeRequestPacing { hints, sweep } = &mut *schedule;
     loop {
         let view = store.view();
         acme_client.acme =

@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use crate::dns::{Propagation, PublicZoneClient, RecordChange, TxtRecord};
+use crate::dns::{DnsRecordChange, Propagation, PublicZoneClient, TxtRecord};
 use crate::domain::certificate::{AcmeSpec, TsigKey, parse_env_vars};
 use crate::env::{Env, ExponentialBackoff, ProgramLimits, run_program};
 use crate::state::View;
@@ -97,7 +97,7 @@ impl DnsRecordWriter {
     pub(super) async fn write(
         &self,
         record: &TxtRecord,
-        change: RecordChange,
+        change: DnsRecordChange,
     ) -> Result<(), String> {
         match &self.provider {
             DnsProvider::Server(key) => self.client.change(record, change, key.as_ref()).await,
@@ -147,7 +147,7 @@ async fn run(
     program: &str,
     variables: &[(String, String)],
     record: &TxtRecord,
-    change: RecordChange,
+    change: DnsRecordChange,
 ) -> Result<(), String> {
     let found = std::fs::metadata(program).map_err(|error| format!("{error} (on the leader)"))?;
     let is_ours = [0, nix::unistd::geteuid().as_raw()].contains(&found.uid());
@@ -157,8 +157,8 @@ async fn run(
         );
     }
     let word = match change {
-        RecordChange::Add => "present",
-        RecordChange::Remove => "cleanup",
+        DnsRecordChange::Add => "present",
+        DnsRecordChange::Remove => "cleanup",
     };
     // The shell merges standard error into standard output, so that both are read in order.
     let mut command = tokio::process::Command::new("/bin/sh");
@@ -227,13 +227,16 @@ mod tests {
         let record =
             TxtRecord { name: "_acme-challenge.a.test".to_owned(), value: "-x".to_owned() };
         let path = program.to_str().unwrap();
-        assert_eq!(run(&Env::system(), path, &variables, &record, RecordChange::Add).await, Ok(()));
+        assert_eq!(
+            run(&Env::system(), path, &variables, &record, DnsRecordChange::Add).await,
+            Ok(())
+        );
         let heard = std::fs::read_to_string(&said).unwrap();
         assert_eq!(heard, "abcd present _acme-challenge.a.test. -x\n");
-        let ended = run(&Env::system(), path, &variables, &record, RecordChange::Remove).await;
+        let ended = run(&Env::system(), path, &variables, &record, DnsRecordChange::Remove).await;
         assert_eq!(ended, Err("no zone (exit status: 3)".to_owned()));
         allow(0o722).unwrap();
-        let refused = run(&Env::system(), path, &variables, &record, RecordChange::Add).await;
+        let refused = run(&Env::system(), path, &variables, &record, DnsRecordChange::Add).await;
         assert!(refused.unwrap_err().contains("chmod"));
     }
 }

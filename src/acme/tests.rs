@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::domain::certificate::{
-    ACME, ACME_SERVER, ACME_URL, AcmeStateKind, CertificateProgress, ProxyCertificateInfo,
+    ACME, ACME_SERVER, ACME_URL, CertificateProgress, ProxyCertificateInfo, StoredAcmeRecordKind,
 };
 use crate::domain::secret::Sensitive;
 use crate::domain::{Labels, Revision, ServiceSpec};
@@ -113,7 +113,7 @@ async fn serve_challenges(listener: TcpListener, store: Store) {
         let notes = view
             .secrets
             .values()
-            .filter(|it| AcmeStateKind::of(it) == Some(AcmeStateKind::Challenge));
+            .filter(|it| StoredAcmeRecordKind::of(it) == Some(StoredAcmeRecordKind::Challenge));
         let answer = notes.into_iter().find_map(|note| {
             let answers: BTreeMap<String, String> =
                 serde_json::from_slice(note.data.expose()).unwrap();
@@ -188,8 +188,10 @@ async fn certificates_are_issued_and_renewed_and_failures_are_reported() {
     let view = until("a failure", &has_failed).await;
     let CertificateProgress::Failed { error, .. } = failed(&view) else { panic!("it has not") };
     assert!(error.contains(GONE) && error.contains("404"), "{error}");
-    let left =
-        view.secrets.values().filter(|it| AcmeStateKind::of(it) == Some(AcmeStateKind::Challenge));
+    let left = view
+        .secrets
+        .values()
+        .filter(|it| StoredAcmeRecordKind::of(it) == Some(StoredAcmeRecordKind::Challenge));
     assert_eq!(left.count(), 0, "no answers are left");
     assert!(scope.shutdown(TEST_TIMEOUT).await);
 }

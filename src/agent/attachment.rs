@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 use super::runner::RunnerContext;
-use super::step::TaskGoal;
+use super::step::DesiredTaskState;
 use super::worker::TaskAssignment;
 use crate::domain::{Position, TaskId, TaskState, TaskStatus};
 use crate::runtime::{Error, NameServerChange};
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs the network attachment task that represents a standalone container.
 #[derive(Debug)]
-pub(super) struct AttachmentRunner {
+pub(super) struct NetworkAttachmentTaskRunner {
     pub(super) context: Arc<RunnerContext>,
     pub(super) task: TaskId,
     pub(super) wanted: watch::Receiver<TaskAssignment>,
@@ -31,7 +31,7 @@ pub(super) struct AttachmentRunner {
     pub(super) status: TaskStatus,
 }
 
-impl AttachmentRunner {
+impl NetworkAttachmentTaskRunner {
     /// Runs the network attachment task until it is no longer assigned to this node.
     pub(super) async fn run(mut self) {
         let clock = self.context.env.clock.clone();
@@ -45,28 +45,32 @@ impl AttachmentRunner {
             let (state, is_ready) = (self.status.state, self.is_ready(arrived));
             networks.mark_unchanged();
             match goal {
-                TaskGoal::Gone => break,
+                DesiredTaskState::Gone => break,
                 _ if state.is_terminal() => {}
-                TaskGoal::Stop | TaskGoal::Remove => {
+                DesiredTaskState::Stop | DesiredTaskState::Remove => {
                     self.report(TaskState::Shutdown, "shutdown").await
                 }
-                TaskGoal::Prepare | TaskGoal::Run if is_ready && state < TaskState::Running => {
+                DesiredTaskState::Prepare | DesiredTaskState::Run
+                    if is_ready && state < TaskState::Running =>
+                {
                     self.report(TaskState::Running, "started").await;
                 }
-                TaskGoal::Prepare | TaskGoal::Run => match self.find_container().await {
-                    Ok(Some(found)) => {
-                        // The container may have just been started: the network reconciler must find its bridge port, and
-                        // the engine has rewritten its files.
-                        shared.container_started();
-                        self.set_name_server(&found.0, NameServerChange::Add(found.1)).await;
-                        joined = Some(found);
+                DesiredTaskState::Prepare | DesiredTaskState::Run => {
+                    match self.find_container().await {
+                        Ok(Some(found)) => {
+                            // The container may have just been started: the network reconciler must find its bridge port, and
+                            // the engine has rewritten its files.
+                            shared.container_started();
+                            self.set_name_server(&found.0, NameServerChange::Add(found.1)).await;
+                            joined = Some(found);
+                        }
+                        Ok(None) if joined.is_some() || clock.instant() >= deadline => {
+                            self.report(TaskState::Complete, "the container is gone").await;
+                        }
+                        Ok(None) => {}
+                        Err(error) => tracing::debug!(%error, "cannot inspect containers"),
                     }
-                    Ok(None) if joined.is_some() || clock.instant() >= deadline => {
-                        self.report(TaskState::Complete, "the container is gone").await;
-                    }
-                    Ok(None) => {}
-                    Err(error) => tracing::debug!(%error, "cannot inspect containers"),
-                },
+                }
             }
             tokio::select! {
                 biased;

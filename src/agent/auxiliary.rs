@@ -11,7 +11,7 @@ use crate::runtime::{AuxiliaryContainer, ContainerHealth, ContainerPhase};
 /// The next action for a task's auxiliary containers. Index 0 is the pause container; the init containers and sidecars
 /// follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AuxiliaryAction {
+pub(super) enum AuxiliaryContainerAction {
     /// The task has no auxiliary containers, or all are in their desired state.
     Nothing,
     /// Start the container with this index.
@@ -29,9 +29,9 @@ pub(super) fn next_action(
     auxiliaries: &[Companion],
     found: &[AuxiliaryContainer],
     own: ContainerPhase,
-) -> AuxiliaryAction {
+) -> AuxiliaryContainerAction {
     if auxiliaries.is_empty() {
-        return AuxiliaryAction::Nothing;
+        return AuxiliaryContainerAction::Nothing;
     }
     let has_begun = own != ContainerPhase::Created;
     let phases =
@@ -41,20 +41,20 @@ pub(super) fn next_action(
         *role == AuxiliaryRole::Init && !has_begun && !ended_well
     };
     if let Some((index, ..)) = phases().find(has_failed) {
-        return AuxiliaryAction::FailTask(index);
+        return AuxiliaryContainerAction::FailTask(index);
     }
     match phase(found, PAUSE_CONTAINER) {
-        Some(ContainerPhase::Created) => return AuxiliaryAction::Start(0),
+        Some(ContainerPhase::Created) => return AuxiliaryContainerAction::Start(0),
         Some(ContainerPhase::Running(_)) => {}
-        Some(ContainerPhase::Exited { .. }) | None => return AuxiliaryAction::FailTask(0),
+        Some(ContainerPhase::Exited { .. }) | None => return AuxiliaryContainerAction::FailTask(0),
     }
     for (index, role, phase) in phases() {
         match (role, phase) {
             (AuxiliaryRole::Init, _) if has_begun => {}
-            (_, None) => return AuxiliaryAction::FailTask(index),
-            (_, Some(ContainerPhase::Created)) => return AuxiliaryAction::Start(index),
+            (_, None) => return AuxiliaryContainerAction::FailTask(index),
+            (_, Some(ContainerPhase::Created)) => return AuxiliaryContainerAction::Start(index),
             (AuxiliaryRole::Init, Some(ContainerPhase::Running(_))) => {
-                return AuxiliaryAction::Wait;
+                return AuxiliaryContainerAction::Wait;
             }
             (AuxiliaryRole::Init, Some(ContainerPhase::Exited { .. })) => {}
             (
@@ -63,16 +63,16 @@ pub(super) fn next_action(
                     ContainerPhase::Exited { .. }
                     | ContainerPhase::Running(ContainerHealth::Unhealthy),
                 ),
-            ) => return AuxiliaryAction::Restart(index),
+            ) => return AuxiliaryContainerAction::Restart(index),
             (AuxiliaryRole::Beside, Some(ContainerPhase::Running(ContainerHealth::Starting)))
                 if !has_begun =>
             {
-                return AuxiliaryAction::Wait;
+                return AuxiliaryContainerAction::Wait;
             }
             (AuxiliaryRole::Beside, Some(ContainerPhase::Running(_))) => {}
         }
     }
-    AuxiliaryAction::Nothing
+    AuxiliaryContainerAction::Nothing
 }
 
 /// Returns the name of the auxiliary container at `index`; index 0 is the pause container.
@@ -114,7 +114,7 @@ mod tests {
         ContainerPhase::Exited { code, oom_killed: false, unhealthy: false }
     }
 
-    fn next(phases: [ContainerPhase; 3], own: ContainerPhase) -> AuxiliaryAction {
+    fn next(phases: [ContainerPhase; 3], own: ContainerPhase) -> AuxiliaryContainerAction {
         let companion =
             |name: &str, role| Companion { name: name.to_owned(), role, ..Companion::default() };
         let auxiliaries =
@@ -130,26 +130,26 @@ mod tests {
     #[test]
     fn auxiliary_containers_start_in_order_before_main_container() {
         let new = ContainerPhase::Created;
-        assert_eq!(next([new, new, new], new), AuxiliaryAction::Start(0));
-        assert_eq!(next([UP, new, new], new), AuxiliaryAction::Start(1));
-        assert_eq!(next([UP, UP, new], new), AuxiliaryAction::Wait);
-        assert_eq!(next([UP, exited(0), new], new), AuxiliaryAction::Start(2));
+        assert_eq!(next([new, new, new], new), AuxiliaryContainerAction::Start(0));
+        assert_eq!(next([UP, new, new], new), AuxiliaryContainerAction::Start(1));
+        assert_eq!(next([UP, UP, new], new), AuxiliaryContainerAction::Wait);
+        assert_eq!(next([UP, exited(0), new], new), AuxiliaryContainerAction::Start(2));
         let starting = ContainerPhase::Running(ContainerHealth::Starting);
-        assert_eq!(next([UP, exited(0), starting], new), AuxiliaryAction::Wait);
-        assert_eq!(next([UP, exited(0), starting], UP), AuxiliaryAction::Nothing);
-        assert_eq!(next([UP, exited(0), UP], new), AuxiliaryAction::Nothing);
+        assert_eq!(next([UP, exited(0), starting], new), AuxiliaryContainerAction::Wait);
+        assert_eq!(next([UP, exited(0), starting], UP), AuxiliaryContainerAction::Nothing);
+        assert_eq!(next([UP, exited(0), UP], new), AuxiliaryContainerAction::Nothing);
     }
 
     #[test]
     fn failed_init_container_fails_task_and_exited_sidecar_restarts() {
         let new = ContainerPhase::Created;
-        assert_eq!(next([UP, exited(1), new], new), AuxiliaryAction::FailTask(1));
+        assert_eq!(next([UP, exited(1), new], new), AuxiliaryContainerAction::FailTask(1));
         assert_eq!(
             next([exited(137), exited(1), new], new),
-            AuxiliaryAction::FailTask(1),
+            AuxiliaryContainerAction::FailTask(1),
             "the first cause"
         );
-        assert_eq!(next([UP, exited(0), exited(0)], UP), AuxiliaryAction::Restart(2));
-        assert_eq!(next([exited(137), exited(0), UP], UP), AuxiliaryAction::FailTask(0));
+        assert_eq!(next([UP, exited(0), exited(0)], UP), AuxiliaryContainerAction::Restart(2));
+        assert_eq!(next([exited(137), exited(0), UP], UP), AuxiliaryContainerAction::FailTask(0));
     }
 }

@@ -61,7 +61,7 @@ pub(super) struct Connector {
 
 /// Why the agent has no session after trying the managers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ConnectFailure {
+enum ManagerConnectFailure {
     /// Every manager declined or failed.
     Declined,
     /// A manager responded that this node is not in the cluster.
@@ -90,9 +90,9 @@ impl Connector {
                     if worked {
                         self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
                     }
-                    (worked, self.log_failure(addr, &ended) == ConnectFailure::Removed)
+                    (worked, self.log_failure(addr, &ended) == ManagerConnectFailure::Removed)
                 }
-                Err(fruitless) => (false, fruitless == ConnectFailure::Removed),
+                Err(fruitless) => (false, fruitless == ManagerConnectFailure::Removed),
             };
             let is_news = |known: &mut bool| std::mem::replace(known, removed) != removed;
             self.shared.removed.send_if_modified(is_news);
@@ -115,7 +115,7 @@ impl Connector {
     async fn connect(
         &self,
         lost: Option<SocketAddr>,
-    ) -> Result<ManagerSession<'_>, ConnectFailure> {
+    ) -> Result<ManagerSession<'_>, ManagerConnectFailure> {
         let mut descriptions = self.shared.description.subscribe();
         // If the engine's description is late, the Hello message has the description that is known
         // by then.
@@ -136,11 +136,11 @@ impl Connector {
             match self.env.clock.timeout(head_start, asked.next()).await {
                 Ok(Some((_, Ok(session)))) => return Ok(session),
                 Ok(Some((addr, Err(ended)))) => {
-                    if self.log_failure(addr, &ended) == ConnectFailure::Removed {
-                        return Err(ConnectFailure::Removed);
+                    if self.log_failure(addr, &ended) == ManagerConnectFailure::Removed {
+                        return Err(ManagerConnectFailure::Removed);
                     }
                 }
-                Ok(None) => return Err(ConnectFailure::Declined),
+                Ok(None) => return Err(ManagerConnectFailure::Declined),
                 Err(_) => {}
             }
         }
@@ -170,7 +170,7 @@ impl Connector {
     }
 
     /// Logs why there is no session with a manager.
-    fn log_failure(&self, addr: SocketAddr, ended: &SessionEndReason) -> ConnectFailure {
+    fn log_failure(&self, addr: SocketAddr, ended: &SessionEndReason) -> ManagerConnectFailure {
         let now = self.env.clock.instant();
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let times = failures.entry(addr).or_default().record(now);
@@ -183,7 +183,7 @@ impl Connector {
             }
             None => {}
         }
-        if is_removed { ConnectFailure::Removed } else { ConnectFailure::Declined }
+        if is_removed { ManagerConnectFailure::Removed } else { ManagerConnectFailure::Declined }
     }
 
     /// Whether a manager is in this agent's own process.

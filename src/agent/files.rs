@@ -12,7 +12,7 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 
-use super::worker::TaskInputs;
+use super::worker::TaskRunnerInputs;
 use crate::domain::TaskId;
 use crate::domain::container::{DnsConfig, FileTarget};
 use crate::env::ResolverConfig;
@@ -53,7 +53,7 @@ impl TaskFiles {
     /// An error of the kind [`io::ErrorKind::InvalidInput`] if the spec, a secret or a config is invalid.
     pub(super) fn write(
         &self,
-        inputs: &TaskInputs,
+        inputs: &TaskRunnerInputs,
         plan: &ContainerPlan,
         root: RootUserMapping,
     ) -> io::Result<()> {
@@ -80,7 +80,7 @@ impl TaskFiles {
 
 /// Writes the files of one of a task's containers.
 fn write_container_files(
-    inputs: &TaskInputs,
+    inputs: &TaskRunnerInputs,
     plan: &ContainerPlan,
     root: RootUserMapping,
 ) -> io::Result<()> {

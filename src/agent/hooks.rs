@@ -13,7 +13,7 @@ const RESERVED_STOP_TIME: Duration = Duration::from_secs(2);
 
 /// The container in which hooks run.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HookTarget<'a> {
+pub(super) struct LifecycleHookContainer<'a> {
     /// The engine's ID of the container.
     pub(super) id: &'a str,
     /// The task's IP address; `None` without a network.
@@ -24,7 +24,7 @@ pub(super) struct HookTarget<'a> {
 pub(super) async fn run(
     env: &Env,
     runtime: &dyn Runtime,
-    container: HookTarget<'_>,
+    container: LifecycleHookContainer<'_>,
     hooks: &[HookAction],
     limit: Duration,
 ) -> Result<Result<(), String>, Error> {
@@ -60,7 +60,7 @@ pub(super) async fn run(
 pub(super) async fn run_pre_stop(
     env: &Env,
     runtime: &dyn Runtime,
-    container: HookTarget<'_>,
+    container: LifecycleHookContainer<'_>,
     hooks: &[HookAction],
     grace: Duration,
 ) -> Duration {

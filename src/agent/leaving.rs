@@ -12,9 +12,9 @@ use futures::future::join_all;
 use tokio::sync::watch;
 
 use super::files::TaskFiles;
-use super::hooks::{self, HookTarget};
+use super::hooks::{self, LifecycleHookContainer};
 use super::shared_state::ClusterLeaveProgress;
-use super::stop_order::StopOrder;
+use super::stop_order::TaskStopOrdering;
 use super::{Handle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIONS, network};
 use crate::domain::TaskId;
 use crate::env::Env;
@@ -83,12 +83,15 @@ impl Handle {
     }
 
     /// The order in which all tasks of this node stop.
-    fn stop_order(&self) -> StopOrder {
-        StopOrder::of(&self.shared.assignments.borrow(), |_| true)
+    fn stop_order(&self) -> TaskStopOrdering {
+        TaskStopOrdering::of(&self.shared.assignments.borrow(), |_| true)
     }
 
     /// Removes containers and networks. Returns why containers remain.
-    async fn remove_containers_and_networks(&self, order: Option<&StopOrder>) -> Vec<String> {
+    async fn remove_containers_and_networks(
+        &self,
+        order: Option<&TaskStopOrdering>,
+    ) -> Vec<String> {
         let Self { deps, shared, settings, .. } = self;
         if let Some(order) = order {
             stop_in_order(&deps.env, &*deps.runtime, order).await;
@@ -167,7 +170,7 @@ pub async fn remove_leftovers(env: &Env, runtime: &dyn Runtime, run_dir: &Path) 
 }
 
 /// Stops all containers, dependents before their dependencies. Failures are only logged.
-async fn stop_in_order(env: &Env, runtime: &dyn Runtime, order: &StopOrder) {
+async fn stop_in_order(env: &Env, runtime: &dyn Runtime, order: &TaskStopOrdering) {
     let tasks = runtime.list().await.unwrap_or_default();
     let known: BTreeSet<TaskId> = tasks.iter().copied().collect();
     // Tasks without a container have ended.
@@ -195,14 +198,14 @@ async fn stop_in_order(env: &Env, runtime: &dyn Runtime, order: &StopOrder) {
 async fn run_pre_stop_hooks(
     env: &Env,
     runtime: &dyn Runtime,
-    order: &StopOrder,
+    order: &TaskStopOrdering,
     task: TaskId,
 ) -> Duration {
     let grace = order.grace(task);
     let Some((hooks, addr)) = order.hooks(task) else { return grace };
     match runtime.inspect(task).await {
         Ok(Container { id, phase: ContainerPhase::Running(_), .. }) => {
-            let target = HookTarget { id: &id, addr };
+            let target = LifecycleHookContainer { id: &id, addr };
             hooks::run_pre_stop(env, runtime, target, hooks, grace).await
         }
         _ => grace,
@@ -213,7 +216,7 @@ async fn run_pre_stop_hooks(
 async fn remove_containers(
     env: &Env,
     runtime: &dyn Runtime,
-    order: Option<&StopOrder>,
+    order: Option<&TaskStopOrdering>,
 ) -> Vec<String> {
     let begun = env.clock.instant();
     loop {

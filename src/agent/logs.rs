@@ -41,12 +41,12 @@ pub(super) struct LogSubscriptions {
     pub(super) link: Arc<dyn ManagerLink>,
     pub(super) addr: SocketAddr,
     pub(super) scope: Scope,
-    pub(super) open: BTreeMap<Bytes, OpenSubscription>,
+    pub(super) open: BTreeMap<Bytes, OpenLogSubscription>,
 }
 
 /// An active log subscription.
 #[derive(Debug)]
-pub(super) struct OpenSubscription {
+pub(super) struct OpenLogSubscription {
     scope: Scope,
     /// Weak reference that can no longer be upgraded once the last async task of the subscription has ended.
     subscription: Weak<SubscriptionContext>,
@@ -54,7 +54,7 @@ pub(super) struct OpenSubscription {
 
 /// Whether a subscription is served or refused.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SubscriptionAdmission {
+enum LogSubscriptionAdmission {
     Served,
     Refused,
 }
@@ -79,8 +79,11 @@ impl LogSubscriptions {
         if is_full {
             tracing::warn!("refused a log subscription: too many concurrent subscriptions");
         }
-        let verdict =
-            if is_full { SubscriptionAdmission::Refused } else { SubscriptionAdmission::Served };
+        let verdict = if is_full {
+            LogSubscriptionAdmission::Refused
+        } else {
+            LogSubscriptionAdmission::Served
+        };
         let scope = self.scope.child("logs");
         let subscription = Arc::new(SubscriptionContext {
             id: request.subscription.clone(),
@@ -89,8 +92,10 @@ impl LogSubscriptions {
             runtime: Arc::clone(&self.runtime),
         });
         // A refused subscription is kept too: it may be cancelled before the refusal reaches the manager.
-        let open =
-            OpenSubscription { scope: scope.clone(), subscription: Arc::downgrade(&subscription) };
+        let open = OpenLogSubscription {
+            scope: scope.clone(),
+            subscription: Arc::downgrade(&subscription),
+        };
         self.open.insert(request.subscription.clone(), open);
         let (env, link, addr) = (self.env.clone(), Arc::clone(&self.link), self.addr);
         let inner = scope.clone();
@@ -101,8 +106,8 @@ impl LogSubscriptions {
                 let subscription = Arc::clone(&subscription);
                 let output = TaskLogPublisher { subscription, task, sender: sender.clone() };
                 match verdict {
-                    SubscriptionAdmission::Served => inner.spawn("output", output.run(options)),
-                    SubscriptionAdmission::Refused => {
+                    LogSubscriptionAdmission::Served => inner.spawn("output", output.run(options)),
+                    LogSubscriptionAdmission::Refused => {
                         output.end(TOO_MANY_SUBSCRIPTIONS.to_owned()).await
                     }
                 }

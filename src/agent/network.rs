@@ -18,7 +18,7 @@ use crate::domain::network::BRIDGE_PREFIX;
 use crate::domain::network::tunnel::TunnelEndpoint;
 use crate::domain::{AssignmentSet, Network, NetworkId, NodeId, Position, ServiceId, TaskId};
 use crate::env::{Env, ExponentialBackoff};
-use crate::overlay::{self, ApplyReport, ReconcileDepth, RejectedFlow};
+use crate::overlay::{self, NetworkApplyReport, NetworkReconcileScope, RejectedFlow};
 use crate::runtime::{NetworkPlan, Runtime};
 
 /// Interval of full resyncs, which find changes that other programs made to the kernel's network configuration.
@@ -46,8 +46,8 @@ pub trait OverlayDriver: Send + Sync + Debug {
         &self,
         set: &AssignmentSet,
         local: &BTreeMap<TaskId, bool>,
-        view: ReconcileDepth,
-    ) -> Result<ApplyReport, overlay::Error>;
+        view: NetworkReconcileScope,
+    ) -> Result<NetworkApplyReport, overlay::Error>;
 
     /// Prepares the host for the first network with IPv6 addresses, before the engine creates it.
     fn expect_ipv6(&self) {}
@@ -111,8 +111,8 @@ impl OverlayDriver for overlay::Handle {
         &self,
         set: &AssignmentSet,
         local: &BTreeMap<TaskId, bool>,
-        depth: ReconcileDepth,
-    ) -> Result<ApplyReport, overlay::Error> {
+        depth: NetworkReconcileScope,
+    ) -> Result<NetworkApplyReport, overlay::Error> {
         Self::apply(self, set, local, depth).await
     }
 
@@ -230,7 +230,8 @@ impl NetworkReconciler {
         let (mut local, mut started) =
             (self.shared.local.subscribe(), self.shared.started.subscribe());
         let clock = &self.env.clock;
-        let (mut back_off, mut view, mut due) = (BACK_OFF, ReconcileDepth::Kernel, clock.instant());
+        let (mut back_off, mut view, mut due) =
+            (BACK_OFF, NetworkReconcileScope::Kernel, clock.instant());
         let mut ensured = ExistingEngineNetworks::new();
         // A periodic resync takes a tenth of a second, which must not delay removing a task from load balancing: changes
         // interrupt the resync, and it restarts after them.
@@ -248,18 +249,19 @@ impl NetworkReconciler {
                 biased;
                 brought = self.reconcile(&set, sets.clone(), (&mut anew, view)) => brought,
                 () = news, if is_check && yields < MAX_RESYNC_INTERRUPTIONS => {
-                    (is_check, view, yields) = (false, ReconcileDepth::Memory, yields + 1);
+                    (is_check, view, yields) = (false, NetworkReconcileScope::Memory, yields + 1);
                     continue;
                 }
             };
             ensured = anew;
-            (is_check, yields) = (false, if view == ReconcileDepth::Kernel { 0 } else { yields });
+            (is_check, yields) =
+                (false, if view == NetworkReconcileScope::Kernel { 0 } else { yields });
             let pause = match brought {
                 Ok(()) => {
-                    if view == ReconcileDepth::Kernel {
+                    if view == NetworkReconcileScope::Kernel {
                         due = clock.instant().after(RESYNC_INTERVAL);
                     }
-                    view = ReconcileDepth::Memory;
+                    view = NetworkReconcileScope::Memory;
                     let tunnel = self.overlay_driver.tunnel();
                     if tunnel.is_some_and(|tunnel| !tunnel.problem.is_empty()) {
                         back_off.advance_with_jitter(&self.env)
@@ -270,7 +272,7 @@ impl NetworkReconciler {
                 }
                 Err(problem) => {
                     self.publish_problem(&problem);
-                    view = ReconcileDepth::Kernel;
+                    view = NetworkReconcileScope::Kernel;
                     back_off.advance_with_jitter(&self.env)
                 }
             };
@@ -281,15 +283,15 @@ impl NetworkReconciler {
                     let Ok(()) = changed else { return };
                     // The engine may have lost or recreated its bridges.
                     ensured.clear();
-                    view = ReconcileDepth::Kernel;
+                    view = NetworkReconcileScope::Kernel;
                 }
                 changed = started.changed() => {
                     let Ok(()) = changed else { return };
-                    view = view.max(ReconcileDepth::Containers);
+                    view = view.max(NetworkReconcileScope::Containers);
                 }
                 changed = local.changed() => if changed.is_err() { return },
-                () = self.wait_for_drift() => view = ReconcileDepth::Kernel,
-                () = clock.sleep(pause) => (is_check, view) = (true, ReconcileDepth::Kernel),
+                () = self.wait_for_drift() => view = NetworkReconcileScope::Kernel,
+                () = clock.sleep(pause) => (is_check, view) = (true, NetworkReconcileScope::Kernel),
             }
         }
     }
@@ -319,7 +321,7 @@ impl NetworkReconciler {
         &self,
         set: &Arc<AssignmentSet>,
         later: watch::Receiver<Arc<AssignmentSet>>,
-        (ensured, view): (&mut ExistingEngineNetworks, ReconcileDepth),
+        (ensured, view): (&mut ExistingEngineNetworks, NetworkReconcileScope),
     ) -> Result<(), String> {
         let local = self.data_path.unwrap_or_else(|| *self.shared.addr.borrow());
         let wanted = desired_networks(set, self.node, (local, self.overlay_driver.mtu(local)));
@@ -331,17 +333,17 @@ impl NetworkReconciler {
         let bridges = self.reconcile_tunnels_during(engine, &mut newest, later).await;
         let mut tunnels = self.apply(&newest, view).await.map_err(|error| error.to_string());
         if tunnels.is_ok()
-            && view >= ReconcileDepth::Containers
+            && view >= NetworkReconcileScope::Containers
             && self.discover_containers(&wanted).await
         {
-            let again = self.apply(&newest, ReconcileDepth::Containers).await;
+            let again = self.apply(&newest, NetworkReconcileScope::Containers).await;
             tunnels = again.map_err(|error| error.to_string());
         }
         bridges?;
         if tunnels.is_err() && !Arc::ptr_eq(&newest, set) {
             return Ok(()); // the bridges of a newer set are made next, at once
         }
-        let ApplyReport { taken, firewall_warning, .. } = tunnels?;
+        let NetworkApplyReport { taken, firewall_warning, .. } = tunnels?;
         let addresses = self.overlay_driver.addresses();
         self.remove_unused_networks(&wanted, view).await;
         let tunnel = self.overlay_driver.tunnel();
@@ -382,8 +384,8 @@ impl NetworkReconciler {
     async fn apply(
         &self,
         set: &AssignmentSet,
-        view: ReconcileDepth,
-    ) -> Result<ApplyReport, overlay::Error> {
+        view: NetworkReconcileScope,
+    ) -> Result<NetworkApplyReport, overlay::Error> {
         let local = Arc::clone(&self.shared.local.borrow());
         self.overlay_driver.apply(set, &local, view).await
     }
@@ -431,10 +433,10 @@ impl NetworkReconciler {
 
     /// Removes networks that are no longer needed, once they have no containers. A full resync also finds the networks of
     /// a previous agent process.
-    async fn remove_unused_networks(&self, wanted: &NetworkPlans, view: ReconcileDepth) {
+    async fn remove_unused_networks(&self, wanted: &NetworkPlans, view: NetworkReconcileScope) {
         let known = self.shared.networks.borrow().ready.clone();
         let mut names: BTreeSet<_> = known.into_values().map(|plan| plan.name).collect();
-        if view == ReconcileDepth::Kernel {
+        if view == NetworkReconcileScope::Kernel {
             names.extend(self.runtime.networks().await.unwrap_or_default());
         }
         for (_, plan) in wanted.values() {
@@ -471,7 +473,7 @@ impl NetworkReconciler {
             return done;
         }
         loop {
-            if let Err(error) = self.apply(newest, ReconcileDepth::Kernel).await {
+            if let Err(error) = self.apply(newest, NetworkReconcileScope::Kernel).await {
                 // The caller retries, and reports the error once the engine has responded.
                 tracing::debug!(%error, "cannot set up the tunnels while waiting for the container engine");
             }

@@ -29,10 +29,10 @@ use super::node_policy::NodePolicy;
 use super::probe::ProbeStage;
 use super::shared_state::SharedState;
 use super::step::{
-    MissingPrerequisite, ObservedContainer, Operation, TaskGoal, TaskSnapshot, TaskTrafficState,
-    step,
+    DesiredTaskState, MissingPrerequisite, ObservedContainer, Operation, TaskSnapshot,
+    TaskTrafficState, step,
 };
-use super::worker::{TaskAssignment, TaskInputs};
+use super::worker::{TaskAssignment, TaskRunnerInputs};
 use crate::domain::cluster::timing::Timing;
 use crate::domain::task::condition::TaskCondition;
 use crate::domain::{TaskId, TaskState, TaskStatus, Timestamp};
@@ -199,7 +199,7 @@ impl Runner {
     }
 
     /// The engine's networks of the task, or an error if one of them is not ready.
-    fn networks(&self, inputs: &TaskInputs) -> Result<Vec<NetworkPlan>, NetworkNotReady> {
+    fn networks(&self, inputs: &TaskRunnerInputs) -> Result<Vec<NetworkPlan>, NetworkNotReady> {
         let networks = self.context.shared.networks.borrow();
         let ready = |id| networks.ready.get(&id).cloned().ok_or(NetworkNotReady);
         inputs.networks().map(ready).collect()
@@ -290,7 +290,8 @@ impl Runner {
 
     /// Handles an error: retries, inspects the container again, or ends the task.
     async fn handle_error(&mut self, error: Error) {
-        let is_wanted = self.wanted.borrow().goal <= TaskGoal::Run && !self.fencing.is_fenced;
+        let is_wanted =
+            self.wanted.borrow().goal <= DesiredTaskState::Run && !self.fencing.is_fenced;
         let (running, text) = (is_wanted && !self.status.state.is_terminal(), error.to_string());
         if error.is_lost_network() {
             self.context.shared.engine_changed();

@@ -5,7 +5,7 @@
 //! starting (start, health), running, and an end. A step never waits and keeps no state; the runner
 //! performs the operation and asks again.
 
-use super::auxiliary::AuxiliaryAction;
+use super::auxiliary::AuxiliaryContainerAction;
 use super::probe::ProbeStage;
 use crate::domain::TaskState;
 use crate::runtime::{ContainerHealth, ContainerPhase, PauseState};
@@ -13,7 +13,7 @@ use crate::runtime::{ContainerHealth, ContainerPhase, PauseState};
 /// The desired state that the managers have set for a task, as the agent acts on it. The variants are ordered, and a
 /// task's goal never changes to an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TaskGoal {
+pub(super) enum DesiredTaskState {
     /// Create the container, but start it only when the managers permit it: the task that it replaces is still stopping.
     Prepare,
     /// Run the task.
@@ -26,8 +26,8 @@ pub(super) enum TaskGoal {
     Gone,
 }
 
-impl TaskGoal {
-    /// Converts a task's desired state to the corresponding goal.
+impl DesiredTaskState {
+    /// Maps the desired state that a manager has assigned to a task to the few cases that an agent distinguishes.
     pub(super) fn of(desired: TaskState) -> Self {
         match desired {
             TaskState::Remove => Self::Remove,
@@ -65,8 +65,8 @@ pub(super) enum MissingPrerequisite {
 /// The desired and the observed state of a task: the input of [`step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TaskSnapshot {
-    /// The manager's goal.
-    pub(super) goal: TaskGoal,
+    /// The state that the manager wants the task to reach.
+    pub(super) goal: DesiredTaskState,
     /// The last reported state.
     pub(super) state: TaskState,
     /// The last known state of the task's container.
@@ -86,7 +86,7 @@ pub(super) struct TaskSnapshot {
     /// Whether the probes have a result that was not reported yet.
     pub(super) has_probe_update: bool,
     /// The next action for the task's auxiliary containers.
-    pub(super) auxiliary: AuxiliaryAction,
+    pub(super) auxiliary: AuxiliaryContainerAction,
     /// Whether an auxiliary container of the task is running.
     pub(super) has_running_auxiliary: bool,
 }
@@ -107,7 +107,7 @@ pub(super) enum TaskStartCondition {
 pub(super) enum TaskTrafficState {
     /// The task never served requests, or has been drained.
     None,
-    /// The task received requests until the manager's goal changed.
+    /// The task received requests until the task's desired state changed.
     Possible,
 }
 
@@ -165,7 +165,7 @@ pub(super) enum Operation {
     Stop,
     /// Remove the container and its files.
     Remove,
-    /// Nothing to do until the manager's goal changes.
+    /// Nothing to do until the task's desired state changes.
     Idle,
     /// Nothing is left of the task: end its runner.
     Forget,
@@ -177,8 +177,10 @@ pub(super) fn step(facts: &TaskSnapshot) -> Operation {
         return Operation::Inspect;
     }
     match facts.goal {
-        TaskGoal::Prepare | TaskGoal::Run => run(facts),
-        TaskGoal::Stop | TaskGoal::Remove | TaskGoal::Gone => shut_down(facts),
+        DesiredTaskState::Prepare | DesiredTaskState::Run => run(facts),
+        DesiredTaskState::Stop | DesiredTaskState::Remove | DesiredTaskState::Gone => {
+            shut_down(facts)
+        }
     }
 }
 
@@ -247,16 +249,16 @@ fn launch(facts: &TaskSnapshot) -> Operation {
         return Operation::Report(TaskState::Starting);
     }
     match facts.auxiliary {
-        AuxiliaryAction::Nothing => Operation::Start,
-        AuxiliaryAction::Wait => Operation::AwaitEvent,
-        AuxiliaryAction::Start(index) => Operation::StartAuxiliary(index),
-        AuxiliaryAction::Restart(index) => Operation::RestartSidecar(index),
-        AuxiliaryAction::FailTask(index) => Operation::Fail(index),
+        AuxiliaryContainerAction::Nothing => Operation::Start,
+        AuxiliaryContainerAction::Wait => Operation::AwaitEvent,
+        AuxiliaryContainerAction::Start(index) => Operation::StartAuxiliary(index),
+        AuxiliaryContainerAction::Restart(index) => Operation::RestartSidecar(index),
+        AuxiliaryContainerAction::FailTask(index) => Operation::Fail(index),
     }
 }
 
 fn supervise(facts: &TaskSnapshot, health: ContainerHealth) -> Operation {
-    if let AuxiliaryAction::FailTask(index) = facts.auxiliary {
+    if let AuxiliaryContainerAction::FailTask(index) = facts.auxiliary {
         return Operation::Fail(index);
     }
     if facts.has_hooks {
@@ -280,12 +282,12 @@ fn supervise(facts: &TaskSnapshot, health: ContainerHealth) -> Operation {
     match facts.pause_change.filter(|_| facts.state == TaskState::Running) {
         Some(motion) => Operation::SetPaused(motion),
         None => match facts.auxiliary {
-            AuxiliaryAction::Start(index) | AuxiliaryAction::Restart(index) => {
+            AuxiliaryContainerAction::Start(index) | AuxiliaryContainerAction::Restart(index) => {
                 Operation::RestartSidecar(index)
             }
-            AuxiliaryAction::Nothing | AuxiliaryAction::Wait | AuxiliaryAction::FailTask(_) => {
-                Operation::AwaitEvent
-            }
+            AuxiliaryContainerAction::Nothing
+            | AuxiliaryContainerAction::Wait
+            | AuxiliaryContainerAction::FailTask(_) => Operation::AwaitEvent,
         },
     }
 }
@@ -300,17 +302,23 @@ fn shut_down(facts: &TaskSnapshot) -> Operation {
     if facts.has_running_auxiliary {
         return Operation::Stop;
     }
-    if !facts.state.is_terminal() && facts.goal != TaskGoal::Gone {
+    if !facts.state.is_terminal() && facts.goal != DesiredTaskState::Gone {
         return Operation::Report(TaskState::Shutdown);
     }
     match (facts.goal, facts.seen) {
-        (TaskGoal::Remove | TaskGoal::Gone, ObservedContainer::Present(_)) => Operation::Remove,
-        (TaskGoal::Gone, ObservedContainer::Absent | ObservedContainer::Unknown) => {
+        (DesiredTaskState::Remove | DesiredTaskState::Gone, ObservedContainer::Present(_)) => {
+            Operation::Remove
+        }
+        (DesiredTaskState::Gone, ObservedContainer::Absent | ObservedContainer::Unknown) => {
             Operation::Forget
         }
-        (TaskGoal::Prepare | TaskGoal::Run | TaskGoal::Stop | TaskGoal::Remove, _) => {
-            Operation::Idle
-        }
+        (
+            DesiredTaskState::Prepare
+            | DesiredTaskState::Run
+            | DesiredTaskState::Stop
+            | DesiredTaskState::Remove,
+            _,
+        ) => Operation::Idle,
     }
 }
 

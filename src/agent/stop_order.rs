@@ -30,9 +30,9 @@ struct StoppingTask {
 
 /// The dependency order of tasks that stop together.
 #[derive(Clone, Debug, Default)]
-pub(super) struct StopOrder(BTreeMap<TaskId, StoppingTask>);
+pub(super) struct TaskStopOrdering(BTreeMap<TaskId, StoppingTask>);
 
-impl StopOrder {
+impl TaskStopOrdering {
     /// Computes the stop order of the tasks in `set` for which the predicate `stops` is true.
     pub(super) fn of(set: &AssignmentSet, stops: impl Fn(&Task) -> bool) -> Self {
         let tasks = set.tasks().filter(|task| stops(task)).filter_map(|task| {
@@ -124,7 +124,7 @@ impl StopOrder {
 mod tests {
     use super::*;
 
-    fn order(tasks: &[(u8, &str, &str, u64)]) -> StopOrder {
+    fn order(tasks: &[(u8, &str, &str, u64)]) -> TaskStopOrdering {
         let tasks = tasks.iter().map(|(id, service, dependencies, grace)| {
             let dependencies = dependencies.split_whitespace().map(str::to_owned).collect();
             let grace = Duration::from_secs(*grace);
@@ -140,7 +140,7 @@ mod tests {
                 },
             )
         });
-        StopOrder(tasks.collect())
+        TaskStopOrdering(tasks.collect())
     }
 
     #[test]

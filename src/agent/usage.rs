@@ -26,7 +26,7 @@ use crate::domain::{NodeId, ServiceId, TaskId};
 use crate::env::{Env, Instant, Scope};
 use crate::wire::node::agent_message::Kind;
 use crate::wire::node::{AgentMessage, UsageReport, UsageRequest};
-use billing::BillingStore;
+use billing::CumulativeUsageStore;
 use history::UsageHistory;
 use kernel::{CgroupMounts, ContainerCgroups};
 use routes::RouteTrafficWindow;
@@ -76,7 +76,7 @@ pub(super) struct UsageCollector {
     /// Usage by service since this process started.
     services: BTreeMap<String, Usage>,
     /// Usage per hour, for billing.
-    bills: BillingStore,
+    bills: CumulativeUsageStore,
     overlay_driver: Arc<dyn OverlayDriver>,
     requests: ConnectionRates,
     routes: RouteTrafficWindow,
@@ -139,7 +139,11 @@ impl UsageCollector {
         let host = kernel::host(&*env.machine).unwrap_or_default();
         let mut meter = Self {
             disk: kernel::disk(&*env.machine, &folder),
-            bills: BillingStore::new(Arc::clone(&env.device), folder.clone(), env.clock.now()),
+            bills: CumulativeUsageStore::new(
+                Arc::clone(&env.device),
+                folder.clone(),
+                env.clock.now(),
+            ),
             history: UsageHistory::new(Arc::clone(&env.device), folder),
             requests: ConnectionRates {
                 at: now,

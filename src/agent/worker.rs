@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::attachment::AttachmentRunner;
+use super::attachment::NetworkAttachmentTaskRunner;
 use super::fencing::LeaderContact;
 use super::runner::{Runner, RunnerContext};
-use super::step::{ObservedContainer, TaskGoal};
+use super::step::{DesiredTaskState, ObservedContainer};
 use crate::domain::admission::{MountScope, VolumeLimits};
 use crate::domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, TaskState};
 use crate::env::InjectedBug;
@@ -23,7 +23,7 @@ const QUEUE_CAPACITY: usize = 256;
 
 /// Everything that a task's container is created from.
 #[derive(Debug)]
-pub(super) struct TaskInputs {
+pub(super) struct TaskRunnerInputs {
     pub(super) task: Arc<Task>,
     pub(super) spec: Arc<ServiceSpec>,
     /// Whether the task's mounts may resolve to host paths that the managers have not checked.
@@ -34,7 +34,7 @@ pub(super) struct TaskInputs {
     pub(super) configs: Vec<Arc<Config>>,
 }
 
-impl TaskInputs {
+impl TaskRunnerInputs {
     /// The cluster networks that the task joins; none for a task that uses a network of the engine
     /// itself.
     pub(super) fn networks(&self) -> impl Iterator<Item = crate::domain::NetworkId> + '_ {
@@ -46,12 +46,12 @@ impl TaskInputs {
 /// The desired state and the inputs of one task, as its runner receives them.
 #[derive(Clone, Debug)]
 pub(super) struct TaskAssignment {
-    pub(super) goal: TaskGoal,
+    pub(super) goal: DesiredTaskState,
     /// Whether the container is to be paused.
     pub(super) is_paused: bool,
     /// The task's spec, secrets and configs; `None` until all of them have arrived, and for containers without an
     /// assignment.
-    pub(super) inputs: Option<Arc<TaskInputs>>,
+    pub(super) inputs: Option<Arc<TaskRunnerInputs>>,
     /// The node's connectivity to the leader.
     pub(super) contact: LeaderContact,
 }
@@ -64,7 +64,7 @@ impl TaskAssignment {
 
     /// Whether the task must not start now, even if it was allowed to before.
     pub(super) fn must_not_start(&self) -> bool {
-        self.goal > TaskGoal::Run || self.is_once() && !self.contact.is_connected
+        self.goal > DesiredTaskState::Run || self.is_once() && !self.contact.is_connected
     }
 }
 
@@ -168,8 +168,8 @@ impl Worker {
         for (id, running) in &self.runners {
             if set.task(*id).is_none() {
                 running.wanted.send_if_modified(|wanted| {
-                    let changed = wanted.goal != TaskGoal::Gone;
-                    wanted.goal = TaskGoal::Gone;
+                    let changed = wanted.goal != DesiredTaskState::Gone;
+                    wanted.goal = DesiredTaskState::Gone;
                     changed
                 });
             }
@@ -187,7 +187,7 @@ impl Worker {
     }
 
     fn start_runner(&mut self, set: &AssignmentSet, task: &Arc<Task>, origin: AssignmentSource) {
-        let goal = TaskGoal::of(task.desired);
+        let goal = DesiredTaskState::of(task.desired);
         let inputs = inputs(set, task, goal).map(Arc::new);
         let known = self.context.shared.status(task.id);
         let status = match known {
@@ -218,7 +218,7 @@ impl Worker {
         self.context.scope.spawn("runner", async move {
             if is_attachment {
                 let (wanted, hint, status) = (receiver, hints, known.0);
-                AttachmentRunner { context, task, wanted, hint, status }.run().await;
+                NetworkAttachmentTaskRunner { context, task, wanted, hint, status }.run().await;
             } else {
                 Runner::new(context, task, receiver, hints, known).run().await;
             }
@@ -260,7 +260,7 @@ impl Worker {
         }
         tracing::info!(task.id = %task, "removing the containers and files of a task that is not assigned to this node");
         let wanted = TaskAssignment {
-            goal: TaskGoal::Gone,
+            goal: DesiredTaskState::Gone,
             is_paused: false,
             inputs: None,
             contact: LeaderContact::default(),
@@ -276,8 +276,8 @@ impl Worker {
 /// Notifies a runner of changes to its assignment.
 fn update(running: &RunnerHandle, set: &AssignmentSet, task: &Arc<Task>) {
     running.wanted.send_if_modified(|wanted| {
-        // A goal never goes back: a task that has left the assignments is not started again.
-        let goal = wanted.goal.max(TaskGoal::of(task.desired));
+        // A desired state never goes back: a task that has left the assignments is not started again.
+        let goal = wanted.goal.max(DesiredTaskState::of(task.desired));
         let mut changed = (goal, task.paused) != (wanted.goal, wanted.is_paused);
         (wanted.goal, wanted.is_paused) = (goal, task.paused);
         if wanted.inputs.is_none() {
@@ -289,11 +289,15 @@ fn update(running: &RunnerHandle, set: &AssignmentSet, task: &Arc<Task>) {
 }
 
 /// Collects the inputs of a task; secrets and configs only if the task shall run.
-fn inputs(set: &AssignmentSet, task: &Arc<Task>, goal: TaskGoal) -> Option<TaskInputs> {
+fn inputs(
+    set: &AssignmentSet,
+    task: &Arc<Task>,
+    goal: DesiredTaskState,
+) -> Option<TaskRunnerInputs> {
     let version = set.spec(task.service, task.spec)?;
     let (spec, leads) = (Arc::clone(&version.spec), version.mount_scope);
     let containers = || spec.task_template.containers();
-    let (secrets, configs) = if goal <= TaskGoal::Run {
+    let (secrets, configs) = if goal <= DesiredTaskState::Run {
         (
             containers()
                 .flat_map(|it| &it.secrets)
@@ -308,5 +312,5 @@ fn inputs(set: &AssignmentSet, task: &Arc<Task>, goal: TaskGoal) -> Option<TaskI
         (Vec::new(), Vec::new())
     };
     let volume_limits = version.volume_limits.clone();
-    Some(TaskInputs { task: Arc::clone(task), spec, leads, volume_limits, secrets, configs })
+    Some(TaskRunnerInputs { task: Arc::clone(task), spec, leads, volume_limits, secrets, configs })
 }

@@ -22,7 +22,8 @@ use super::extract::ApiRequest;
 use super::instances;
 use super::view_history::RecentStateSnapshots;
 use crate::api_types::map::{
-    MapAlert, MapInstance, MapNode, MapRows, MapService, MapTask, MapUpdate,
+    ClusterMapAlert, ClusterMapExternalInstance, ClusterMapNode, ClusterMapRows, ClusterMapService,
+    ClusterMapTask, ClusterMapUpdate,
 };
 use crate::app::Caller;
 use crate::domain::node::Role;
@@ -94,7 +95,7 @@ impl ClusterMapStream {
 }
 
 /// Removes the rows of services that the caller may not see.
-pub(super) fn keep_visible(line: &mut MapUpdate, caller: &Caller, view: &View) {
+pub(super) fn keep_visible(line: &mut ClusterMapUpdate, caller: &Caller, view: &View) {
     if caller.sees_everything() {
         return;
     }
@@ -118,17 +119,17 @@ fn has_visibility_changed(caller: &Caller, view: &View, before: &View) -> bool {
 }
 
 /// Returns a full snapshot of the state as one line.
-pub(super) fn snapshot(view: &View) -> MapUpdate {
-    MapUpdate { whole: true, ..changes(view, &View::default()) }
+pub(super) fn snapshot(view: &View) -> ClusterMapUpdate {
+    ClusterMapUpdate { whole: true, ..changes(view, &View::default()) }
 }
 
 /// The difference between two states: rows by id, `null` for removed objects.
-fn changes(view: &View, before: &View) -> MapUpdate {
-    let mut nodes = MapRows::new();
+fn changes(view: &View, before: &View) -> ClusterMapUpdate {
+    let mut nodes = ClusterMapRows::new();
     for id in view.nodes.differences(&before.nodes) {
         nodes.insert(id.to_string(), view.node(*id).map(|it| node(it)));
     }
-    let mut tasks = MapRows::new();
+    let mut tasks = ClusterMapRows::new();
     let mut touched: BTreeSet<ServiceId> =
         view.services.differences(&before.services).into_iter().copied().collect();
     for id in view.tasks.differences(&before.tasks) {
@@ -144,7 +145,7 @@ fn changes(view: &View, before: &View) -> MapUpdate {
     let services =
         touched.iter().map(|id| (id.to_string(), users(id).and_then(|it| self::service(view, it))));
     let alerts = alerts(view);
-    MapUpdate {
+    ClusterMapUpdate {
         revision: Some(view.position.index),
         nodes: non_empty(nodes),
         services: non_empty(services.collect()),
@@ -154,13 +155,13 @@ fn changes(view: &View, before: &View) -> MapUpdate {
     }
 }
 
-fn non_empty<T>(rows: MapRows<T>) -> Option<MapRows<T>> {
+fn non_empty<T>(rows: ClusterMapRows<T>) -> Option<ClusterMapRows<T>> {
     (!rows.is_empty()).then_some(rows)
 }
 
-fn node(node: &Node) -> MapNode {
+fn node(node: &Node) -> ClusterMapNode {
     let has = node.description.as_ref().map(|it| it.resources.clone()).unwrap_or_default();
-    MapNode {
+    ClusterMapNode {
         name: name_of(node),
         state: node.status.reachability.as_str().to_owned(),
         availability: node.spec.availability.as_str().to_owned(),
@@ -172,7 +173,7 @@ fn node(node: &Node) -> MapNode {
     }
 }
 
-fn service(state: &Replicated, service: &Service) -> Option<MapService> {
+fn service(state: &Replicated, service: &Service) -> Option<ClusterMapService> {
     let spec = state.current_spec(service)?;
     let health = service_health(state, service);
     let progress = &health.progress;
@@ -184,7 +185,7 @@ fn service(state: &Replicated, service: &Service) -> Option<MapService> {
     let needs = spec.labels.get(DEPENDS_ON).into_iter().flat_map(|names| names.split_whitespace());
     let networks = state.networks_of(spec);
     let networks = networks.iter().filter_map(|id| Some(state.networks.get(id)?.name.clone()));
-    Some(MapService {
+    Some(ClusterMapService {
         name: service.name.clone(),
         mode: outside.as_ref().map_or_else(|| spec.mode.as_str(), |_| "external").to_owned(),
         replicas: service.replicas(spec).filter(|_| outside.is_none()),
@@ -205,8 +206,8 @@ fn service(state: &Replicated, service: &Service) -> Option<MapService> {
     })
 }
 
-fn instance(instance: &ExternalInstance) -> MapInstance {
-    MapInstance {
+fn instance(instance: &ExternalInstance) -> ClusterMapExternalInstance {
+    ClusterMapExternalInstance {
         address: instance.at.to_string(),
         health: instance.health.as_str().to_owned(),
         message: instance.message.clone(),
@@ -214,11 +215,11 @@ fn instance(instance: &ExternalInstance) -> MapInstance {
 }
 
 /// Returns the alerts that are currently firing, as JSON.
-fn alerts(view: &View) -> Vec<MapAlert> {
+fn alerts(view: &View) -> Vec<ClusterMapAlert> {
     let firing = view.cluster.iter().flat_map(|cluster| &cluster.firing);
     let firing = firing.filter(|it| it.ended.is_none()).map(|it| {
         let (name, kind) = (&it.cause.alert, it.cause.kind.as_str());
-        MapAlert {
+        ClusterMapAlert {
             name: name.clone(),
             subject: format!("{kind} {}", it.name),
             text: it.text.clone(),
@@ -227,12 +228,12 @@ fn alerts(view: &View) -> Vec<MapAlert> {
     firing.collect()
 }
 
-fn task(task: &Task) -> MapTask {
+fn task(task: &Task) -> ClusterMapTask {
     let slot = match task.slot {
         Slot::Number(number) => Some(number),
         Slot::Node(_) => None,
     };
-    MapTask {
+    ClusterMapTask {
         service: task.service.to_string(),
         node: task.target_node().map(|node| node.to_string()),
         slot,

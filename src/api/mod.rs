@@ -86,9 +86,9 @@ use crate::app::{lookup, node_control};
 pub use log_source::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
 
 pub use node_control::{
-    BackupStatus, ClientCertificate, ControlError, InitRequest, JoinRequest, JoinTokens, LeaveMode,
-    LocalNodeState, LocalState, NodeAddresses, NodeControl, NodeDiagnostics, RecoverRequest,
-    Recovery, RestoreRequest, RunMode,
+    BackupStatus, ClientCertificate, ControlError, ExecuteOrDryRun, InitRequest, JoinRequest,
+    JoinTokens, LeaveMode, LocalNodeState, LocalState, NodeAddresses, NodeControl, NodeDiagnostics,
+    RecoverRequest, Recovery, RestoreRequest,
 };
 pub use oidc_client::ApiControl;
 pub use server::{Handle, LocalApi, RemoteApi, ServeError, serve};

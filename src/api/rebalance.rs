@@ -6,7 +6,7 @@ use axum::response::Response;
 use super::context::{Ctx, Read};
 use super::error::Error;
 use super::extract::ApiRequest;
-use crate::api_types::services::{MoveRow, RebalanceResponse};
+use crate::api_types::services::{PlannedTaskMoveRow, RebalanceResponse};
 use crate::app::rebalance;
 use crate::domain::NodeId;
 use crate::state::rebalance::TaskMove;
@@ -28,7 +28,7 @@ fn moves_response(read: &Read, moves: &[TaskMove]) -> RebalanceResponse {
     let node = |id: NodeId| read.view.node(id).map(|node| node.title()).unwrap_or_default();
     let row = |shift: &TaskMove| {
         let service = read.view.service(shift.service).map_or("", |it| it.name.as_str());
-        MoveRow {
+        PlannedTaskMoveRow {
             task: format!("{service}.{}", shift.slot),
             from: node(shift.from.0),
             to: node(shift.to.0),

@@ -9,7 +9,9 @@ use http::{HeaderMap, StatusCode, header};
 use super::context::{Ctx, json};
 use super::error::Error;
 use super::extract::ApiRequest;
-use super::node_control::{NodeAddresses, RecoverRequest, Recovery, RestoreRequest, RunMode};
+use super::node_control::{
+    ExecuteOrDryRun, NodeAddresses, RecoverRequest, Recovery, RestoreRequest,
+};
 use super::swarm::availability;
 use crate::api_types::cluster_backups::{PASSPHRASE_HEADER, RecoverResponse, RemovedManager};
 use crate::app::backups;
@@ -51,7 +53,7 @@ pub(super) async fn restore(
 /// `POST /x/v1/recover`: makes this manager the only one of its cluster. With `dry-run`, only the
 /// effects are returned.
 pub(super) async fn recover(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
-    let run = if req.params.flag("dry-run") { RunMode::Dry } else { RunMode::Real };
+    let run = if req.params.flag("dry-run") { ExecuteOrDryRun::Dry } else { ExecuteOrDryRun::Real };
     let request =
         RecoverRequest { addresses: node_addresses(&req), run, access: recovered_access(&req)? };
     let recovery = ctx.deps.control.recover(request).await?;

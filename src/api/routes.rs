@@ -9,7 +9,8 @@ use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use crate::api_types::routes::{
-    ListedRoute, RequestMetrics, RouteCertificate, RouteLabelNote, RouteMember, RoutesResponse,
+    ListedRoute, RequestMetrics, RouteBackendService, RouteCertificate, RouteLabelNote,
+    RoutesResponse,
 };
 use crate::domain::certificate::{CertificateProgress, CertificateState};
 use crate::domain::node::usage::{RouteTraffic, UsageQuery, UsageReportKind};
@@ -48,7 +49,7 @@ fn listed_route(row: &RouteStatus, traffic: &TrafficByRoute) -> ListedRoute {
     let members = row.members.iter().map(|member| {
         let key = (route.name.clone(), member.service.clone());
         let traffic = traffic.get(&key).copied().unwrap_or_default();
-        RouteMember {
+        RouteBackendService {
             name: member.service.clone(),
             tasks: member.tasks,
             share: member.share,

@@ -9,7 +9,7 @@ use super::alarms::{self, AlarmCheck};
 use super::context::{Ctx, json};
 use super::extract::ApiRequest;
 use crate::api_types::status::{
-    AppliedPosition, BlockingManager, ClusterStatus, FormatUpgradeStatus, ManagerCounts,
+    AppliedLogPosition, ClusterStatus, FormatUpgradeStatus, ManagerBlockingUpgrade, ManagerCounts,
     NodeCounts, RaftStatus, ServiceCounts, StatusAlarm, StatusHint, StatusResponse, TaskCounts,
     UnconvergedService,
 };
@@ -113,7 +113,7 @@ fn raft(store: &Store) -> RaftStatus {
         leader: leadership.leader.map(|(_, addr)| addr.to_string()),
         is_leader: leadership.is_self,
         format: view.format().0,
-        applied: AppliedPosition { term: view.position.term, index: view.position.index },
+        applied: AppliedLogPosition { term: view.position.term, index: view.position.index },
     }
 }
 
@@ -122,7 +122,7 @@ fn upgrade(upgrade: &DataFormatUpgrade) -> FormatUpgradeStatus {
     let DataFormatUpgrade { used, known, blockers } = upgrade;
     let blocker = |it: &DataFormatUpgradeBlocker| {
         let supported = it.supported.map(|format| format.0);
-        BlockingManager { node: it.node.clone(), id: it.id.to_string(), knows: supported }
+        ManagerBlockingUpgrade { node: it.node.clone(), id: it.id.to_string(), knows: supported }
     };
     let waits = blockers.as_ref().map(|blockers| blockers.iter().map(blocker).collect::<Vec<_>>());
     FormatUpgradeStatus { used: used.0, known: known.0, waits_for: waits }

@@ -12,8 +12,9 @@ use super::events::timestamp;
 use super::extract::{ApiRequest, QueryParams};
 use super::lookup;
 use crate::api_types::usage::{
-    BillRow, BillsResponse, LinksResponse, NodeReadings, ServiceLink, ServiceRequestRate,
-    TaskReadings, UsageReading, UsageResponse, UsageValues,
+    CumulativeUsageResponse, CumulativeUsageRow, NodeReadings, ServiceConnectionRate,
+    ServiceConnectionsResponse, ServiceRequestRate, TaskReadings, UsageReading, UsageResponse,
+    UsageValues,
 };
 use crate::domain::container::resources::Limits;
 use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals};
@@ -95,11 +96,11 @@ pub(super) async fn bills(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
     let responded: BTreeSet<NodeId> = readings.iter().map(|reading| reading.node).collect();
     let silent = read.view.nodes.values().filter(|node| !responded.contains(&node.id));
     let silent: Vec<String> = silent.map(|node| name_of(node)).collect();
-    Ok(read.json(&BillsResponse { bills, silent }))
+    Ok(read.json(&CumulativeUsageResponse { bills, silent }))
 }
 
-fn bill(node: &str, bill: &UsageTotals) -> BillRow {
-    BillRow {
+fn bill(node: &str, bill: &UsageTotals) -> CumulativeUsageRow {
+    CumulativeUsageRow {
         service: bill.service.clone(),
         node: node.to_owned(),
         labels: bill.labels.clone(),
@@ -123,12 +124,12 @@ pub(super) async fn links(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Res
     let links = sums.into_iter().filter(|((_, to), _)| read.view.service(*to).is_some());
     let sees = |service| req.by.caller.sees_service(&read.view, service);
     let links = links.filter(|((from, to), _)| sees(*to) && from.is_none_or(sees));
-    let links = links.map(|((from, to), count)| ServiceLink {
+    let links = links.map(|((from, to), count)| ServiceConnectionRate {
         from: from.map(|from| from.to_string()),
         to: to.to_string(),
         count,
     });
-    Ok(read.json(&LinksResponse { links: links.collect() }))
+    Ok(read.json(&ServiceConnectionsResponse { links: links.collect() }))
 }
 
 pub(super) fn query(

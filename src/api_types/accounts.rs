@@ -92,13 +92,13 @@ pub(crate) struct IssuedCredential {
     pub(crate) key: String,
     pub(crate) until: String,
     #[serde(flatten)]
-    pub(crate) connection: ConnectionDetails,
+    pub(crate) connection: RemoteApiAccessDetails,
 }
 
 /// The settings that a client needs to connect to the remote API.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ConnectionDetails {
+pub(crate) struct RemoteApiAccessDetails {
     /// The CA certificate that clients must trust, in PEM format.
     pub(crate) root: String,
     /// The IP addresses of the managers.
@@ -157,7 +157,7 @@ pub(crate) struct CreateProviderRequest {
 pub(crate) struct CreatedProvider {
     pub(crate) name: String,
     #[serde(flatten)]
-    pub(crate) connection: ConnectionDetails,
+    pub(crate) connection: RemoteApiAccessDetails,
 }
 
 /// The body of `POST /x/v1/providers/{name}/update`.

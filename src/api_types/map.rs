@@ -7,24 +7,24 @@ use serde::{Deserialize, Serialize};
 use crate::domain::Labels;
 
 /// Objects by ID. A removed object is `None`.
-pub(crate) type MapRows<T> = BTreeMap<String, Option<T>>;
+pub(crate) type ClusterMapRows<T> = BTreeMap<String, Option<T>>;
 
 /// A message with either all objects or only the changed ones. A keepalive message has no fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MapUpdate {
+pub(crate) struct ClusterMapUpdate {
     /// The revision of the cluster state, from which a client can resume the stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) nodes: Option<MapRows<MapNode>>,
+    pub(crate) nodes: Option<ClusterMapRows<ClusterMapNode>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) services: Option<MapRows<MapService>>,
+    pub(crate) services: Option<ClusterMapRows<ClusterMapService>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) tasks: Option<MapRows<MapTask>>,
+    pub(crate) tasks: Option<ClusterMapRows<ClusterMapTask>>,
     /// All firing alerts, if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) alerts: Option<Vec<MapAlert>>,
+    pub(crate) alerts: Option<Vec<ClusterMapAlert>>,
     /// Whether the message is a full snapshot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) whole: bool,
@@ -33,7 +33,7 @@ pub(crate) struct MapUpdate {
 /// A node in the cluster map.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MapNode {
+pub(crate) struct ClusterMapNode {
     pub(crate) name: String,
     pub(crate) state: String,
     pub(crate) availability: String,
@@ -48,7 +48,7 @@ pub(crate) struct MapNode {
 /// A service in the cluster map.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MapService {
+pub(crate) struct ClusterMapService {
     pub(crate) name: String,
     pub(crate) mode: String,
     pub(crate) replicas: Option<u64>,
@@ -70,13 +70,13 @@ pub(crate) struct MapService {
     pub(crate) networks: Vec<String>,
     pub(crate) stack: Option<String>,
     pub(crate) depends_on: Vec<String>,
-    pub(crate) instances: Vec<MapInstance>,
+    pub(crate) instances: Vec<ClusterMapExternalInstance>,
 }
 
 /// An instance of an external service in the cluster map.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MapInstance {
+pub(crate) struct ClusterMapExternalInstance {
     pub(crate) address: String,
     pub(crate) health: String,
     pub(crate) message: String,
@@ -85,7 +85,7 @@ pub(crate) struct MapInstance {
 /// A firing alert in the cluster map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MapAlert {
+pub(crate) struct ClusterMapAlert {
     pub(crate) name: String,
     pub(crate) subject: String,
     pub(crate) text: String,
@@ -94,7 +94,7 @@ pub(crate) struct MapAlert {
 /// A task in the cluster map.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MapTask {
+pub(crate) struct ClusterMapTask {
     /// The ID of the task's service.
     pub(crate) service: String,
     /// The ID of the task's node.

@@ -22,7 +22,7 @@ pub(crate) struct ListedRoute {
     pub(crate) http: bool,
     #[serde(rename = "HTTPS")]
     pub(crate) https: bool,
-    pub(crate) services: Vec<RouteMember>,
+    pub(crate) services: Vec<RouteBackendService>,
     pub(crate) certificate: Option<RouteCertificate>,
     /// The requests to which no task has responded.
     pub(crate) unanswered: RequestMetrics,
@@ -31,7 +31,7 @@ pub(crate) struct ListedRoute {
 /// A backend service of a route.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RouteMember {
+pub(crate) struct RouteBackendService {
     pub(crate) name: String,
     pub(crate) tasks: usize,
     /// The percentage of the route's requests that the service receives.

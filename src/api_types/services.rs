@@ -49,13 +49,13 @@ pub(crate) struct NodePlacement {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RebalanceResponse {
-    pub(crate) moves: Vec<MoveRow>,
+    pub(crate) moves: Vec<PlannedTaskMoveRow>,
 }
 
 /// A move of a task from one node to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MoveRow {
+pub(crate) struct PlannedTaskMoveRow {
     pub(crate) task: String,
     pub(crate) from: String,
     pub(crate) to: String,

@@ -47,13 +47,13 @@ pub(crate) struct RaftStatus {
     pub(crate) is_leader: bool,
     /// The state format in use.
     pub(crate) format: u32,
-    pub(crate) applied: AppliedPosition,
+    pub(crate) applied: AppliedLogPosition,
 }
 
 /// The position of the last Raft log entry that a manager has applied.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct AppliedPosition {
+pub(crate) struct AppliedLogPosition {
     pub(crate) term: u64,
     pub(crate) index: u64,
 }
@@ -67,13 +67,13 @@ pub(crate) struct FormatUpgradeStatus {
     /// The newest format that this daemon supports.
     pub(crate) known: u32,
     /// The managers that block the upgrade. Only the leader knows them.
-    pub(crate) waits_for: Option<Vec<BlockingManager>>,
+    pub(crate) waits_for: Option<Vec<ManagerBlockingUpgrade>>,
 }
 
 /// A manager that blocks an upgrade of the state format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BlockingManager {
+pub(crate) struct ManagerBlockingUpgrade {
     pub(crate) node: String,
     #[serde(rename = "ID")]
     pub(crate) id: String,

@@ -85,8 +85,8 @@ pub(crate) struct ServiceRequestRate {
 /// The response to `GET /x/v1/usage/bills`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BillsResponse {
-    pub(crate) bills: Vec<BillRow>,
+pub(crate) struct CumulativeUsageResponse {
+    pub(crate) bills: Vec<CumulativeUsageRow>,
     /// The names of the nodes that did not respond.
     pub(crate) silent: Vec<String>,
 }
@@ -94,7 +94,7 @@ pub(crate) struct BillsResponse {
 /// The resources that a service used on one node while it had the given labels.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BillRow {
+pub(crate) struct CumulativeUsageRow {
     pub(crate) service: String,
     pub(crate) node: String,
     pub(crate) labels: Labels,
@@ -109,14 +109,14 @@ pub(crate) struct BillRow {
 /// The response to `GET /x/v1/usage/links`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct LinksResponse {
-    pub(crate) links: Vec<ServiceLink>,
+pub(crate) struct ServiceConnectionsResponse {
+    pub(crate) links: Vec<ServiceConnectionRate>,
 }
 
 /// The number of connections from one service to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceLink {
+pub(crate) struct ServiceConnectionRate {
     /// The ID of the client's service; `None` if the client is not a service.
     pub(crate) from: Option<String>,
     /// The ID of the service that accepted the connections.

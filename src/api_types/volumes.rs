@@ -135,16 +135,16 @@ pub(crate) struct ListedBackup {
     pub(crate) kind: BackupKind,
     /// The host name of the node that made the backup; `None` for backups of earlier releases.
     pub(crate) node: Option<String>,
-    /// The data set that the backup holds; `None` if it was not tracked.
+    /// The data set (one history of writes to a volume) that the backup holds; `None` if it was not tracked.
     pub(crate) data_set: Option<DataSet>,
-    /// Whether the volume has this data set now.
+    /// Whether the volume has this data set (one history of writes to a volume) now.
     pub(crate) current: bool,
 }
 
 /// One line of the streamed response to a long-running volume operation. The last line is `Done` or `Failed`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "Step", rename_all = "lowercase", rename_all_fields = "PascalCase")]
-pub(crate) enum VolumeStep {
+pub(crate) enum VolumeProgressEvent {
     /// A move was checked and can begin.
     Planned(MovePlan),
     /// The operation continues, but the user should read this message.
@@ -224,14 +224,14 @@ mod tests {
             json!({"Step": "stdout", "Data": "YQ=="}),
             json!({"Step": "done"}),
         ] {
-            assert_eq!(round_trip::<VolumeStep>(&step), step);
+            assert_eq!(round_trip::<VolumeProgressEvent>(&step), step);
         }
     }
 
     #[test]
     fn step_of_a_newer_daemon_is_unknown() {
         let step = serde_json::from_value(json!({"Step": "compressing", "Level": 3}));
-        assert!(matches!(step, Ok(VolumeStep::Unknown)));
+        assert!(matches!(step, Ok(VolumeProgressEvent::Unknown)));
     }
 
     #[test]

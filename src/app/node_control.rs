@@ -186,7 +186,7 @@ pub struct RestoreRequest {
 
 /// Whether an action is carried out or only described.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RunMode {
+pub enum ExecuteOrDryRun {
     /// Only describe the action.
     Dry,
     /// Carry out the action.
@@ -199,7 +199,7 @@ pub struct RecoverRequest {
     /// The addresses of this node.
     pub addresses: NodeAddresses,
     /// Whether to carry out the recovery or only describe it.
-    pub run: RunMode,
+    pub run: ExecuteOrDryRun,
     /// What happens to the accounts and identity providers if other managers may have had newer changes.
     pub access: RecoveredAccess,
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::error::{Code, Error};
-use super::slots::{self, ContainerTargetKind, SlotAction};
+use super::slots::{self, ContainerOrServiceKind, ReplicaSlotAction};
 use super::{App, Read, Requester, admit, instances, lookup, services};
 use crate::domain::service::autoscale::Autoscale;
 use crate::domain::{Format, Nanos, Service, ServiceSpec, SpecVersion};
@@ -127,7 +127,8 @@ pub(crate) async fn scale(
 
 /// Stops one container until it is started again, or scales a whole service to zero.
 pub(crate) async fn stop(app: &App, by: &Requester, text: &str) -> Result<(), Error> {
-    if slots::apply_action(app, by, text, SlotAction::Stop).await? == ContainerTargetKind::Container
+    if slots::apply_action(app, by, text, ReplicaSlotAction::Stop).await?
+        == ContainerOrServiceKind::Container
     {
         return Ok(());
     }
@@ -148,8 +149,8 @@ pub(crate) async fn stop(app: &App, by: &Requester, text: &str) -> Result<(), Er
 /// Starts one container, or restores the previous replica count of a stopped service. A service that has replicas is left
 /// unchanged.
 pub(crate) async fn start(app: &App, by: &Requester, text: &str) -> Result<(), Error> {
-    if slots::apply_action(app, by, text, SlotAction::Start).await?
-        == ContainerTargetKind::Container
+    if slots::apply_action(app, by, text, ReplicaSlotAction::Start).await?
+        == ContainerOrServiceKind::Container
     {
         return Ok(());
     }
@@ -162,8 +163,8 @@ pub(crate) async fn start(app: &App, by: &Requester, text: &str) -> Result<(), E
 
 /// Replaces one container, or all containers of a service according to its update policy.
 pub(crate) async fn restart(app: &App, by: &Requester, text: &str) -> Result<(), Error> {
-    if slots::apply_action(app, by, text, SlotAction::Restart).await?
-        == ContainerTargetKind::Container
+    if slots::apply_action(app, by, text, ReplicaSlotAction::Restart).await?
+        == ContainerOrServiceKind::Container
     {
         return Ok(());
     }
@@ -176,8 +177,8 @@ pub(crate) async fn restart(app: &App, by: &Requester, text: &str) -> Result<(),
 
 /// Removes one container from its service, or removes a whole service.
 pub(crate) async fn remove(app: &App, by: &Requester, text: &str) -> Result<(), Error> {
-    match slots::apply_action(app, by, text, SlotAction::Remove).await? {
-        ContainerTargetKind::Container => Ok(()),
-        ContainerTargetKind::Service => services::remove(app, by, text).await,
+    match slots::apply_action(app, by, text, ReplicaSlotAction::Remove).await? {
+        ContainerOrServiceKind::Container => Ok(()),
+        ContainerOrServiceKind::Service => services::remove(app, by, text).await,
     }
 }

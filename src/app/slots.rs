@@ -11,7 +11,7 @@ use crate::domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState};
 use crate::state::{Change, Object, Precondition, State};
 
 /// The service, and optionally the slot and task, that a container reference resolves to.
-pub(crate) struct ContainerTarget<'a> {
+pub(crate) struct TargetContainerOrService<'a> {
     pub(crate) service: &'a Arc<Service>,
     /// The slot that the reference names; `None` for the whole service.
     pub(crate) slot: Option<Slot>,
@@ -21,12 +21,15 @@ pub(crate) struct ContainerTarget<'a> {
 
 /// Finds a service by its name or ID, or one of its containers: by name as `swarm service ps` (`web.2`) or `docker ps`
 /// (`web.2.<task>`) shows it, or by the task's ID.
-pub(crate) fn find<'a>(state: &'a State, text: &str) -> Result<ContainerTarget<'a>, Error> {
+pub(crate) fn find<'a>(
+    state: &'a State,
+    text: &str,
+) -> Result<TargetContainerOrService<'a>, Error> {
     let of = |service: &'a Arc<Service>, slot: Option<Slot>| {
         let tasks = state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove);
         let tasks = tasks.filter(|task| slot.is_none_or(|slot| task.slot == slot));
         let task = tasks.max_by_key(|task| (task.is_live(), task.meta.created_at));
-        ContainerTarget { service, slot, task }
+        TargetContainerOrService { service, slot, task }
     };
     if let Ok(service) = lookup::service(state, text) {
         return Ok(of(service, None));
@@ -59,7 +62,7 @@ fn parse_slot(state: &State, service: &Service, text: &str) -> Option<Slot> {
 
 /// An action on a single container of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SlotAction {
+pub(super) enum ReplicaSlotAction {
     Stop,
     Start,
     Restart,
@@ -68,7 +71,7 @@ pub(super) enum SlotAction {
 
 /// Whether a reference names a single container or a whole service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ContainerTargetKind {
+pub(super) enum ContainerOrServiceKind {
     Container,
     Service,
 }
@@ -78,32 +81,32 @@ pub(super) async fn apply_action(
     app: &App,
     by: &Requester,
     text: &str,
-    action: SlotAction,
-) -> Result<ContainerTargetKind, Error> {
+    action: ReplicaSlotAction,
+) -> Result<ContainerOrServiceKind, Error> {
     let read = app.read_to_change().await?;
     if find(&read.view, text)?.slot.is_none() {
-        return Ok(ContainerTargetKind::Service);
+        return Ok(ContainerOrServiceKind::Service);
     }
     app.change(by, |read| changes(read, text, action)).await?;
-    Ok(ContainerTargetKind::Container)
+    Ok(ContainerOrServiceKind::Container)
 }
 
-fn changes(read: &Read, text: &str, action: SlotAction) -> Result<Vec<Change>, Error> {
-    let ContainerTarget { service, slot: place, task } = find(&read.view, text)?;
+fn changes(read: &Read, text: &str, action: ReplicaSlotAction) -> Result<Vec<Change>, Error> {
+    let TargetContainerOrService { service, slot: place, task } = find(&read.view, text)?;
     let slot = place.ok_or_else(|| Error::not_found("container", text))?;
     admit::require_format(&read.view, Format::PLACES, "actions on single containers")?;
     let is_live = task.is_some_and(|task| task.is_live());
     let has_ended = task.is_some_and(|task| task.status.state == TaskState::Complete);
     let is_stopped = service.is_stopped(slot);
     let command = match action {
-        SlotAction::Remove => return removal_changes(read, service, text, slot),
+        ReplicaSlotAction::Remove => return removal_changes(read, service, text, slot),
         // A completed task of a job is neither stopped nor run again.
         _ if service.job.is_some() && has_ended => return Ok(Vec::new()),
-        SlotAction::Stop if is_stopped => return Ok(Vec::new()),
-        SlotAction::Start if is_live && !is_stopped => return Ok(Vec::new()),
-        SlotAction::Stop => SlotCommandKind::Stopped,
-        SlotAction::Restart if !is_stopped => SlotCommandKind::Restart,
-        SlotAction::Start | SlotAction::Restart => SlotCommandKind::Start,
+        ReplicaSlotAction::Stop if is_stopped => return Ok(Vec::new()),
+        ReplicaSlotAction::Start if is_live && !is_stopped => return Ok(Vec::new()),
+        ReplicaSlotAction::Stop => SlotCommandKind::Stopped,
+        ReplicaSlotAction::Restart if !is_stopped => SlotCommandKind::Restart,
+        ReplicaSlotAction::Start | ReplicaSlotAction::Restart => SlotCommandKind::Start,
     };
     Ok(vec![put(service, service.with_slot_command(slot, command))])
 }
@@ -169,7 +172,7 @@ fn pause_changes(
     set_pause_state: PauseState,
 ) -> Result<Vec<Change>, Error> {
     let paused = set_pause_state == PauseState::Paused;
-    let ContainerTarget { service, slot, .. } = find(&read.view, text)?;
+    let TargetContainerOrService { service, slot, .. } = find(&read.view, text)?;
     admit::require_format(&read.view, Format::PLACES, "actions on single containers")?;
     let runs = |task: &&Arc<Task>| task.is_live() && task.status.state == TaskState::Running;
     let tasks = read.view.tasks_of(service.id).filter(runs);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::convert::short_name;
 use super::types::containerv_event::{self, *};
-use crate::api_types::map::{MapService, MapTask, MapUpdate};
+use crate::api_types::map::{ClusterMapService, ClusterMapTask, ClusterMapUpdate};
 
 /// An event for the C callback: the event's type, the service's name and a message.
 pub(super) type CallbackEvent = (containerv_event, String, String);
@@ -13,8 +13,8 @@ pub(super) type CallbackEvent = (containerv_event, String, String);
 #[derive(Debug)]
 pub(super) struct WatchedApplication {
     application: String,
-    services: BTreeMap<String, MapService>,
-    tasks: BTreeMap<String, MapTask>,
+    services: BTreeMap<String, ClusterMapService>,
+    tasks: BTreeMap<String, ClusterMapTask>,
     is_initialized: bool,
 }
 
@@ -26,7 +26,7 @@ impl WatchedApplication {
 
     /// Applies a message of the daemon's cluster state stream, and returns the resulting events for the C callback. The
     /// first message yields each service's health; later messages yield changes.
-    pub(super) fn next(&mut self, line: MapUpdate) -> Vec<CallbackEvent> {
+    pub(super) fn next(&mut self, line: ClusterMapUpdate) -> Vec<CallbackEvent> {
         let mut services = line.services.unwrap_or_default();
         let mut tasks = line.tasks.unwrap_or_default();
         if line.whole {
@@ -39,7 +39,7 @@ impl WatchedApplication {
             }
         }
         let mut records = Vec::new();
-        let is_ours = |row: &MapService| row.stack.as_deref() == Some(&*self.application);
+        let is_ours = |row: &ClusterMapService| row.stack.as_deref() == Some(&*self.application);
         for (id, row) in services {
             let before = self.services.get(&id);
             let now = row.filter(|row| is_ours(row));
@@ -91,8 +91,8 @@ fn task_event(state: &str) -> Option<containerv_event> {
 
 /// Returns the events for the difference between two rows of a service.
 fn service_events(
-    before: Option<&MapService>,
-    now: Option<&MapService>,
+    before: Option<&ClusterMapService>,
+    now: Option<&ClusterMapService>,
 ) -> Vec<(containerv_event, String)> {
     let mut events = Vec::new();
     let Some(now) = now else {
@@ -126,7 +126,7 @@ fn service_events(
     if let Some(event) = update.filter(|_| was != now.update.as_deref()) {
         events.push((event, now.message.clone().unwrap_or_default()));
     }
-    let is_well = |row: &MapService| row.running >= row.wanted;
+    let is_well = |row: &ClusterMapService| row.running >= row.wanted;
     if before.is_none_or(|before| is_well(before) != is_well(now)) {
         let event =
             if is_well(now) { CONTAINERV_SERVICE_HEALTHY } else { CONTAINERV_SERVICE_UNHEALTHY };
@@ -151,7 +151,7 @@ mod tests {
     }
 
     fn web(replicas: u64, running: u64, update: &str) -> Value {
-        let service = MapService {
+        let service = ClusterMapService {
             name: "shop_web".into(),
             stack: Some("shop".into()),
             image: "web:1".into(),
@@ -160,7 +160,7 @@ mod tests {
             wanted: replicas,
             update: Some(update.into()),
             message: Some("so".into()),
-            ..MapService::default()
+            ..ClusterMapService::default()
         };
         json!(service)
     }
@@ -168,20 +168,20 @@ mod tests {
     #[test]
     fn updates_become_events_only_for_the_monitored_application() {
         let mut watched = WatchedApplication::new("shop".to_owned());
-        let other = MapService {
+        let other = ClusterMapService {
             name: "blog_web".into(),
             stack: Some("blog".into()),
-            ..MapService::default()
+            ..ClusterMapService::default()
         };
         let first = json!({"Whole": true, "Services": {"s": web(2, 1, ""), "o": other}});
         assert_eq!(events_for(&mut watched, first), "SERVICE_UNHEALTHY web 1 of 2 tasks run");
         assert_eq!(events_for(&mut watched, json!({})), "");
-        let task = |state: &str| MapTask {
+        let task = |state: &str| ClusterMapTask {
             service: "s".into(),
             slot: Some(2),
             state: state.into(),
             error: "exit 1".into(),
-            ..MapTask::default()
+            ..ClusterMapTask::default()
         };
         let failed = json!({"Services": {"s": web(2, 2, "")}, "Tasks": {"t": task("failed")}});
         let words = "SERVICE_HEALTHY web 2 of 2 tasks run\nTASK_FAILED web web.2 failed: exit 1";

@@ -14,8 +14,8 @@ use tokio::task::AbortHandle;
 use super::changes::{CallbackEvent, WatchedApplication};
 use super::runtime::{client, handle};
 use super::types::containerv_callback;
-use crate::api_types::map::MapUpdate;
-use crate::client::extensions::map::MapOptions;
+use crate::api_types::map::ClusterMapUpdate;
+use crate::client::extensions::map::ClusterMapOptions;
 use crate::client::{Client, Error, os};
 
 /// The capacity of the event queue. When it is full, reading the stream pauses.
@@ -118,8 +118,8 @@ async fn follow(
     sender: mpsc::Sender<CallbackEvent>,
 ) {
     loop {
-        if let Ok(mut stream) = client.stream_map(MapOptions::default()).await {
-            while let Ok(Some(line)) = stream.next_object::<MapUpdate>().await {
+        if let Ok(mut stream) = client.stream_map(ClusterMapOptions::default()).await {
+            while let Ok(Some(line)) = stream.next_object::<ClusterMapUpdate>().await {
                 for event in watched.next(line) {
                     if sender.send(event).await.is_err() {
                         return;

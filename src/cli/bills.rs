@@ -9,7 +9,7 @@ use super::os;
 use super::shell::Shell;
 use super::text::rows::{Row, TableLayout, explicit_format};
 use super::text::units;
-use crate::api_types::usage::BillRow;
+use crate::api_types::usage::CumulativeUsageRow;
 
 /// `swarm usage`.
 #[derive(Args, Clone, Debug)]
@@ -49,7 +49,7 @@ impl UsageGroupBy {
         }
     }
 
-    fn name(&self, bill: &BillRow) -> String {
+    fn name(&self, bill: &CumulativeUsageRow) -> String {
         match self {
             Self::Service => bill.service.clone(),
             Self::Node => bill.node.clone(),
@@ -103,7 +103,7 @@ fn thousandths(count: u128) -> String {
     format!("{}.{:03}", count / 1_000, count % 1_000)
 }
 
-fn sums(bills: &[BillRow], by: &UsageGroupBy) -> BTreeMap<String, UsageTotals> {
+fn sums(bills: &[CumulativeUsageRow], by: &UsageGroupBy) -> BTreeMap<String, UsageTotals> {
     let mut sums: BTreeMap<String, UsageTotals> = BTreeMap::new();
     for bill in bills {
         let sum = sums.entry(by.name(bill)).or_default();
@@ -174,14 +174,14 @@ impl UsageReportArgs {
 mod tests {
     use super::*;
 
-    fn bill(service: &str, team: &str, hours: u64) -> BillRow {
-        BillRow {
+    fn bill(service: &str, team: &str, hours: u64) -> CumulativeUsageRow {
+        CumulativeUsageRow {
             service: service.to_owned(),
             labels: [("team".to_owned(), team.to_owned())].into(),
             cpu_nanoseconds: hours * 3_600_000_000_000,
             memory_kib_seconds: hours * 3_600 * 1_000_000,
             received_bytes: 1_500,
-            ..BillRow::default()
+            ..CumulativeUsageRow::default()
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 
-use super::os::{self, Moment};
+use super::os::{self, MonotonicInstant};
 use super::shell::Shell;
 use super::tasks::NameCache;
 use super::volume;
@@ -80,7 +80,7 @@ impl DrainFlags {
         let id = super::node::resolve(&shell.client, node).await?;
         let mut names = NameCache::resolving(shell.client.clone());
         let mut interrupted = std::pin::pin!(os::interrupted());
-        let (begin, mut stuck_since, mut said) = (Moment::now(), None, String::new());
+        let (begin, mut stuck_since, mut said) = (MonotonicInstant::now(), None, String::new());
         loop {
             let found = shell.client.inspect_node(&id).await?;
             let name = &found.description.machine.hostname;
@@ -100,7 +100,7 @@ impl DrainFlags {
                 said = line;
             }
             let is_stuck = left.stuck.len() == left.tasks.len();
-            let since = *stuck_since.get_or_insert_with(Moment::now);
+            let since = *stuck_since.get_or_insert_with(MonotonicInstant::now);
             if !is_stuck {
                 stuck_since = None;
             } else if since.elapsed() >= STUCK_TIMEOUT {

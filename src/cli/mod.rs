@@ -55,7 +55,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use access::{CanArgs, GrantArgs, ProviderCommand, TokenCommand, UserCommand};
+use access::{CheckPermissionArgs, GrantArgs, ProviderCommand, TokenCommand, UserCommand};
 use alert::AlertCommand;
 use audit::AuditArgs;
 use context::ContextCommand;
@@ -305,7 +305,7 @@ enum CliAction {
     /// Revoke a role from an account
     Revoke(GrantArgs),
     /// Check whether an account is authorized to run a command
-    Can(CanArgs),
+    Can(CheckPermissionArgs),
     /// Search and verify the audit log
     Audit(AuditArgs),
     /// Show the health of the swarm and list any problems

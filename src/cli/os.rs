@@ -4,7 +4,7 @@ use std::io::{self, Read, Write as _};
 
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 
-pub(crate) use crate::client::os::{Moment, now, read_input, sleep, spawn, timeout};
+pub(crate) use crate::client::os::{MonotonicInstant, now, read_input, sleep, spawn, timeout};
 
 /// Returns 24 cryptographically random bytes in hexadecimal.
 pub(crate) fn random_token() -> anyhow::Result<String> {

@@ -7,7 +7,7 @@ use super::os;
 use super::shell::Shell;
 use super::text::{rows, units};
 use crate::api_types::status::{
-    BlockingManager, ClusterStatus, FormatUpgradeStatus, ManagerCounts, StatusAlarm,
+    ClusterStatus, FormatUpgradeStatus, ManagerBlockingUpgrade, ManagerCounts, StatusAlarm,
     StatusResponse, UnconvergedService,
 };
 use crate::domain::Timestamp;
@@ -120,7 +120,7 @@ fn format_upgrade_line(upgrade: &FormatUpgradeStatus) -> String {
             format!("{begin} all managers support it, so it will be enabled within minutes")
         }
         Some(holds) => {
-            let hold = |it: &BlockingManager| match it.knows {
+            let hold = |it: &ManagerBlockingUpgrade| match it.knows {
                 Some(format) => format!("{} (supports format {format}: upgrade it)", it.node),
                 None => format!(
                     "{} (unreachable: start it, or if it is permanently lost, run `swarm node \

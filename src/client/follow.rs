@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::bail;
 
 use super::filters::FilterArgs;
-use super::os::{self, Moment};
+use super::os::{self, MonotonicInstant};
 use super::progress::{self, ServiceProgress};
 use super::progress_deadline::ProgressDeadline;
 use super::{ApiPath, Client, reply};
@@ -129,15 +129,15 @@ pub(crate) struct ServiceConvergenceTracker {
     /// The daemon's status message for a rollback of the service, or `None` if no rollback has been observed.
     pub(crate) rolled_back: Option<String>,
     /// The time since which all tasks have been running.
-    pub(crate) converged: Option<Moment>,
-    begun: Moment,
+    pub(crate) converged: Option<MonotonicInstant>,
+    begun: MonotonicInstant,
     progress_deadline: ProgressDeadline,
 }
 
 impl ServiceConvergenceTracker {
     /// Creates a tracker that has not seen a snapshot yet.
     pub(crate) fn new(change: AwaitedServiceChange) -> Self {
-        let (begun, progress_deadline) = (Moment::now(), ProgressDeadline::default());
+        let (begun, progress_deadline) = (MonotonicInstant::now(), ProgressDeadline::default());
         Self { change, rolled_back: None, converged: None, begun, progress_deadline }
     }
 
@@ -191,7 +191,7 @@ impl ServiceConvergenceTracker {
             }
             return Ok(false);
         }
-        let since = *self.converged.get_or_insert_with(Moment::now);
+        let since = *self.converged.get_or_insert_with(MonotonicInstant::now);
         if snapshot.progress.wanted == 0 && !snapshot.is_updating() {
             return Ok(true);
         }

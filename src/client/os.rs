@@ -11,9 +11,9 @@ use crate::domain::Timestamp;
 
 /// An instant of the monotonic clock.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment(Instant);
+pub(crate) struct MonotonicInstant(Instant);
 
-impl Moment {
+impl MonotonicInstant {
     /// Returns the current instant.
     pub(crate) fn now() -> Self {
         Self(Instant::now())

@@ -24,7 +24,7 @@ pub(super) struct TrustBundleSync {
 
 /// The next action of a session to bring its agent's root certificates up to date.
 #[derive(Debug, PartialEq)]
-pub(super) enum TrustBundleStep {
+pub(super) enum TrustBundleSyncStep {
     /// Nothing to do.
     Nothing,
     /// Send the agent the digest of the roots to trust.
@@ -50,9 +50,9 @@ impl TrustBundleSync {
         &mut self,
         state: &State,
         node: NodeId,
-    ) -> Result<TrustBundleStep, IdentityError> {
+    ) -> Result<TrustBundleSyncStep, IdentityError> {
         let (Some(cluster), Some(row)) = (&state.cluster, state.node(node)) else {
-            return Ok(TrustBundleStep::Nothing);
+            return Ok(TrustBundleSyncStep::Nothing);
         };
         let generation = cluster.trust.generation;
         let wanted = match &self.wanted {
@@ -68,16 +68,16 @@ impl TrustBundleSync {
             let news = row.trust < generation && self.confirmed < generation;
             self.confirmed = self.confirmed.max(generation);
             return Ok(if news {
-                TrustBundleStep::Record(generation)
+                TrustBundleSyncStep::Record(generation)
             } else {
-                TrustBundleStep::Nothing
+                TrustBundleSyncStep::Nothing
             });
         }
         if self.sent >= generation {
-            return Ok(TrustBundleStep::Nothing);
+            return Ok(TrustBundleSyncStep::Nothing);
         }
         self.sent = generation;
-        Ok(TrustBundleStep::Notify(Trust { digest: wanted }))
+        Ok(TrustBundleSyncStep::Notify(Trust { digest: wanted }))
     }
 }
 
@@ -116,20 +116,24 @@ mod tests {
         let mut talk = TrustBundleSync::default();
         let first = digest(&state);
         talk.record_reported(first.clone());
-        assert_eq!(talk.step(&state, node).unwrap(), TrustBundleStep::Nothing, "never rotated");
+        assert_eq!(talk.step(&state, node).unwrap(), TrustBundleSyncStep::Nothing, "never rotated");
         rotate(&mut state);
         let second = digest(&state);
-        let tell = TrustBundleStep::Notify(Trust { digest: second.clone() });
+        let tell = TrustBundleSyncStep::Notify(Trust { digest: second.clone() });
         assert_eq!(talk.step(&state, node).unwrap(), tell);
-        assert_eq!(talk.step(&state, node).unwrap(), TrustBundleStep::Nothing, "told once");
+        assert_eq!(talk.step(&state, node).unwrap(), TrustBundleSyncStep::Nothing, "told once");
         rotate(&mut state);
         talk.record_reported(second);
         let third = digest(&state);
-        let tell = TrustBundleStep::Notify(Trust { digest: third.clone() });
+        let tell = TrustBundleSyncStep::Notify(Trust { digest: third.clone() });
         assert_eq!(talk.step(&state, node).unwrap(), tell, "the second is not wanted any more");
         talk.record_reported(third);
-        assert_eq!(talk.step(&state, node).unwrap(), TrustBundleStep::Record(2));
-        assert_eq!(talk.step(&state, node).unwrap(), TrustBundleStep::Nothing, "written down once");
+        assert_eq!(talk.step(&state, node).unwrap(), TrustBundleSyncStep::Record(2));
+        assert_eq!(
+            talk.step(&state, node).unwrap(),
+            TrustBundleSyncStep::Nothing,
+            "written down once"
+        );
     }
 
     #[test]
@@ -138,7 +142,7 @@ mod tests {
         rotate(&mut state);
         let mut talk = TrustBundleSync::default();
         talk.record_reported(Bytes::new());
-        assert!(matches!(talk.step(&state, node_id(1)).unwrap(), TrustBundleStep::Notify(_)));
-        assert_eq!(talk.step(&state, node_id(1)).unwrap(), TrustBundleStep::Nothing);
+        assert!(matches!(talk.step(&state, node_id(1)).unwrap(), TrustBundleSyncStep::Notify(_)));
+        assert_eq!(talk.step(&state, node_id(1)).unwrap(), TrustBundleSyncStep::Nothing);
     }
 }

@@ -37,7 +37,7 @@ pub struct TransferRequest {
     pub from: NodeId,
     /// The node that gets a copy.
     pub to: NodeId,
-    /// The ID of the data set that the volume holds, if it is known.
+    /// The ID of the data set (one history of writes to a volume) that the volume holds, if it is known.
     pub data_set: Option<DataSet>,
     /// Whether an existing volume of this name on the target node counts as an outdated copy if it has no marker file.
     pub is_target_superseded: bool,
@@ -99,7 +99,7 @@ pub struct BackupOptions {
     pub keep: String,
     /// The credentials of the object store; empty to use those of the node.
     pub credentials: Bytes,
-    /// The ID of the data set that the volume holds, if the cluster tracks it.
+    /// The ID of the data set (one history of writes to a volume) that the volume holds, if the cluster tracks it.
     pub data_set: Option<DataSet>,
     /// The service in whose container the commands run; empty for the one that writes the volume.
     pub service: String,

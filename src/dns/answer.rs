@@ -46,7 +46,7 @@ impl Transport {
 
 /// The server's decision for a query: reply, forward or ignore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum QueryDecision {
+pub(super) enum DnsQueryDecision {
     /// Send these bytes to the client.
     Reply(Vec<u8>),
     /// Forward the query to an upstream server: the name is not the cluster's.
@@ -63,10 +63,10 @@ pub(super) fn decide(
     bytes: &[u8],
     transport: Transport,
     seed: u64,
-) -> QueryDecision {
+) -> DnsQueryDecision {
     // The message is too short for a header, or is itself a reply.
     if bytes.len() < HEADER_LEN || bytes[2] & 0x80 != 0 {
-        return QueryDecision::Ignore;
+        return DnsQueryDecision::Ignore;
     }
     // The client's port does not affect the answer.
     let source = SocketAddr::new(client, 0);
@@ -96,7 +96,7 @@ pub(super) fn decide(
     };
     if !add_cluster_records(&mut reply, zone, &view, query) {
         if !view.is_internal_only {
-            return QueryDecision::Forward;
+            return DnsQueryDecision::Forward;
         }
         reply.metadata.response_code = ResponseCode::NXDomain;
     }
@@ -112,8 +112,8 @@ pub(super) fn decide(
 }
 
 /// Builds a reply without records to a message of which only the header can be trusted.
-pub(super) fn failure(request: &[u8], code: ResponseCode) -> QueryDecision {
-    let Some(id) = request.first_chunk::<2>() else { return QueryDecision::Ignore };
+pub(super) fn failure(request: &[u8], code: ResponseCode) -> DnsQueryDecision {
+    let Some(id) = request.first_chunk::<2>() else { return DnsQueryDecision::Ignore };
     let mut reply = Message::error_msg(u16::from_be_bytes(*id), OpCode::Query, code);
     reply.metadata.recursion_available = true;
     if let Ok(Message { queries, metadata, .. }) = Message::from_vec(request) {
@@ -206,11 +206,11 @@ fn shuffle(records: &mut [Record], seed: u64) {
 
 /// Encodes a reply of at most `limit` bytes by leaving out records. If answer records are left out, the truncation (TC)
 /// flag is set.
-fn encode(mut reply: Message, limit: usize) -> QueryDecision {
+fn encode(mut reply: Message, limit: usize) -> DnsQueryDecision {
     loop {
-        let Ok(bytes) = reply.to_vec() else { return QueryDecision::Ignore };
+        let Ok(bytes) = reply.to_vec() else { return DnsQueryDecision::Ignore };
         if bytes.len() <= limit || (reply.answers.is_empty() && reply.additionals.is_empty()) {
-            return QueryDecision::Reply(bytes);
+            return DnsQueryDecision::Reply(bytes);
         }
         if reply.additionals.is_empty() {
             // Some clients never retry over TCP, so a truncated reply keeps as many addresses as

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::answer::{QueryDecision, Transport, decide};
+use super::answer::{DnsQueryDecision, Transport, decide};
 use super::upstream;
 use super::zone::Zone;
 use super::zone::tests::{ME, set};
@@ -14,17 +14,17 @@ pub(crate) fn query(bytes: &[u8]) {
     let stranger: IpAddr = [203, 0, 113, 9].into();
     for (transport, most) in [(Transport::Udp, 4096), (Transport::Tcp, 65_535)] {
         match decide(&zone, client, bytes, transport, 7) {
-            QueryDecision::Reply(reply) => assert!(reply.len() <= most, "{} bytes", reply.len()),
-            QueryDecision::Forward | QueryDecision::Ignore => {}
+            DnsQueryDecision::Reply(reply) => assert!(reply.len() <= most, "{} bytes", reply.len()),
+            DnsQueryDecision::Forward | DnsQueryDecision::Ignore => {}
         }
         match decide(&zone, stranger, bytes, transport, 7) {
             // A client outside of all networks gets no more bytes than it sent, so that forged
             // source addresses cannot amplify a flood.
-            QueryDecision::Reply(reply) => {
+            DnsQueryDecision::Reply(reply) => {
                 assert!(reply.len() <= bytes.len().max(12), "{} for {}", reply.len(), bytes.len());
             }
-            QueryDecision::Forward => panic!("a stranger is no client of ours"),
-            QueryDecision::Ignore => {}
+            DnsQueryDecision::Forward => panic!("a stranger is no client of ours"),
+            DnsQueryDecision::Ignore => {}
         }
     }
 }

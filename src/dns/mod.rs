@@ -36,7 +36,7 @@ use server::{DnsServerState, QueryLimits, serve_tcp, serve_udp};
 use upstream::Upstream;
 use zone::Zone;
 
-pub use zone_client::{Propagation, PublicZoneClient, RecordChange, TxtRecord};
+pub use zone_client::{DnsRecordChange, Propagation, PublicZoneClient, TxtRecord};
 
 /// The number of attempts to bind an ephemeral port for both UDP and TCP. Several may be needed, because a port that is
 /// free for UDP may be in use for TCP.

@@ -9,7 +9,7 @@ use hickory_server::proto::op::ResponseCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-use super::answer::{QueryDecision, Transport, decide, failure};
+use super::answer::{DnsQueryDecision, Transport, decide, failure};
 use super::limits::{ConcurrencyLimit, RateLimiter};
 use super::upstream::Upstream;
 use super::zone::Zone;
@@ -68,14 +68,14 @@ impl DnsServerState {
         self.limits.rate.admits(client, self.env.clock.instant())
     }
 
-    fn decide(&self, client: IpAddr, query: &[u8], transport: Transport) -> QueryDecision {
+    fn decide(&self, client: IpAddr, query: &[u8], transport: Transport) -> DnsQueryDecision {
         let began = self.env.clock.instant();
         let number = self.env.entropy.number();
         let decision = decide(&self.zone.load(), client, query, transport, number);
         match decision {
-            QueryDecision::Reply(_) => self.count(DnsResponseSource::Local, began),
-            QueryDecision::Ignore => self.count(DnsResponseSource::Ignored, began),
-            QueryDecision::Forward => {}
+            DnsQueryDecision::Reply(_) => self.count(DnsResponseSource::Local, began),
+            DnsQueryDecision::Ignore => self.count(DnsResponseSource::Ignored, began),
+            DnsQueryDecision::Forward => {}
         }
         decision
     }
@@ -111,8 +111,8 @@ impl DnsServerState {
 /// The SERVFAIL reply to a query that no server can answer.
 fn fail(query: &[u8]) -> Option<Vec<u8>> {
     match failure(query, ResponseCode::ServFail) {
-        QueryDecision::Reply(reply) => Some(reply),
-        QueryDecision::Forward | QueryDecision::Ignore => None,
+        DnsQueryDecision::Reply(reply) => Some(reply),
+        DnsQueryDecision::Forward | DnsQueryDecision::Ignore => None,
     }
 }
 
@@ -135,9 +135,9 @@ pub(super) async fn serve_udp(shared: Arc<DnsServerState>, socket: Arc<UdpSocket
             continue;
         }
         let reply = match shared.decide(client.ip(), query, Transport::Udp) {
-            QueryDecision::Reply(reply) => Some(reply),
-            QueryDecision::Ignore => None,
-            QueryDecision::Forward => match shared.limits.forwards.take(client.ip()) {
+            DnsQueryDecision::Reply(reply) => Some(reply),
+            DnsQueryDecision::Ignore => None,
+            DnsQueryDecision::Forward => match shared.limits.forwards.take(client.ip()) {
                 None => shared.refuse(query),
                 Some(permit) => {
                     let (socket, query) = (Arc::clone(&socket), query.to_vec());
@@ -203,9 +203,9 @@ async fn serve_stream(
             return Ok(());
         }
         let reply = match shared.decide(client, &query, Transport::Tcp) {
-            QueryDecision::Reply(reply) => Some(reply),
-            QueryDecision::Ignore => None,
-            QueryDecision::Forward => match shared.limits.forwards.take(client) {
+            DnsQueryDecision::Reply(reply) => Some(reply),
+            DnsQueryDecision::Ignore => None,
+            DnsQueryDecision::Forward => match shared.limits.forwards.take(client) {
                 None => shared.refuse(&query),
                 Some(_permit) => shared.forward(&query, Transport::Tcp).await,
             },

@@ -7,7 +7,7 @@ use hickory_server::proto::rr::rdata::{TSIG, TXT};
 use hickory_server::proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_server::proto::serialize::binary::BinEncoder;
 
-use super::zone_client::{RecordChange, TxtRecord};
+use super::zone_client::{DnsRecordChange, TxtRecord};
 use crate::domain::certificate::TsigKey;
 use crate::env::crypto;
 
@@ -23,7 +23,7 @@ pub(super) fn update(
     id: u16,
     zone: &Name,
     record: &TxtRecord,
-    change: RecordChange,
+    change: DnsRecordChange,
 ) -> Result<Message, ProtoError> {
     let mut message = Message::new(id, MessageType::Query, OpCode::Update);
     message.add_query(Query::query(zone.clone(), RecordType::SOA));
@@ -31,7 +31,7 @@ pub(super) fn update(
     name.set_fqdn(true);
     let data = RData::TXT(TXT::new(vec![record.value.clone()]));
     let mut record = Record::from_rdata(name, TTL, data);
-    if change == RecordChange::Remove {
+    if change == DnsRecordChange::Remove {
         (record.dns_class, record.ttl) = (DNSClass::NONE, 0);
     }
     message.add_authority(record);

@@ -37,7 +37,7 @@ pub struct TxtRecord {
 
 /// The kind of a dynamic update to a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordChange {
+pub enum DnsRecordChange {
     /// Adds the record to those with the same name.
     Add,
     /// Removes exactly this record.
@@ -123,7 +123,7 @@ impl PublicZoneClient {
     pub async fn change(
         &self,
         record: &TxtRecord,
-        change: RecordChange,
+        change: DnsRecordChange,
         key: Option<&TsigKey>,
     ) -> Result<(), String> {
         let server = self.primary.ok_or("no name server is configured")?;

@@ -25,7 +25,7 @@ pub const CERTIFICATE: &str = super::labels::CERTIFICATE;
 pub const BY_ACME: &str = "acme";
 /// The value of [`CERTIFICATE`] for certificates that a user supplied.
 pub const BY_USER: &str = "own";
-/// The label of secrets in which the leader stores ACME state. Its value is an [`AcmeStateKind`].
+/// The label of secrets in which the leader stores ACME state. Its value is an [`StoredAcmeRecordKind`].
 pub const ACME: &str = super::labels::ACME;
 
 /// The label with an order's domain names, separated by commas.
@@ -50,13 +50,13 @@ pub const ACME_KID: &str = super::labels::ACME_KID;
 /// Whether the reverse proxy needs this secret on every node.
 #[must_use]
 pub fn is_needed_by_proxy(secret: &Secret) -> bool {
-    let is_challenge = || AcmeStateKind::of(secret) == Some(AcmeStateKind::Challenge);
+    let is_challenge = || StoredAcmeRecordKind::of(secret) == Some(StoredAcmeRecordKind::Challenge);
     secret.spec.labels.contains_key(CERTIFICATE) || is_challenge()
 }
 
 /// The kind of ACME state that a secret with the label [`ACME`] holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AcmeStateKind {
+pub enum StoredAcmeRecordKind {
     /// The ACME account: the credentials that `instant-acme` needs to reuse it, as JSON.
     Account,
     /// An order: the private key of the requested certificate, in PEM. Labels record the order's progress.
@@ -68,7 +68,7 @@ pub enum AcmeStateKind {
     Leftover,
 }
 
-impl AcmeStateKind {
+impl StoredAcmeRecordKind {
     /// The label's value.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

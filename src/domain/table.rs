@@ -156,9 +156,9 @@ type MapNode<'a, K, V> = NodeRef<'a, K, Arc<V>, CHUNK>;
 type MapRow<'a, K, V> = (&'a K, &'a Arc<V>);
 
 /// An in-order traversal of a table's tree, stored as a stack of the parts that are still to be visited.
-struct TreeTraversal<'a, K: Ord + Clone, V>(Vec<UnvisitedEntry<'a, K, V>>);
+struct TreeTraversal<'a, K: Ord + Clone, V>(Vec<UnvisitedTreeEntry<'a, K, V>>);
 
-enum UnvisitedEntry<'a, K: Ord + Clone, V> {
+enum UnvisitedTreeEntry<'a, K: Ord + Clone, V> {
     Row(MapRow<'a, K, V>),
     /// The rows of a tree node itself, without its subtrees.
     Rows(MapNode<'a, K, V>),
@@ -166,7 +166,7 @@ enum UnvisitedEntry<'a, K: Ord + Clone, V> {
     Tree(MapNode<'a, K, V>),
 }
 
-impl<'a, K: Ord + Clone, V> UnvisitedEntry<'a, K, V> {
+impl<'a, K: Ord + Clone, V> UnvisitedTreeEntry<'a, K, V> {
     /// How many times this unvisited part of the tree can be split into smaller parts.
     const fn layers(&self) -> u8 {
         match self {
@@ -192,7 +192,7 @@ impl<'a, K: Ord + Clone, V> UnvisitedEntry<'a, K, V> {
 
 impl<'a, K: Ord + Clone, V> TreeTraversal<'a, K, V> {
     fn over(rows: &'a Map<K, Arc<V>, CHUNK>) -> Self {
-        Self(rows.root().map(UnvisitedEntry::Tree).into_iter().collect())
+        Self(rows.root().map(UnvisitedTreeEntry::Tree).into_iter().collect())
     }
 
     /// The next row of each of the two traversals, after skipping the parts that both trees share; `None` when both have
@@ -210,15 +210,15 @@ impl<'a, K: Ord + Clone, V> TreeTraversal<'a, K, V> {
                     other.0.pop();
                     continue;
                 }
-                (Some(UnvisitedEntry::Row(a)), Some(UnvisitedEntry::Row(b))) => {
+                (Some(UnvisitedTreeEntry::Row(a)), Some(UnvisitedTreeEntry::Row(b))) => {
                     (Some(*a), Some(*b))
                 }
-                (Some(UnvisitedEntry::Row(a)), None) => (Some(*a), None),
-                (None, Some(UnvisitedEntry::Row(b))) => (None, Some(*b)),
+                (Some(UnvisitedTreeEntry::Row(a)), None) => (Some(*a), None),
+                (None, Some(UnvisitedTreeEntry::Row(b))) => (None, Some(*b)),
                 (a, b) => {
                     // Split the larger part first, so that parts shared by both trees are compared with each other.
-                    let layers = |it: Option<&UnvisitedEntry<'a, K, V>>| {
-                        it.map_or(0, UnvisitedEntry::layers)
+                    let layers = |it: Option<&UnvisitedTreeEntry<'a, K, V>>| {
+                        it.map_or(0, UnvisitedTreeEntry::layers)
                     };
                     let (a, b) = (layers(a), layers(b));
                     if a >= b {
@@ -236,18 +236,18 @@ impl<'a, K: Ord + Clone, V> TreeTraversal<'a, K, V> {
 
     fn split_next(&mut self) {
         match self.0.pop() {
-            Some(UnvisitedEntry::Tree(node)) => {
+            Some(UnvisitedTreeEntry::Tree(node)) => {
                 let (left, right) = (node.left(), node.right());
-                self.0.extend(right.map(UnvisitedEntry::Tree));
-                self.0.push(UnvisitedEntry::Rows(node));
-                self.0.extend(left.map(UnvisitedEntry::Tree));
+                self.0.extend(right.map(UnvisitedTreeEntry::Tree));
+                self.0.push(UnvisitedTreeEntry::Rows(node));
+                self.0.extend(left.map(UnvisitedTreeEntry::Tree));
             }
-            Some(UnvisitedEntry::Rows(node)) => {
+            Some(UnvisitedTreeEntry::Rows(node)) => {
                 let first = self.0.len();
-                self.0.extend(node.pairs().map(UnvisitedEntry::Row));
+                self.0.extend(node.pairs().map(UnvisitedTreeEntry::Row));
                 self.0[first..].reverse();
             }
-            Some(row @ UnvisitedEntry::Row(_)) => self.0.push(row),
+            Some(row @ UnvisitedTreeEntry::Row(_)) => self.0.push(row),
             None => {}
         }
     }

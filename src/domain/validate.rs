@@ -17,7 +17,7 @@ use super::labels::LabelFamily;
 use super::node::NodeSpec;
 use super::route::ProxySpec;
 use super::secret::{CONFIG_BYTES_MAX, PayloadSpec, SECRET_BYTES_MAX, TEMPLATING};
-use super::service::mode::JobSize;
+use super::service::mode::JobConcurrencyAndCompletions;
 use super::service::placement::{Constraint, Placement};
 use super::service::policy::UpdatePolicy;
 use super::service::{EndpointMode, EndpointSpec, Mode, PublishMode, TaskTemplate};
@@ -228,7 +228,7 @@ fn mode(mode: &Mode) -> ValidationResult {
     let replicas = mode.replicas().unwrap_or_default();
     let reason = format!("{replicas} replicas exceed the maximum of {REPLICAS_MAX}");
     ensure!(replicas <= REPLICAS_MAX, "Mode.Replicated.Replicas", reason);
-    let extent = mode.extent().unwrap_or(JobSize { at_once: 0, total: 0 });
+    let extent = mode.extent().unwrap_or(JobConcurrencyAndCompletions { at_once: 0, total: 0 });
     for (field, count) in [("MaxConcurrent", extent.at_once), ("TotalCompletions", extent.total)] {
         let reason = format!("{count} tasks exceed the maximum of {REPLICAS_MAX}");
         ensure!(count <= REPLICAS_MAX, format!("Mode.ReplicatedJob.{field}"), reason);

@@ -29,7 +29,7 @@ use super::disk::{LogDisk, LogRecord, OpenError};
 use super::{Entropy, OsEntropy, files};
 use frame::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentLogId, UnwrittenFrame};
 use index::SegmentIndex;
-use recover::{CrashLeftovers, RecoveredLog};
+use recover::{PartialWritesAfterCrash, RecoveredLog};
 
 mod frame;
 mod index;
@@ -61,7 +61,7 @@ struct ActiveSegment {
     durable: u64,
     /// The number of the oldest segment file that is still needed; earlier files are removed after the next disk sync.
     first_needed: u64,
-    leftovers: Option<CrashLeftovers>,
+    leftovers: Option<PartialWritesAfterCrash>,
 }
 
 impl Debug for SegmentDisk {
@@ -165,7 +165,9 @@ impl SegmentDisk {
     /// Clears the bytes that a crash left after the end of the log, so that they cannot be mistaken
     /// for new frames.
     fn clear(&self, writer: &mut ActiveSegment) -> io::Result<()> {
-        let Some(CrashLeftovers { until, unused }) = writer.leftovers.take() else { return Ok(()) };
+        let Some(PartialWritesAfterCrash { until, unused }) = writer.leftovers.take() else {
+            return Ok(());
+        };
         tracing::info!(
             bytes = until.saturating_sub(writer.at),
             "cleared a torn write at the end of the log"

@@ -13,7 +13,7 @@ use crate::domain::volume::copy::CopyKind;
 use crate::domain::volume::{DataNodeUnavailable, volume_name};
 use crate::domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp, VolumeClaim};
 use crate::state::State;
-use crate::state::data::copies::{CurrentVolumeCopy, StateWithVolumeClaims};
+use crate::state::data::copies::{CurrentVolumeCopy, VolumeOwnershipView};
 use crate::state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
 use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
 use crate::state::data::placer::VolumePlacementResolver;
@@ -75,7 +75,7 @@ type VolumeProblem = (AlarmName, String);
 
 /// The volume problem that keeps a slot from running, apart from constraints and resources.
 fn problem(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
     placement: &VolumePlacement,
 ) -> Option<VolumeProblem> {
@@ -120,7 +120,7 @@ fn problem(
 }
 
 /// Reports a service's volume that is missing while no task waits for it, or a global service that no node can run.
-fn without_task(data: StateWithVolumeClaims<'_>, spec: &ServiceSpec) -> Option<VolumeProblem> {
+fn without_task(data: VolumeOwnershipView<'_>, spec: &ServiceSpec) -> Option<VolumeProblem> {
     let is_mounted = |slot, volume: &str| {
         spec.tied_volumes(slot).iter().any(|it| it.name == volume && it.tie.needs_current_copy())
     };
@@ -147,7 +147,7 @@ fn without_task(data: StateWithVolumeClaims<'_>, spec: &ServiceSpec) -> Option<V
     problem(data, spec, &placement).or_else(|| excluded(data, (spec, slot), &placement))
 }
 
-fn host(data: StateWithVolumeClaims<'_>, node: NodeId) -> String {
+fn host(data: VolumeOwnershipView<'_>, node: NodeId) -> String {
     data.state.node(node).map(|it| it.title()).unwrap_or_default()
 }
 
@@ -157,7 +157,7 @@ fn described(kind: CopyKind, as_of: Option<Timestamp>) -> String {
 }
 
 fn node_away(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
     copy: &CurrentVolumeCopy,
     away: DataNodeUnavailable,
@@ -185,7 +185,7 @@ fn node_away(
 }
 
 fn missing(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
     copy: &CurrentVolumeCopy,
 ) -> VolumeProblem {
@@ -199,7 +199,7 @@ fn missing(
 /// The alarm for a volume that is current according to its volume claims, but has a marker file saying that it is not.
 /// This happens if the cluster was restored from an older backup, or a command was interrupted.
 fn contradicted(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
     copy: &CurrentVolumeCopy,
     kind: CopyKind,
@@ -222,7 +222,7 @@ fn contradicted(
 /// The alarm for a service whose tasks have their own volumes on several nodes and also share one, which no move can
 /// resolve.
 fn own_and_shared(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
     [one, other]: [&CurrentVolumeCopy; 2],
 ) -> Option<VolumeProblem> {
@@ -247,7 +247,7 @@ fn own_and_shared(
 
 /// The alarm for a task whose two volumes are on different nodes.
 fn split(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
     [one, other]: [&CurrentVolumeCopy; 2],
 ) -> VolumeProblem {
@@ -298,7 +298,7 @@ fn unmount_command(spec: &ServiceSpec, copy: &CurrentVolumeCopy) -> Option<Strin
 
 /// The alarm for a task whose data is on a node that is up but cannot run the task.
 fn excluded(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     (spec, slot): (&ServiceSpec, Slot),
     placement: &VolumePlacement,
 ) -> Option<VolumeProblem> {
@@ -347,7 +347,7 @@ fn excluded(
 
 /// The options for continuing without a copy, each preceded by a semicolon.
 fn recovery_options(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
     copy: &CurrentVolumeCopy,
 ) -> String {
@@ -359,7 +359,7 @@ fn recovery_options(
 
 /// The option to continue with the newest complete copy on a reachable node, together with the other volumes that must be on
 /// that node.
-fn with_copy(data: StateWithVolumeClaims<'_>, copy: &CurrentVolumeCopy) -> Option<String> {
+fn with_copy(data: VolumeOwnershipView<'_>, copy: &CurrentVolumeCopy) -> Option<String> {
     let group = VolumeGroup::of(data, vec![copy.clone()]);
     let usable = |node: &Node, volume: &str| {
         let has_data = data.reported(node.id, volume).is_some_and(|it| !it.empty);
@@ -402,7 +402,7 @@ fn with_copy(data: StateWithVolumeClaims<'_>, copy: &CurrentVolumeCopy) -> Optio
 }
 
 fn with_backup(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
     copy: &CurrentVolumeCopy,
 ) -> Option<String> {
@@ -430,7 +430,7 @@ fn with_backup(
     })
 }
 
-fn empty(data: StateWithVolumeClaims<'_>, copy: &CurrentVolumeCopy) -> String {
+fn empty(data: VolumeOwnershipView<'_>, copy: &CurrentVolumeCopy) -> String {
     format!(
         "; or, to abandon the data and start with an empty volume, `swarm volume detach {}`",
         data.title(copy)

@@ -2,7 +2,7 @@
 
 use super::{Alarm, AlarmName};
 use crate::domain::Timestamp;
-use crate::domain::certificate::{AcmeStateKind, CertificateProgress, CertificateState};
+use crate::domain::certificate::{CertificateProgress, CertificateState, StoredAcmeRecordKind};
 use crate::domain::route::canary::Canary;
 use crate::domain::route::{ROUTE_PAGE, Route, RouteDiagnostic, candidate_names};
 use crate::state::State;
@@ -80,7 +80,11 @@ fn member(state: &State, name: &str) -> Option<RouteBackend> {
 /// Returns alarms for certificates that the CA has failed to issue.
 pub(super) fn alarms(state: &State, now: Timestamp) -> Vec<Alarm> {
     // Only an ACME order can fail. Without one, this frequent check can skip parsing the certificates.
-    if !state.secrets.values().any(|it| AcmeStateKind::of(it) == Some(AcmeStateKind::Order)) {
+    if !state
+        .secrets
+        .values()
+        .any(|it| StoredAcmeRecordKind::of(it) == Some(StoredAcmeRecordKind::Order))
+    {
         return Vec::new();
     }
     let (table, certificates) = (state.routes(), state.certificates());

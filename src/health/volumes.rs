@@ -99,7 +99,7 @@ impl VolumeState {
 
 /// A node's report about a volume, together with the volume claims on it.
 #[derive(Default)]
-struct VolumeWithClaims<'a> {
+struct VolumeWithOwners<'a> {
     held: Option<&'a ReportedVolume>,
     claims: Vec<&'a Arc<VolumeClaim>>,
 }
@@ -107,7 +107,7 @@ struct VolumeWithClaims<'a> {
 /// All volumes that nodes report or that have a volume claim, sorted by name and node.
 #[must_use]
 pub fn volumes(state: &State) -> Vec<VolumeRow> {
-    let mut found: BTreeMap<(&str, NodeId), VolumeWithClaims<'_>> = BTreeMap::new();
+    let mut found: BTreeMap<(&str, NodeId), VolumeWithOwners<'_>> = BTreeMap::new();
     for node in state.nodes.values() {
         for volume in node.volumes() {
             found.entry((&volume.name, node.id)).or_default().held = Some(volume);
@@ -120,8 +120,8 @@ pub fn volumes(state: &State) -> Vec<VolumeRow> {
         found.entry((&claim.volume, claim.node)).or_default().claims.push(claim);
     }
     let claimed = |name: &str| state.claim_table.on_volume(name).any(|it| !it.detached);
-    let row = |((name, node), found): ((&str, NodeId), VolumeWithClaims<'_>)| {
-        let VolumeWithClaims { held, claims } = found;
+    let row = |((name, node), found): ((&str, NodeId), VolumeWithOwners<'_>)| {
+        let VolumeWithOwners { held, claims } = found;
         let last_use = held.map(|it| it.last_use).filter(|at| at.0 > 0);
         let host = state.node(node).map(|node| name_of(node));
         let removed = || claims.first().map(|claim| claim.host.clone());

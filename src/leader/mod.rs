@@ -38,7 +38,9 @@ use crate::domain::cluster::timing::Timing;
 use crate::domain::service::UpdateState;
 use crate::domain::{ServiceId, Task, TaskState, Timestamp};
 use crate::env::{Env, InjectedBug, Instant, Scope};
-use crate::planner::{DirtyObjects, LeaderObservations, Plan, Planner, RaftEffect};
+use crate::planner::{
+    DirtyObjects, LeaderObservations, Plan, Planner, RaftMembershipOrLeaderChange,
+};
 use crate::raft::{self, Leadership, ProposeError, Store};
 use crate::state::{Change, Object, ObjectKey, Precondition, View};
 use address::LeaderAddress;
@@ -366,18 +368,18 @@ impl LeaderLoop {
 
     /// Changes the membership or the leader of the Raft group. The change is idempotent, and a later run of the planner
     /// repeats it if it fails.
-    async fn perform(&self, effect: RaftEffect) -> PlanOutcome {
+    async fn perform(&self, effect: RaftMembershipOrLeaderChange) -> PlanOutcome {
         tracing::info!(?effect, "changing the raft group");
         let raft = &self.raft;
         let act = async {
             match effect {
-                RaftEffect::AddLearner { raft_id, addr, node } => {
+                RaftMembershipOrLeaderChange::AddLearner { raft_id, addr, node } => {
                     raft.add_learner(raft_id, node, addr).await
                 }
-                RaftEffect::Promote { raft_id } => raft.promote(raft_id).await,
-                RaftEffect::Remove { raft_id } => raft.remove(raft_id).await,
-                RaftEffect::TransferLeader { to } => raft.transfer(to).await,
-                RaftEffect::LeaveJoint => raft.leave_joint().await,
+                RaftMembershipOrLeaderChange::Promote { raft_id } => raft.promote(raft_id).await,
+                RaftMembershipOrLeaderChange::Remove { raft_id } => raft.remove(raft_id).await,
+                RaftMembershipOrLeaderChange::TransferLeader { to } => raft.transfer(to).await,
+                RaftMembershipOrLeaderChange::LeaveJoint => raft.leave_joint().await,
             }
         };
         match self.env.clock.timeout(RAFT_GROUP_CHANGE_TIMEOUT, act).await {

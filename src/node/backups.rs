@@ -25,7 +25,7 @@ use crate::env::{Env, Scope, files};
 use crate::raft::{Store, archive};
 use crate::state::View;
 pub(super) use plan::overdue;
-use plan::{BackupScheduleAction, BackupTimeSlots};
+use plan::{BackupScheduleAction, BackupScheduleTimes};
 
 /// The timeout for the linearizable read of the cluster state that a backup starts with.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ impl BackupScheduler {
     pub(super) async fn run(self) {
         let BackupSchedule { every, directory, keep, .. } = &self.schedule;
         tracing::info!(?every, directory = %directory.display(), keep, "backups are scheduled");
-        let slots = BackupTimeSlots::new(*every, self.node);
+        let slots = BackupScheduleTimes::new(*every, self.node);
         let mut failures: u32 = 0;
         let (every, since) = (*every, self.env.clock.now());
         self.update_status(|it| {

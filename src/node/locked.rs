@@ -30,18 +30,18 @@ use crate::wire::node::{LineFrame, LogMessage};
 pub(super) struct LockedNode {
     pub(super) record: MembershipRecord,
     pub(super) worker: RunningWorker,
-    pub(super) link: DeferredManagerLink,
+    pub(super) link: LinkToManagerAfterUnlock,
     pub(super) scope: Scope,
 }
 
 /// A connection to the managers that is set later, once the node is unlocked and has its private key. Clones share the
 /// connection.
 #[derive(Clone, Debug, Default)]
-pub(super) struct DeferredManagerLink {
+pub(super) struct LinkToManagerAfterUnlock {
     link: Arc<OnceLock<GrpcManagerLink>>,
 }
 
-impl DeferredManagerLink {
+impl LinkToManagerAfterUnlock {
     /// Creates a link whose connection to the managers is already set.
     pub(super) fn of(link: GrpcManagerLink) -> Self {
         Self { link: Arc::new(OnceLock::from(link)) }
@@ -59,7 +59,7 @@ impl DeferredManagerLink {
 }
 
 #[async_trait]
-impl ManagerLink for DeferredManagerLink {
+impl ManagerLink for LinkToManagerAfterUnlock {
     async fn open(&self, addr: SocketAddr) -> Result<AgentSessionStreams, LinkError> {
         self.get(addr)?.open(addr).await
     }
@@ -95,7 +95,7 @@ impl NodeHandle {
                 sealed.map(|it| CertificateValidity { from: it.not_before, until: it.not_after });
         });
         let scope = self.inner.scope.child("membership");
-        let link = DeferredManagerLink::default();
+        let link = LinkToManagerAfterUnlock::default();
         let worker = self.start_worker(&record, link.clone(), &scope).await?;
         *self.inner.locked.lock().await = Some(LockedNode { record, worker, link, scope });
         Ok(())

@@ -25,7 +25,7 @@ use crate::identity::SharedIdentity;
 use crate::leader::{DialManager, GrpcLeaseTransport, LeaseRpc, LeaseTable};
 use crate::raft::{self, Store};
 use crate::state::{Change, State};
-use crate::transport::{self, AddressOverride, Channels, TrafficClass};
+use crate::transport::{self, Channels, ManagerAddressOverride, TrafficClass};
 
 /// How long a manager's async tasks may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -58,7 +58,7 @@ pub(super) struct RunningManager {
     leases: LeaseTable,
     scope: Scope,
     /// Redirects this node's own agent from the node's advertised address to the loopback address.
-    loopback_detour: Option<AddressOverride>,
+    loopback_detour: Option<ManagerAddressOverride>,
 }
 
 /// How a manager gets its initial cluster state: by creating a cluster, by resuming its membership, or from a restore or

@@ -14,12 +14,12 @@ use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 pub(super) use self::leave::leave_result;
 use super::group::RaftMembershipClient;
 use super::keyring::Keyring;
-use super::locked::{DeferredManagerLink, LockedNode};
+use super::locked::{LinkToManagerAfterUnlock, LockedNode};
 use super::manager::{ManagerStartMode, RunningManager};
 use super::record::MembershipRecord;
 use super::resume::is_transient;
 use super::settings::Settings;
-use super::vitals::HealthSources;
+use super::vitals::NodeHealthSources;
 use super::worker::{self, RunningWorker, ShutdownKind};
 use crate::api::{ControlError, LeaveMode, LocalNodeState, LocalState};
 use crate::dispatcher::Dispatcher;
@@ -30,7 +30,7 @@ use crate::identity::{Credentials, SharedIdentity};
 use crate::raft::Store;
 use crate::runtime::{Runtime, docker};
 use crate::transport::{
-    AddressOverride, CertificateRenewal, Channels, GrpcManagerLink, RenewalRequest,
+    CertificateRenewal, Channels, GrpcManagerLink, ManagerAddressOverride, RenewalRequest,
 };
 
 /// The delay between attempts to start this node or its manager, or to change its role.
@@ -50,7 +50,7 @@ pub(super) struct Inner {
     pub(super) local: watch::Sender<LocalState>,
     pub(super) store: watch::Sender<Option<Store>>,
     pub(super) dispatcher: watch::Sender<Option<Dispatcher>>,
-    pub(super) parts: watch::Sender<HealthSources>,
+    pub(super) parts: watch::Sender<NodeHealthSources>,
     pub(super) keyring: Keyring,
     /// The running worker of a locked manager. If both locks are needed, `running` is taken first.
     pub(super) locked: Mutex<Option<LockedNode>>,
@@ -72,7 +72,7 @@ pub(super) struct RunningNode {
     pub(super) start_error: String,
     /// The new manager addresses that a user has supplied. Each is kept until the cluster state no longer has the
     /// manager's old address.
-    pub(super) manager_overrides: Vec<(NodeId, AddressOverride)>,
+    pub(super) manager_overrides: Vec<(NodeId, ManagerAddressOverride)>,
 }
 
 impl RunningNode {
@@ -230,7 +230,7 @@ impl NodeHandle {
         running: &mut RunningNode,
         link: &GrpcManagerLink,
     ) -> anyhow::Result<()> {
-        let link = DeferredManagerLink::of(link.clone());
+        let link = LinkToManagerAfterUnlock::of(link.clone());
         let started = self.start_worker(&running.record, link, &running.scope).await;
         match started {
             Ok(worker) => running.worker = Some(worker),
@@ -247,7 +247,7 @@ impl NodeHandle {
     pub(super) async fn start_worker(
         &self,
         record: &MembershipRecord,
-        link: DeferredManagerLink,
+        link: LinkToManagerAfterUnlock,
         scope: &Scope,
     ) -> anyhow::Result<RunningWorker> {
         let Inner { env, settings, .. } = &*self.inner;
@@ -289,7 +289,7 @@ impl NodeHandle {
     pub(super) fn publish_inactive(&self) {
         self.inner.store.send_replace(None);
         self.inner.dispatcher.send_replace(None);
-        self.inner.parts.send_replace(HealthSources::default());
+        self.inner.parts.send_replace(NodeHealthSources::default());
         self.inner.local.send_modify(|local| {
             *local =
                 LocalState { hostname: std::mem::take(&mut local.hostname), ..Default::default() };

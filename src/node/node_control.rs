@@ -15,9 +15,9 @@ use super::manager::{self, ManagerStartMode};
 use super::membership::{Inner, NodeHandle, RunningNode, internal};
 use super::record::MembershipRecord;
 use crate::api::{
-    ApiControl, ClientCertificate, ControlError, InitRequest, JoinRequest, JoinTokens, LeaveMode,
-    LocalNodeState, LocalState, NodeAddresses, NodeControl, NodeDiagnostics, RecoverRequest,
-    Recovery, RestoreRequest, RunMode,
+    ApiControl, ClientCertificate, ControlError, ExecuteOrDryRun, InitRequest, JoinRequest,
+    JoinTokens, LeaveMode, LocalNodeState, LocalState, NodeAddresses, NodeControl, NodeDiagnostics,
+    RecoverRequest, Recovery, RestoreRequest,
 };
 use crate::dns;
 use crate::domain::access::RecoveredAccess;
@@ -50,7 +50,7 @@ impl NodeControl for NodeHandle {
                     Some(request.listen_addr).filter(|addr| addr != address::LISTEN_DEFAULT);
                 let listen = listen.unwrap_or_default();
                 let addresses = NodeAddresses { listen, advertise: request.advertise_addr };
-                let (run, access) = (RunMode::Real, RecoveredAccess::Suspend);
+                let (run, access) = (ExecuteOrDryRun::Real, RecoveredAccess::Suspend);
                 let recovery =
                     self.force_new_cluster(RecoverRequest { addresses, run, access }).await?;
                 return Ok(recovery.node);

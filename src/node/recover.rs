@@ -20,7 +20,8 @@ use super::record::MembershipRecord;
 use super::resume::is_transient;
 use super::worker::RunningWorker;
 use crate::api::{
-    ControlError, LocalNodeState, NodeAddresses, RecoverRequest, Recovery, RestoreRequest, RunMode,
+    ControlError, ExecuteOrDryRun, LocalNodeState, NodeAddresses, RecoverRequest, Recovery,
+    RestoreRequest,
 };
 use crate::domain::access::RecoveredAccess;
 use crate::domain::cluster::{Cluster, FormerManager};
@@ -130,7 +131,7 @@ impl NodeHandle {
             let object = Object::Cluster(Arc::new(with_recovered_access(known, access)));
             changes.push(Change::Put { object, expect: Precondition::Any });
         }
-        if request.run == RunMode::Dry {
+        if request.run == ExecuteOrDryRun::Dry {
             self.restart_manager(running).await;
             return Ok(report);
         }

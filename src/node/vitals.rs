@@ -12,7 +12,7 @@ use crate::raft;
 
 /// The components of a node that report their health.
 #[derive(Clone, Debug, Default)]
-pub(super) struct HealthSources {
+pub(super) struct NodeHealthSources {
     pub(super) agent: Option<agent::Handle>,
     pub(super) identity: Option<SharedIdentity>,
     /// The validity of a locked manager's certificate, whose private key cannot be read.

@@ -86,7 +86,7 @@ pub struct Settings {
 
 /// The result of applying the desired network to the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ApplyReport {
+pub struct NetworkApplyReport {
     /// The number of changes to interfaces, neighbour and forwarding entries, routes and sysctls, and to the overlay's
     /// rules in iptables chains.
     pub operations: usize,
@@ -101,7 +101,7 @@ pub struct ApplyReport {
 
 /// How much of the actual state [`Handle::apply`] reads before comparing it with the desired network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ReconcileDepth {
+pub enum NetworkReconcileScope {
     /// Reads nothing and relies on the result of the last apply. This is used when no other program is expected to have
     /// changed anything.
     Memory,
@@ -192,7 +192,7 @@ pub async fn start(settings: Settings, env: Env, scope: Scope) -> Result<Handle,
 
 impl Handle {
     /// Reconciles the kernel's links, entries and rules with an assignment set. Tasks that are `false` in `local` get no
-    /// new connections. Idempotent; called after each change, and regularly with [`ReconcileDepth::Kernel`]. The engine's
+    /// new connections. Idempotent; called after each change, and regularly with [`NetworkReconcileScope::Kernel`]. The engine's
     /// bridges (`ov<VNI>`) must exist already.
     ///
     /// # Errors
@@ -201,10 +201,10 @@ impl Handle {
         &self,
         set: &AssignmentSet,
         local: &BTreeMap<TaskId, bool>,
-        depth: ReconcileDepth,
-    ) -> Result<ApplyReport, Error> {
+        depth: NetworkReconcileScope,
+    ) -> Result<NetworkApplyReport, Error> {
         let mut state = self.inner.state.lock().await;
-        if depth == ReconcileDepth::Kernel || !state.desired.has_same_published_ports(set) {
+        if depth == NetworkReconcileScope::Kernel || !state.desired.has_same_published_ports(set) {
             state.taken = listeners::ports_in_use(&published::all(set));
             let Inner { port_proxy, env, scope, .. } = &*self.inner;
             state.proxied = port_proxy.reconcile((env, scope), published::proxied(set)).await;
@@ -219,7 +219,7 @@ impl Handle {
             guarded,
         };
         let mut next = state.desired.next(set, *node, local);
-        if depth >= ReconcileDepth::Containers && !next.segments.is_empty() {
+        if depth >= NetworkReconcileScope::Containers && !next.segments.is_empty() {
             let mac_table = self.mac_table().clone();
             match self.inner.kernel.veth_ports(&state.veth_ports, (&next, &mac_table)).await {
                 Ok(veth_ports) => state.veth_ports = veth_ports,
@@ -232,10 +232,10 @@ impl Handle {
         }
         let result = self.reconcile(next, depth, &mut state).await;
         let AppliedState { desired, firewall_check, .. } = &mut *state;
-        if depth == ReconcileDepth::Kernel {
+        if depth == NetworkReconcileScope::Kernel {
             firewall_check.check(&self.inner.env, desired).await;
         }
-        result.map(|report| ApplyReport {
+        result.map(|report| NetworkApplyReport {
             firewall_warning: firewall_check.text().to_owned(),
             ..report
         })
@@ -322,7 +322,7 @@ impl Handle {
         let Inner { port_proxy, env, scope, underlay, .. } = &*self.inner;
         state.proxied = port_proxy.reconcile((env, scope), BTreeSet::new()).await;
         let removed = self
-            .reconcile(DesiredNetworkState::default(), ReconcileDepth::Kernel, &mut state)
+            .reconcile(DesiredNetworkState::default(), NetworkReconcileScope::Kernel, &mut state)
             .await;
         // The files are removed last, because the relay is stopped through a socket among them.
         underlay.remove_files();
@@ -332,9 +332,9 @@ impl Handle {
     async fn reconcile(
         &self,
         next: DesiredNetworkState,
-        depth: ReconcileDepth,
+        depth: NetworkReconcileScope,
         state: &mut AppliedState,
-    ) -> Result<ApplyReport, Error> {
+    ) -> Result<NetworkApplyReport, Error> {
         let Inner { env, .. } = &*self.inner;
         let began = env.clock.instant();
         let result = self.apply_changes(&next, depth, state).await;
@@ -354,12 +354,14 @@ impl Handle {
     async fn apply_changes(
         &self,
         next: &DesiredNetworkState,
-        depth: ReconcileDepth,
+        depth: NetworkReconcileScope,
         state: &mut AppliedState,
-    ) -> Result<ApplyReport, Error> {
-        let mut report =
-            ApplyReport { taken: published::conflicts(&next.published), ..ApplyReport::default() };
-        let is_quick = depth < ReconcileDepth::Kernel && state.is_fully_applied;
+    ) -> Result<NetworkApplyReport, Error> {
+        let mut report = NetworkApplyReport {
+            taken: published::conflicts(&next.published),
+            ..NetworkApplyReport::default()
+        };
+        let is_quick = depth < NetworkReconcileScope::Kernel && state.is_fully_applied;
         let quick = is_quick.then(|| plan::plan_incremental(&state.desired, next)).flatten();
         // The rules come first, so that no tunnel is ever up without them.
         let rules = self.load_ruleset(next, depth, &mut state.loaded).await;
@@ -381,12 +383,12 @@ impl Handle {
     async fn load_ruleset(
         &self,
         next: &DesiredNetworkState,
-        depth: ReconcileDepth,
+        depth: NetworkReconcileScope,
         loaded: &mut LoadedRuleset,
     ) -> Result<bool, Error> {
         let Inner { env, settings, .. } = &*self.inner;
         if next.segments.is_empty() {
-            let is_there = depth == ReconcileDepth::Kernel || loaded.is_loaded();
+            let is_there = depth == NetworkReconcileScope::Kernel || loaded.is_loaded();
             return if is_there { loaded.unload(env).await } else { Ok(false) };
         }
         loaded.reconcile(env, (settings.dns_port, &next.fragments), depth).await
@@ -398,7 +400,7 @@ impl Handle {
         &self,
         next: &DesiredNetworkState,
         loaded: &mut LoadedRuleset,
-        report: &mut ApplyReport,
+        report: &mut NetworkApplyReport,
     ) -> Result<(), Error> {
         let bridges: BTreeSet<String> = next.segments.keys().map(|vni| bridge_name(*vni)).collect();
         let before = loaded.current_generation();
@@ -430,7 +432,11 @@ impl Handle {
         problem.and(done)
     }
 
-    async fn perform(&self, ops: Vec<LinkOp>, report: &mut ApplyReport) -> Result<(), Error> {
+    async fn perform(
+        &self,
+        ops: Vec<LinkOp>,
+        report: &mut NetworkApplyReport,
+    ) -> Result<(), Error> {
         let mut problem = Ok(());
         for op in ops {
             tracing::debug!(?op, "changing the overlay network");

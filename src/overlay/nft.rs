@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use super::nfnetlink::NetfilterSocket;
 use super::program::{first_line, run};
 use super::rules::{RulesetFragments, TABLE, TABLES, complete, removal, steps};
-use super::{Error, ReconcileDepth};
+use super::{Error, NetworkReconcileScope};
 use crate::env::Env;
 
 /// The nftables ruleset that was last loaded.
@@ -45,11 +45,11 @@ impl LoadedRuleset {
         &mut self,
         env: &Env,
         (dns_port, wanted): (u16, &RulesetFragments),
-        depth: ReconcileDepth,
+        depth: NetworkReconcileScope,
     ) -> Result<bool, Error> {
         let before = self.current_generation();
         let is_known =
-            depth < ReconcileDepth::Kernel || before.is_some() && self.generation == before;
+            depth < NetworkReconcileScope::Kernel || before.is_some() && self.generation == before;
         if let Some(loaded) = self.fragments.as_ref().filter(|_| is_known) {
             let steps = steps(loaded, wanted);
             if steps.is_empty() {

@@ -222,8 +222,8 @@ fn put_claim(
     pass.claims.put(claim);
 }
 
-/// Copies the data set ID, presence and standby copy to a volume claim from the other claims on the same copy of the
-/// volume.
+/// Copies the data set ID (which identifies a volume's write history), presence and standby copy to a volume claim from
+/// the other claims on the same copy of the volume.
 fn join(claim: &mut VolumeClaim, copy: &CurrentVolumeCopy) {
     claim.data_set = copy.data_set();
     claim.presence = copy.presence();
@@ -283,7 +283,8 @@ fn confirm(pass: &mut PlanningPass<'_>, service: &str, members: &[PlannedTask]) 
     }
 }
 
-/// Records the data set IDs of a live task's volumes in the task, so that its node receives them.
+/// Records the data set IDs (which identifies a volume's write history) of a live task's volumes in the task, so that its
+/// node receives them.
 fn assign_task_volumes(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, member: usize) {
     let task = Arc::clone(&plan.members[member].task);
     let Some(node) = task.node.filter(|_| plan.members[member].is_live()) else { return };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::global::qualifies;
 use super::job;
 use super::pass::PlanningPass;
-use super::restart::{SlotTaskNeed, ended_before_start, slot_need};
+use super::restart::{SlotRestartDecision, ended_before_start, slot_need};
 use super::service_plan::{PlannedTask, ServicePlan};
 use crate::domain::service::job::{CronJobHistory, CronJobRun, JobSchedule, OverlapPolicy};
 use crate::domain::task::Slot;
@@ -131,7 +131,7 @@ fn is_in_progress(pass: &PlanningPass<'_>, plan: &mut ServicePlan, run: &CronJob
         // A task whose preparation failed before its start time is retried later.
         let waits = plan.members[range.clone()].iter().any(|it| ended_before_start(pass, &it.task));
         let need = slot_need(pass, plan, range);
-        if waits || need == SlotTaskNeed::Live {
+        if waits || need == SlotRestartDecision::Live {
             return true;
         }
         needs.insert(slot, need);
@@ -139,7 +139,7 @@ fn is_in_progress(pass: &PlanningPass<'_>, plan: &mut ServicePlan, run: &CronJob
     let facts = plan.facts(pass, plan.service.current);
     let is_over = |slot: &Slot| {
         plan.service.is_stopped(*slot)
-            || needs.get(slot).is_some_and(|it| *it == SlotTaskNeed::Held)
+            || needs.get(slot).is_some_and(|it| *it == SlotRestartDecision::Held)
     };
     match plan.spec.mode.extent() {
         Some(extent) => {

@@ -4,7 +4,7 @@
 //! A task whose data is on an unreachable node is neither replaced nor stopped: no other task could replace it, and a brief
 //! network outage must not restart a database.
 
-use super::facts::SpecProperties;
+use super::facts::DerivedServiceSpecSettings;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan};
 use crate::domain::node::{Availability, Reachability};
@@ -14,7 +14,7 @@ use crate::domain::volume::claim::{VolumeClaimRole, VolumePresence};
 use crate::domain::volume::data_set::DataOrigin;
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Format, NodeId, Service, ServiceSpec, Task, TaskState};
-use crate::state::data::copies::StateWithVolumeClaims;
+use crate::state::data::copies::VolumeOwnershipView;
 
 /// Whether a service has volume claims, or a stored spec version with volumes that bind tasks to nodes.
 pub(super) fn has_volumes(
@@ -44,7 +44,11 @@ pub(super) fn tied_volumes(
 }
 
 /// Whether a global service gets no task on a node, because it reads a volume whose current copy is on another node.
-pub(super) fn excludes(pass: &PlanningPass<'_>, facts: &SpecProperties, node: NodeId) -> bool {
+pub(super) fn excludes(
+    pass: &PlanningPass<'_>,
+    facts: &DerivedServiceSpecSettings,
+    node: NodeId,
+) -> bool {
     !facts.ties.is_empty() && pass.view.data().excludes(&facts.demand.spec.name, &facts.ties, node)
 }
 
@@ -124,7 +128,7 @@ pub(super) fn must_leave(pass: &PlanningPass<'_>, plan: &mut ServicePlan, task: 
 
 /// Whether a read-only task uses a copy that is not the current one.
 fn is_outdated_copy(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     task: &Task,
     (node, volume): (NodeId, &NodeBoundVolume),
 ) -> bool {

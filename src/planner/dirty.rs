@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::idle::IdleServiceFilter;
+use super::idle::IdleServiceDetector;
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
 use crate::domain::{Network, NodeId, ServiceId, SpecVersion, Timestamp};
@@ -145,7 +145,7 @@ pub(super) fn plans(pass: &mut PlanningPass<'_>, dirty: &DirtyObjects) -> Vec<Se
     }
     match dirty {
         DirtyObjects::All => {
-            let mut idle = IdleServiceFilter::new(pass);
+            let mut idle = IdleServiceDetector::new(pass);
             let services = pass.view.services.values();
             services.filter(|service| !idle.is_idle(pass, service)).filter_map(load).collect()
         }

@@ -11,7 +11,7 @@ use crate::state::filter::NodeRequirements;
 
 /// The properties that the planner derives from one version of a service spec.
 #[derive(Debug)]
-pub(super) struct SpecProperties {
+pub(super) struct DerivedServiceSpecSettings {
     pub(super) number: VersionNumber,
     /// How the version differs from the current one.
     pub(super) likeness: TaskSpecDifference,
@@ -21,7 +21,7 @@ pub(super) struct SpecProperties {
     pub(super) ties: Vec<NodeBoundVolumeTemplate>,
 }
 
-impl SpecProperties {
+impl DerivedServiceSpecSettings {
     pub(super) fn new(view: &View, version: &SpecVersion, current: &Arc<ServiceSpec>) -> Self {
         let spec = &version.spec;
         Self {

@@ -15,7 +15,7 @@ use crate::domain::{NodeId, Task, TaskId};
 
 /// The at-most-once tasks of a service that may still run on unreachable nodes.
 #[derive(Debug, Default)]
-pub(super) struct UnfencedTasks {
+pub(super) struct TasksPossiblyRunningOnLostNodes {
     tasks: BTreeMap<TaskId, Fence>,
 }
 
@@ -28,7 +28,7 @@ enum Fence {
     Indefinite(NodeId),
 }
 
-impl UnfencedTasks {
+impl TasksPossiblyRunningOnLostNodes {
     pub(super) fn is_empty(&self) -> bool {
         self.tasks.is_empty()
     }
@@ -41,7 +41,7 @@ impl UnfencedTasks {
 
 /// Finds the at-most-once tasks of a service that may still be running on unreachable nodes.
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
-    plan.fences = UnfencedTasks::default();
+    plan.fences = TasksPossiblyRunningOnLostNodes::default();
     if plan.service.removing || !plan.spec.is_once() {
         return;
     }

@@ -44,8 +44,11 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
         return;
     }
     let ingress = ingress_networks(pass, plans);
-    let mut found =
-        GatewayUsage { ingress, occupied: occupied(pass, plans), ..GatewayUsage::default() };
+    let mut found = NodeGatewaysInUse {
+        ingress,
+        occupied: occupied(pass, plans),
+        ..NodeGatewaysInUse::default()
+    };
     for member in plans.iter().flat_map(|plan| &plan.members).filter(|it| it.deleted) {
         found.gone.insert(member.task.id);
     }
@@ -242,7 +245,7 @@ fn removal_candidates(
 
 /// The inputs for deciding whether a node still needs a gateway in a network.
 #[derive(Default)]
-struct GatewayUsage {
+struct NodeGatewaysInUse {
     ingress: BTreeSet<NetworkId>,
     occupied: BTreeSet<GatewayKey>,
     gone: BTreeSet<TaskId>,
@@ -250,7 +253,7 @@ struct GatewayUsage {
     of_node: BTreeMap<NodeId, BTreeSet<NetworkId>>,
 }
 
-impl GatewayUsage {
+impl NodeGatewaysInUse {
     fn needs(&mut self, pass: &mut PlanningPass<'_>, (network, node): GatewayKey) -> bool {
         if pass.nodes.index_of(node).is_none() {
             return false;

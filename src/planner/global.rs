@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::data;
-use super::facts::SpecProperties;
+use super::facts::DerivedServiceSpecSettings;
 use super::pass::PlanningPass;
-use super::restart::{SlotTaskNeed, is_postponed, refill, slot_need};
+use super::restart::{SlotRestartDecision, is_postponed, refill, slot_need};
 use super::service_plan::{ADDED, ServicePlan};
 use crate::domain::task::Slot;
 use crate::domain::{Node, NodeId, Timestamp};
@@ -51,9 +51,9 @@ fn fill(
         }
         let members = slots.remove(&id).unwrap_or_default();
         let not_before = match slot_need(pass, plan, members.clone()) {
-            SlotTaskNeed::Live | SlotTaskNeed::Held => continue,
-            SlotTaskNeed::Vacant(not_before) => not_before,
-            SlotTaskNeed::Leaving => ADDED,
+            SlotRestartDecision::Live | SlotRestartDecision::Held => continue,
+            SlotRestartDecision::Vacant(not_before) => not_before,
+            SlotRestartDecision::Leaving => ADDED,
         };
         if is_postponed(pass, plan, members.clone(), not_before) {
             continue;
@@ -63,7 +63,11 @@ fn fill(
 }
 
 /// Whether a node gets a task of a global service now.
-pub(super) fn qualifies(pass: &PlanningPass<'_>, node: &Node, facts: &SpecProperties) -> bool {
+pub(super) fn qualifies(
+    pass: &PlanningPass<'_>,
+    node: &Node,
+    facts: &DerivedServiceSpecSettings,
+) -> bool {
     let demand = &facts.demand;
     node.takes_tasks()
         && demand.allows(node)

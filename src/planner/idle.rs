@@ -20,12 +20,12 @@ type TaskRows<'a> = dyn Iterator<Item = (&'a (ServiceId, TaskId), &'a Arc<Task>)
 
 /// Detects idle services. It iterates over versions and tasks in step with the services, all in the order of their ids,
 /// which saves a look-up per service.
-pub(super) struct IdleServiceFilter<'a> {
+pub(super) struct IdleServiceDetector<'a> {
     specs: Peekable<Box<SpecVersionRows<'a>>>,
     tasks: Peekable<Box<TaskRows<'a>>>,
 }
 
-impl<'a> IdleServiceFilter<'a> {
+impl<'a> IdleServiceDetector<'a> {
     pub(super) fn new(pass: &PlanningPass<'a>) -> Self {
         let specs: Box<SpecVersionRows<'a>> = Box::new(pass.view.specs.iter());
         let tasks: Box<TaskRows<'a>> = Box::new(pass.view.tasks_by_service.iter());

@@ -9,12 +9,12 @@ use std::ops::Range;
 
 use super::cron;
 use super::pass::PlanningPass;
-use super::restart::{SlotTaskNeed, is_postponed, refill, slot_need};
+use super::restart::{SlotRestartDecision, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
-use super::vacancies::{self, VacantSlots};
+use super::vacancies::{self, UnfilledReplicaSlots};
 use crate::domain::TaskState;
 use crate::domain::service::job::CronJobHistory;
-use crate::domain::service::mode::JobSize;
+use crate::domain::service::mode::JobConcurrencyAndCompletions;
 use crate::domain::task::Slot;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
@@ -41,7 +41,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
 /// Creates the missing tasks of a replicated job's runs, up to the number that may run concurrently.
 pub(super) fn fill(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, runs: &[u64]) {
     let Some(extent) = plan.spec.mode.extent() else { return };
-    let mut vacancies = VacantSlots::default();
+    let mut vacancies = UnfilledReplicaSlots::default();
     for run in runs {
         fill_run(pass, plan, (*run, extent), &mut vacancies);
     }
@@ -51,11 +51,11 @@ pub(super) fn fill(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, runs: &[
 fn fill_run(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
-    (run, extent): (u64, JobSize),
-    vacancies: &mut VacantSlots,
+    (run, extent): (u64, JobConcurrencyAndCompletions),
+    vacancies: &mut UnfilledReplicaSlots,
 ) {
     plan.run = run;
-    let mut slots: BTreeMap<u32, (Range<usize>, SlotTaskNeed)> = BTreeMap::new();
+    let mut slots: BTreeMap<u32, (Range<usize>, SlotRestartDecision)> = BTreeMap::new();
     for range in plan.slots() {
         if let (Slot::Number(number), of) = plan.members[range.start].slot_key()
             && of == run
@@ -63,14 +63,15 @@ fn fill_run(
             slots.insert(number, (range.clone(), slot_need(pass, plan, range)));
         }
     }
-    let active = slots.values().filter(|(_, slot_need)| *slot_need == SlotTaskNeed::Live).count();
+    let active =
+        slots.values().filter(|(_, slot_need)| *slot_need == SlotRestartDecision::Live).count();
     let mut free = extent.at_once.saturating_sub(u64::try_from(active).unwrap_or(u64::MAX));
     let last = u32::try_from(extent.total).unwrap_or(u32::MAX);
     let is_known = |number: &u32| {
-        slots.get(number).is_some_and(|(_, slot_need)| *slot_need != SlotTaskNeed::Leaving)
+        slots.get(number).is_some_and(|(_, slot_need)| *slot_need != SlotRestartDecision::Leaving)
     };
     for (number, (members, slot_need)) in &slots {
-        if let SlotTaskNeed::Vacant(not_before) = *slot_need
+        if let SlotRestartDecision::Vacant(not_before) = *slot_need
             && *number <= last
             && free > 0
             && !plan.service.is_stopped(Slot::Number(*number))

@@ -5,7 +5,7 @@
 //! not made; a note says so instead.
 
 use super::pass::PlanningPass;
-use super::{RaftEffect, RaftMembers};
+use super::{RaftMembers, RaftMembershipOrLeaderChange};
 use crate::domain::cluster::MANAGERS_MAX;
 use crate::domain::node::{ManagerStatus, Membership, Node, Role};
 use crate::domain::{NodeId, RaftId};
@@ -24,7 +24,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
     if raft.is_joint {
         // The previous leader failed during a change of voters. Until the change is finished, a
         // quorum may need more managers than necessary.
-        pass.effect = Some(RaftEffect::LeaveJoint);
+        pass.effect = Some(RaftMembershipOrLeaderChange::LeaveJoint);
         return;
     }
     pass.effect = relocate(pass, raft)
@@ -73,18 +73,23 @@ fn desired_managers<'a>(
 }
 
 /// Updates the address of a member whose host has moved.
-fn relocate(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftEffect> {
+fn relocate(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLeaderChange> {
     let has_moved =
         |it: &ManagerStatus| raft.addrs.get(&it.raft_id).is_some_and(|at| *at != it.addr);
-    desired_managers(pass).find(|(_, it)| has_moved(it)).map(|(node, it)| RaftEffect::AddLearner {
-        raft_id: it.raft_id,
-        addr: it.addr,
-        node: node.id,
+    desired_managers(pass).find(|(_, it)| has_moved(it)).map(|(node, it)| {
+        RaftMembershipOrLeaderChange::AddLearner {
+            raft_id: it.raft_id,
+            addr: it.addr,
+            node: node.id,
+        }
     })
 }
 
 /// Promotes a learner that has caught up to voter.
-fn promote(pass: &mut PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftEffect> {
+fn promote(
+    pass: &mut PlanningPass<'_>,
+    raft: &RaftMembers,
+) -> Option<RaftMembershipOrLeaderChange> {
     let ready = desired_managers(pass)
         .filter(|(_, it)| raft.learners.get(&it.raft_id).is_some_and(|lag| *lag <= MAX_LEARNER_LAG))
         .map(|(node, it)| (node.id, it.raft_id))
@@ -95,17 +100,17 @@ fn promote(pass: &mut PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftEffect
         pass.note(ObjectKey::Node(node), text);
         return None;
     }
-    Some(RaftEffect::Promote { raft_id })
+    Some(RaftMembershipOrLeaderChange::Promote { raft_id })
 }
 
 /// Adds a manager that has joined and is not in the group yet.
-fn add(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftEffect> {
+fn add(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLeaderChange> {
     if raft.voters.len() + raft.learners.len() > MANAGERS_MAX {
         return None;
     }
     desired_managers(pass)
         .find(|(_, it)| it.membership == Membership::None && !raft.voters.contains(&it.raft_id))
-        .map(|(node, it)| RaftEffect::AddLearner {
+        .map(|(node, it)| RaftMembershipOrLeaderChange::AddLearner {
             raft_id: it.raft_id,
             addr: it.addr,
             node: node.id,
@@ -113,7 +118,7 @@ fn add(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftEffect> {
 }
 
 /// Removes a member that should not be in the group any more.
-fn remove(pass: &mut PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftEffect> {
+fn remove(pass: &mut PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLeaderChange> {
     let known: Vec<(RaftId, NodeId, bool)> = pass
         .nodes
         .iter()
@@ -145,9 +150,9 @@ fn remove(pass: &mut PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftEffect>
 }
 
 /// The Raft membership change that removes a member from the group, or the reason why the member cannot be removed.
-fn removal(raft: &RaftMembers, raft_id: RaftId) -> Result<RaftEffect, String> {
+fn removal(raft: &RaftMembers, raft_id: RaftId) -> Result<RaftMembershipOrLeaderChange, String> {
     if !raft.voters.contains(&raft_id) {
-        return Ok(RaftEffect::Remove { raft_id });
+        return Ok(RaftMembershipOrLeaderChange::Remove { raft_id });
     }
     let rest: Vec<RaftId> = raft.voters.iter().copied().filter(|id| *id != raft_id).collect();
     let responsive: Vec<RaftId> =
@@ -165,7 +170,7 @@ fn removal(raft: &RaftMembers, raft_id: RaftId) -> Result<RaftEffect, String> {
         ));
     }
     if raft.me == Some(raft_id) {
-        return Ok(RaftEffect::TransferLeader { to: responsive[0] });
+        return Ok(RaftMembershipOrLeaderChange::TransferLeader { to: responsive[0] });
     }
-    Ok(RaftEffect::Remove { raft_id })
+    Ok(RaftMembershipOrLeaderChange::Remove { raft_id })
 }

@@ -141,7 +141,7 @@ pub struct RaftMembers {
 
 /// An idempotent change of Raft membership or leadership, which the leader makes outside of the replicated state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RaftEffect {
+pub enum RaftMembershipOrLeaderChange {
     /// Send the log to a new member, or to a member whose address has changed.
     AddLearner {
         /// The raft id of the member.
@@ -177,7 +177,7 @@ pub struct Plan {
     /// after each of them. A batch is at most about 80 KiB encoded.
     pub changes: Vec<Vec<Change>>,
     /// The Raft membership or leadership change to make once the changes are committed, if any.
-    pub effect: Option<RaftEffect>,
+    pub effect: Option<RaftMembershipOrLeaderChange>,
     /// Messages for users about decisions that could not be carried out.
     pub notes: Vec<(ObjectKey, String)>,
     /// The time of the next planning pass even if nothing changes, which is the earliest of `timers`.

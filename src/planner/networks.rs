@@ -11,7 +11,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
     let view = pass.view;
     let mut left = None;
     for network in view.networks.values().filter(|network| network.removing) {
-        let left = left.get_or_insert_with(|| ReleasedAddressOwners::new(pass, plans));
+        let left = left.get_or_insert_with(|| FormerIpAddressOwners::new(pass, plans));
         if !is_empty(pass, network, left) {
             continue;
         }
@@ -23,12 +23,12 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
 }
 
 /// The tasks and services that release their IP addresses in this planning pass.
-struct ReleasedAddressOwners {
+struct FormerIpAddressOwners {
     tasks: BTreeSet<TaskId>,
     services: BTreeSet<ServiceId>,
 }
 
-impl ReleasedAddressOwners {
+impl FormerIpAddressOwners {
     fn new(pass: &PlanningPass<'_>, plans: &[ServicePlan]) -> Self {
         let members = plans.iter().flat_map(|plan| &plan.members);
         let ended = members.filter(|it| it.deleted || it.task.status.state.is_terminal());
@@ -39,7 +39,7 @@ impl ReleasedAddressOwners {
     }
 }
 
-fn is_empty(pass: &PlanningPass<'_>, network: &Network, left: &ReleasedAddressOwners) -> bool {
+fn is_empty(pass: &PlanningPass<'_>, network: &Network, left: &FormerIpAddressOwners) -> bool {
     pass.view.addresses_taken(network.id).all(|(_, owner)| match owner {
         AddressOwner::Gateway(_) => true,
         AddressOwner::Task(id) => left.tasks.contains(&id),

@@ -21,7 +21,7 @@ use super::schedule::ReservedResources;
 use super::service_index::ServiceIndex;
 use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::task_usage::TaskUsageCache;
-use super::{DirtyObjects, LeaderObservations, Plan, RaftEffect};
+use super::{DirtyObjects, LeaderObservations, Plan, RaftMembershipOrLeaderChange};
 use crate::domain::access::stack_of;
 use crate::domain::node::{Availability, Reachability};
 use crate::domain::task::RestartStreak;
@@ -29,7 +29,7 @@ use crate::domain::{
     Cluster, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId, SpecVersion, Task,
     Timestamp,
 };
-use crate::state::data::copies::StateWithVolumeClaims;
+use crate::state::data::copies::VolumeOwnershipView;
 use crate::state::data::placer::VolumePlacementResolver;
 use crate::state::{Change, Object, ObjectKey, Precondition, View};
 
@@ -87,7 +87,7 @@ pub(super) struct PlanningPass<'a> {
     /// Spec versions that no service or task refers to any more.
     pub(super) deleted_versions: Vec<(ServiceId, u64)>,
     /// The Raft membership or leadership change that this planning pass has chosen, if any.
-    pub(super) effect: Option<RaftEffect>,
+    pub(super) effect: Option<RaftMembershipOrLeaderChange>,
     pub(super) ids: IdGenerator,
     /// The resources in use on each node; computed once a task waits for a node.
     pub(super) usage: Option<ReservedResources>,
@@ -184,8 +184,8 @@ impl<'a> PlanningPass<'a> {
     }
 
     /// The cluster state with the volume claims of this planning pass, for queries about volumes and their copies.
-    pub(super) fn data(&self) -> StateWithVolumeClaims<'_> {
-        StateWithVolumeClaims { state: self.view, claims: &self.claims.table }
+    pub(super) fn data(&self) -> VolumeOwnershipView<'_> {
+        VolumeOwnershipView { state: self.view, claims: &self.claims.table }
     }
 
     /// When a service of a stack was last created or updated.

@@ -7,9 +7,9 @@ use std::ops::Range;
 
 use super::data::has_data_in_slots;
 use super::pass::PlanningPass;
-use super::restart::{SlotTaskNeed, is_postponed, refill, slot_need};
+use super::restart::{SlotRestartDecision, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
-use super::vacancies::{self, VacantSlots};
+use super::vacancies::{self, UnfilledReplicaSlots};
 use crate::domain::service::placement::label_value;
 use crate::domain::task::Slot;
 use crate::domain::{Node, NodeId, TaskState};
@@ -18,7 +18,7 @@ use crate::domain::{Node, NodeId, TaskState};
 struct ReplicaSlot {
     number: u32,
     members: Range<usize>,
-    need: SlotTaskNeed,
+    need: SlotRestartDecision,
 }
 
 /// A label value or node over which tasks are spread evenly.
@@ -39,12 +39,12 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
             for index in slots[slot].members.clone() {
                 plan.raise_desired_state(pass, index, TaskState::Remove);
             }
-            slots[slot].need = SlotTaskNeed::Leaving;
+            slots[slot].need = SlotRestartDecision::Leaving;
         }
-        slots.retain(|slot| slot.need != SlotTaskNeed::Leaving);
+        slots.retain(|slot| slot.need != SlotRestartDecision::Leaving);
     }
     for slot in &slots {
-        if let SlotTaskNeed::Vacant(not_before) = slot.need
+        if let SlotRestartDecision::Vacant(not_before) = slot.need
             && !is_postponed(pass, plan, slot.members.clone(), not_before)
         {
             let slot_and_members = (Slot::Number(slot.number), slot.members.clone());
@@ -59,7 +59,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     }));
     let free = (1..=u32::MAX).filter(|number| !taken.contains(number));
     let missing = replicas.saturating_sub(u64::try_from(taken.len()).unwrap_or(u64::MAX));
-    vacancies::create_tasks(pass, plan, VacantSlots::new(pass, free, missing));
+    vacancies::create_tasks(pass, plan, UnfilledReplicaSlots::new(pass, free, missing));
 }
 
 fn replica_slots(pass: &PlanningPass<'_>, plan: &mut ServicePlan) -> Vec<ReplicaSlot> {
@@ -67,7 +67,7 @@ fn replica_slots(pass: &PlanningPass<'_>, plan: &mut ServicePlan) -> Vec<Replica
     for range in plan.slots() {
         let Slot::Number(number) = plan.members[range.start].task.slot else { continue };
         let need = slot_need(pass, plan, range.clone());
-        if need != SlotTaskNeed::Leaving {
+        if need != SlotRestartDecision::Leaving {
             slots.push(ReplicaSlot { number, members: range, need });
         }
     }

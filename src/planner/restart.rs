@@ -36,7 +36,7 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Whether a slot needs a new task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SlotTaskNeed {
+pub(super) enum SlotRestartDecision {
     /// The slot needs no new task, because it has a live one.
     Live,
     /// The slot needs no new task, because its last task ended and must not be replaced, or not yet.
@@ -52,18 +52,20 @@ pub(super) fn slot_need(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     slot: Range<usize>,
-) -> SlotTaskNeed {
+) -> SlotRestartDecision {
     if plan.members[slot.clone()].iter().any(PlannedTask::is_live) {
-        return SlotTaskNeed::Live;
+        return SlotRestartDecision::Live;
     }
     if has_run_once(pass, plan, slot.clone()) {
-        return SlotTaskNeed::Held;
+        return SlotRestartDecision::Held;
     }
     let stays = |it: &&PlannedTask| !it.deleted && it.task.desired < TaskState::Remove;
     let last = plan.members[slot.clone()].iter().rev().find(stays);
-    let Some(task) = last.map(|it| Arc::clone(&it.task)) else { return SlotTaskNeed::Leaving };
+    let Some(task) = last.map(|it| Arc::clone(&it.task)) else {
+        return SlotRestartDecision::Leaving;
+    };
     if plan.service.is_stopped(task.slot) {
-        return SlotTaskNeed::Held;
+        return SlotRestartDecision::Held;
     }
     let is_outdated = plan.is_outdated(pass, &task);
     let spec = Arc::clone(&plan.facts(pass, task.spec).demand.spec);
@@ -75,17 +77,17 @@ pub(super) fn slot_need(
         // A move or a restore of its volume only interrupts a service.
         let is_interrupted = task.may_run() && !spec.mode.is_job() && must_leave(pass, plan, &task);
         if runs_once && task.node.is_some() && !is_outdated && !is_interrupted {
-            return SlotTaskNeed::Held;
+            return SlotRestartDecision::Held;
         }
         // The replacement of a task that was added outside an update also counts as added. So does the successor of a
         // task that was running when its node was lost: no update created it, and no update must wait until it finds a
         // node.
         let is_added = task.not_before == ADDED && !is_outdated;
         let is_added = is_added || task.status.state == TaskState::Running;
-        return SlotTaskNeed::Vacant(if is_added { ADDED } else { Timestamp::default() });
+        return SlotRestartDecision::Vacant(if is_added { ADDED } else { Timestamp::default() });
     }
     if ended_before_start(pass, &task) && !is_outdated {
-        return SlotTaskNeed::Held;
+        return SlotRestartDecision::Held;
     }
     let earlier: Vec<&Task> = plan.members[slot]
         .iter()
@@ -96,9 +98,9 @@ pub(super) fn slot_need(
         // A new spec has not failed yet, so its first task does not wait for the delay that the old
         // task's failure causes.
         let due = ended_at(&task).max(task.not_before).after(delay(policy, &task, &earlier));
-        SlotTaskNeed::Vacant(if is_outdated { Timestamp::default() } else { due })
+        SlotRestartDecision::Vacant(if is_outdated { Timestamp::default() } else { due })
     } else {
-        SlotTaskNeed::Held
+        SlotRestartDecision::Held
     }
 }
 

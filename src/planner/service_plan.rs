@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::data::{has_volumes, is_exclusive};
-use super::facts::SpecProperties;
-use super::fence::UnfencedTasks;
+use super::facts::DerivedServiceSpecSettings;
+use super::fence::TasksPossiblyRunningOnLostNodes;
 use super::pass::PlanningPass;
-use super::vacancies::VacantSlots;
+use super::vacancies::UnfilledReplicaSlots;
 use crate::domain::service::VersionNumber;
 use crate::domain::service::policy::UpdateOrder;
 use crate::domain::service::versions::TaskSpecDifference;
@@ -40,7 +40,7 @@ pub(super) struct ServicePlan {
     /// The reason why the service's new tasks cannot start on any node.
     pub(super) blocked_reason: Option<String>,
     /// The slots that wait for a task.
-    pub(super) vacancies: VacantSlots,
+    pub(super) vacancies: UnfilledReplicaSlots,
     /// Whether the members are sorted: none was added or changed since the last sort.
     is_sorted: bool,
     /// Whether any stored version starts new tasks first. A rollback then does so too, unless the
@@ -52,11 +52,11 @@ pub(super) struct ServicePlan {
     /// service is at-most-once.
     pub(super) is_exclusive: bool,
     /// The at-most-once tasks that may still run on unreachable nodes.
-    pub(super) fences: UnfencedTasks,
+    pub(super) fences: TasksPossiblyRunningOnLostNodes,
     /// The run of a job that new tasks belong to; 0 for services without a schedule.
     pub(super) run: u64,
     /// The derived properties of each spec version in use, starting with the current version.
-    facts: Vec<Rc<SpecProperties>>,
+    facts: Vec<Rc<DerivedServiceSpecSettings>>,
 }
 
 /// The working copy of a task during a planning pass.
@@ -83,7 +83,7 @@ pub(super) struct TaskSummary {
     pub(super) version: VersionNumber,
     pub(super) state: TaskState,
     pub(super) desired: TaskState,
-    pub(super) node_binding: NodeBinding,
+    pub(super) node_binding: TaskNodeBinding,
     /// Whether the task replaces no other: see [`ADDED`].
     pub(super) is_added: bool,
     is_live: bool,
@@ -91,7 +91,7 @@ pub(super) struct TaskSummary {
 
 /// Whether a task has a node, or is pinned to one by its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NodeBinding {
+pub(super) enum TaskNodeBinding {
     /// The task has no node, and its slot is a number.
     Unassigned,
     /// The task has no node, and its slot names one.
@@ -107,9 +107,9 @@ impl TaskSummary {
             state: task.status.state,
             desired: task.desired,
             node_binding: match (task.node, task.slot) {
-                (Some(_), _) => NodeBinding::Assigned,
-                (None, Slot::Node(_)) => NodeBinding::Pinned,
-                (None, Slot::Number(_)) => NodeBinding::Unassigned,
+                (Some(_), _) => TaskNodeBinding::Assigned,
+                (None, Slot::Node(_)) => TaskNodeBinding::Pinned,
+                (None, Slot::Number(_)) => TaskNodeBinding::Unassigned,
             },
             is_added: task.not_before == ADDED,
             is_live: task.is_live(),
@@ -152,12 +152,12 @@ impl PlannedTask {
 
     /// The task's node.
     pub(super) fn node(&self) -> Option<NodeId> {
-        if self.summary.node_binding == NodeBinding::Assigned { self.task.node } else { None }
+        if self.summary.node_binding == TaskNodeBinding::Assigned { self.task.node } else { None }
     }
 
     /// Whether the task waits for a node.
     pub(super) fn is_unplaced(&self) -> bool {
-        self.is_live() && self.summary.node_binding != NodeBinding::Assigned
+        self.is_live() && self.summary.node_binding != TaskNodeBinding::Assigned
     }
 }
 
@@ -199,14 +199,18 @@ impl ServicePlan {
             spec: Arc::clone(&version.spec),
             members: pass.view.tasks_of(service.id).map(stored).collect(),
             blocked_reason: None,
-            vacancies: VacantSlots::default(),
+            vacancies: UnfilledReplicaSlots::default(),
             is_sorted: false,
             has_started_first: has_started_first(pass, service),
             has_volumes: has_volumes(pass, service, &version.spec),
             is_exclusive: false,
-            fences: UnfencedTasks::default(),
+            fences: TasksPossiblyRunningOnLostNodes::default(),
             run: service.cron_history.runs.last().map_or(0, |run| run.number),
-            facts: vec![Rc::new(SpecProperties::new(pass.view, version, &version.spec))],
+            facts: vec![Rc::new(DerivedServiceSpecSettings::new(
+                pass.view,
+                version,
+                &version.spec,
+            ))],
         };
         plan.sort();
         plan.is_exclusive = is_exclusive(pass, &plan);
@@ -256,20 +260,20 @@ impl ServicePlan {
         &mut self,
         pass: &PlanningPass<'_>,
         number: VersionNumber,
-    ) -> Rc<SpecProperties> {
+    ) -> Rc<DerivedServiceSpecSettings> {
         if let Some(facts) = self.facts.iter().find(|it| it.number == number) {
             return Rc::clone(facts);
         }
         let Some(version) = pass.view.spec(self.service.id, number) else {
             return Rc::clone(&self.facts[0]);
         };
-        let facts = Rc::new(SpecProperties::new(pass.view, version, &self.spec));
+        let facts = Rc::new(DerivedServiceSpecSettings::new(pass.view, version, &self.spec));
         self.facts.push(Rc::clone(&facts));
         facts
     }
 
     /// The derived properties of the service's current spec version.
-    pub(super) fn facts_of_current(&self) -> &SpecProperties {
+    pub(super) fn facts_of_current(&self) -> &DerivedServiceSpecSettings {
         &self.facts[0]
     }
 
@@ -282,7 +286,8 @@ impl ServicePlan {
     pub(super) fn adopt(&mut self, pass: &PlanningPass<'_>, version: &SpecVersion) {
         self.spec = Arc::clone(&version.spec);
         self.is_exclusive = is_exclusive(pass, self);
-        self.facts = vec![Rc::new(SpecProperties::new(pass.view, version, &version.spec))];
+        self.facts =
+            vec![Rc::new(DerivedServiceSpecSettings::new(pass.view, version, &version.spec))];
     }
 
     /// Whether a task runs another spec than the current one, as far as the difference calls for a

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::drain::is_leaving;
 use super::global::qualifies;
 use super::pass::PlanningPass;
-use super::restart::{SlotTaskNeed, has_run_once, next_attempt_time, slot_need};
+use super::restart::{SlotRestartDecision, has_run_once, next_attempt_time, slot_need};
 use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
 use crate::domain::service::UpdateState;
 use crate::domain::service::policy::{FailureAction, UpdateOrder, UpdatePolicy};
@@ -230,7 +230,7 @@ fn is_held_outdated(
     plan: &mut ServicePlan,
     members: Range<usize>,
 ) -> bool {
-    if slot_need(pass, plan, members.clone()) != SlotTaskNeed::Held {
+    if slot_need(pass, plan, members.clone()) != SlotRestartDecision::Held {
         return false;
     }
     let last = plan.members[members].iter().rev().find(|it| !it.deleted);

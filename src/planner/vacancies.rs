@@ -23,7 +23,7 @@ type VacantSlot = (u64, u32);
 
 /// The slots of a service that wait for a task.
 #[derive(Debug, Default)]
-pub(super) struct VacantSlots {
+pub(super) struct UnfilledReplicaSlots {
     /// The next slots to fill, with the lowest numbers last. For each job run, the list holds at most as many as one
     /// planning pass creates.
     next: Vec<VacantSlot>,
@@ -33,7 +33,7 @@ pub(super) struct VacantSlots {
     filled: Vec<VacantSlot>,
 }
 
-impl VacantSlots {
+impl UnfilledReplicaSlots {
     /// Creates the vacancies of a service that lacks `count` slots, from its free slot numbers.
     pub(super) fn new(
         pass: &PlanningPass<'_>,
@@ -65,11 +65,11 @@ impl VacantSlots {
 pub(super) fn create_tasks(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
-    vacancies: VacantSlots,
+    vacancies: UnfilledReplicaSlots,
 ) {
     // A rollback looks for free slots a second time.
     let filled = std::mem::take(&mut plan.vacancies.filled);
-    plan.vacancies = VacantSlots { filled, ..vacancies };
+    plan.vacancies = UnfilledReplicaSlots { filled, ..vacancies };
     let waiting = waiting(pass, plan);
     if !waiting.into_iter().any(|index| plan.members[index].origin == PlannedTaskOrigin::Stored) {
         fill(pass, plan);

@@ -103,7 +103,7 @@ impl PeerTransport for GrpcTransport {
     }
 
     fn heartbeats(&self, to: RaftPeer) -> Option<Box<dyn HeartbeatSender>> {
-        let calls = HeartbeatCalls { to, channels: self.channels.clone() };
+        let calls = HeartbeatRpcCalls { to, channels: self.channels.clone() };
         let requests = RequestStream::new(calls, Arc::clone(&self.env.clock));
         Some(Box::new(HeartbeatStream { env: self.env.clone(), requests }))
     }
@@ -183,7 +183,7 @@ impl PeerTransport for GrpcTransport {
 #[derive(Debug)]
 struct HeartbeatStream {
     env: Env,
-    requests: RequestStream<HeartbeatCalls>,
+    requests: RequestStream<HeartbeatRpcCalls>,
 }
 
 #[async_trait]
@@ -197,13 +197,13 @@ impl HeartbeatSender for HeartbeatStream {
 
 /// Sends heartbeats over a stream, or as single calls to a member of an older release without
 /// streams.
-struct HeartbeatCalls {
+struct HeartbeatRpcCalls {
     to: RaftPeer,
     channels: Channels,
 }
 
 #[async_trait]
-impl StreamOrUnaryCalls for HeartbeatCalls {
+impl StreamOrUnaryCalls for HeartbeatRpcCalls {
     type Request = RaftMessage;
     type Reply = RaftMessage;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
-use crate::domain::certificate::{AcmeStateKind, CERTIFICATE};
+use crate::domain::certificate::{CERTIFICATE, StoredAcmeRecordKind};
 use crate::domain::network::endpoint::EndpointSet;
 use crate::domain::route::canary::{Canary, weights};
 use crate::domain::route::{ProxySpec, RouteTable, candidate_names};
@@ -65,7 +65,7 @@ impl ProxyConfig {
             let text = || String::from_utf8_lossy(secret.data.expose()).into_owned();
             if secret.spec.labels.contains_key(CERTIFICATE) {
                 next.certificates.push(CertificatePem { chain: text(), key: text() });
-            } else if AcmeStateKind::of(secret) == Some(AcmeStateKind::Challenge) {
+            } else if StoredAcmeRecordKind::of(secret) == Some(StoredAcmeRecordKind::Challenge) {
                 let answers: Option<BTreeMap<String, String>> = serde_json::from_str(&text()).ok();
                 next.challenges.extend(answers.unwrap_or_default());
             }

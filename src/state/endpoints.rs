@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use self::reachability::{EndpointRole, EndpointRoleResolver};
+use self::reachability::{EndpointRoleResolver, EndpointTrafficRole};
 use super::{Table, View};
 use crate::domain::certificate;
 use crate::domain::cluster::DATA_PATH_PORT;
@@ -288,9 +288,11 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
     let roles = EndpointRoleResolver::of(view, service, spec);
     for task in view.tasks_of(service.id).filter(|task| !task.status.state.is_terminal()) {
         let role = roles.role(task);
-        let Some(node) = task.node.filter(|_| role != EndpointRole::Removed) else { continue };
+        let Some(node) = task.node.filter(|_| role != EndpointTrafficRole::Removed) else {
+            continue;
+        };
         let (serving, unconfirmed) =
-            (role == EndpointRole::Serving, role == EndpointRole::Unconfirmed);
+            (role == EndpointTrafficRole::Serving, role == EndpointTrafficRole::Unconfirmed);
         for it in &task.addresses {
             let (slot, addr) = (task.slot, it.addr);
             let port = task.status.container.as_ref().and_then(|it| it.listens);

@@ -7,7 +7,7 @@ use std::fmt;
 
 use super::State;
 use crate::domain::certificate::{
-    ACME_SERVER, AcmeSecretKind, AcmeStateKind, ProxyCertificateInfo,
+    ACME_SERVER, AcmeSecretKind, ProxyCertificateInfo, StoredAcmeRecordKind,
 };
 use crate::domain::secret::reference::SecretOrConfigReference;
 use crate::domain::{Config, Secret, Timestamp};
@@ -102,7 +102,7 @@ impl State {
                 AcmeSecretKind::AccountKey => SecretOrConfigUser::AcmeBinding,
             },
         ));
-        let is_account = AcmeStateKind::of(secret) == Some(AcmeStateKind::Account)
+        let is_account = StoredAcmeRecordKind::of(secret) == Some(StoredAcmeRecordKind::Account)
             && secret.spec.labels.get(ACME_SERVER).is_some_and(|it| it == acme.directory());
         users.extend((is_account && !acme.off).then_some(SecretOrConfigUser::AcmeAccount));
         users.extend(

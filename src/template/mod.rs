@@ -65,7 +65,7 @@ fn fail<T>(reason: impl Into<String>) -> ParseResult<T> {
 }
 
 /// A part of the template's source: text or an action. Trim markers are applied already.
-enum TemplatePiece {
+enum TemplateTextOrAction {
     Text(String),
     Action(Vec<TemplateToken>),
 }
@@ -92,9 +92,9 @@ impl Template {
         let mut parser = Parser { pieces: pieces.into_iter(), depth: 0 };
         let (nodes, end) = parser.block()?;
         match end {
-            BlockEnd::Text => Ok(Self(nodes)),
-            BlockEnd::Block => fail("unexpected {{end}}"),
-            BlockEnd::Else(_) => fail("unexpected {{else}}"),
+            TemplateBlockTerminator::Text => Ok(Self(nodes)),
+            TemplateBlockTerminator::Block => fail("unexpected {{end}}"),
+            TemplateBlockTerminator::Else(_) => fail("unexpected {{else}}"),
         }
     }
 }
@@ -104,7 +104,7 @@ impl Template {
 const DEPTH_MAX: usize = 100;
 const TOO_DEEP: &str = "blocks or parentheses are nested more than 100 levels deep";
 
-fn pieces(text: &str) -> ParseResult<Vec<TemplatePiece>> {
+fn pieces(text: &str) -> ParseResult<Vec<TemplateTextOrAction>> {
     let mut pieces = Vec::new();
     let mut rest = text;
     let mut trim = false;
@@ -116,20 +116,20 @@ fn pieces(text: &str) -> ParseResult<Vec<TemplatePiece>> {
         let before = if trim { before.trim_start() } else { before };
         let before = if left_trim { before.trim_end() } else { before };
         if !before.is_empty() {
-            pieces.push(TemplatePiece::Text(before.to_owned()));
+            pieces.push(TemplateTextOrAction::Text(before.to_owned()));
         }
         let mut action = &inner[..end];
         action = if left_trim { &action[1..] } else { action };
         trim = action.ends_with(" -");
         action = if trim { &action[..action.len() - 1] } else { action };
         if !action.trim().starts_with("/*") {
-            pieces.push(TemplatePiece::Action(tokens(action.trim())?));
+            pieces.push(TemplateTextOrAction::Action(tokens(action.trim())?));
         }
         rest = &inner[end + 2..];
     }
     let last = if trim { rest.trim_start() } else { rest };
     if !last.is_empty() {
-        pieces.push(TemplatePiece::Text(last.to_owned()));
+        pieces.push(TemplateTextOrAction::Text(last.to_owned()));
     }
     Ok(pieces)
 }
@@ -231,7 +231,7 @@ fn word_end(text: &str) -> usize {
 }
 
 /// The reason why a block ended: the end of the text, `end`, or `else`.
-enum BlockEnd {
+enum TemplateBlockTerminator {
     Text,
     Block,
     /// `else`, with the tokens after it, such as `if …`.
@@ -239,21 +239,21 @@ enum BlockEnd {
 }
 
 struct Parser {
-    pieces: std::vec::IntoIter<TemplatePiece>,
+    pieces: std::vec::IntoIter<TemplateTextOrAction>,
     /// The number of open blocks.
     depth: usize,
 }
 
 impl Parser {
-    fn block(&mut self) -> ParseResult<(Vec<TemplateNode>, BlockEnd)> {
+    fn block(&mut self) -> ParseResult<(Vec<TemplateNode>, TemplateBlockTerminator)> {
         let mut nodes = Vec::new();
         while let Some(piece) = self.pieces.next() {
             let tokens = match piece {
-                TemplatePiece::Text(text) => {
+                TemplateTextOrAction::Text(text) => {
                     nodes.push(TemplateNode::Text(text));
                     continue;
                 }
-                TemplatePiece::Action(tokens) => tokens,
+                TemplateTextOrAction::Action(tokens) => tokens,
             };
             let keyword = match tokens.first() {
                 Some(TemplateToken::Word(word)) => word.as_str(),
@@ -261,8 +261,8 @@ impl Parser {
                 None => return fail("missing value for command"),
             };
             match keyword {
-                "end" => return Ok((nodes, BlockEnd::Block)),
-                "else" => return Ok((nodes, BlockEnd::Else(tokens[1..].to_vec()))),
+                "end" => return Ok((nodes, TemplateBlockTerminator::Block)),
+                "else" => return Ok((nodes, TemplateBlockTerminator::Else(tokens[1..].to_vec()))),
                 "if" | "with" | "range" => nodes.push(self.control(keyword, &tokens[1..])?),
                 "define" | "template" | "block" | "break" | "continue" => {
                     return fail(format!("{{{{{keyword}}}}} is not supported here"));
@@ -270,7 +270,7 @@ impl Parser {
                 _ => nodes.push(simple(&tokens)?),
             }
         }
-        Ok((nodes, BlockEnd::Text))
+        Ok((nodes, TemplateBlockTerminator::Text))
     }
 
     fn control(&mut self, keyword: &str, tokens: &[TemplateToken]) -> ParseResult<TemplateNode> {
@@ -282,13 +282,15 @@ impl Parser {
         }
         let (body, end) = self.block()?;
         let otherwise = match end {
-            BlockEnd::Text => return fail(format!("{{{{{keyword}}}}} has no {{{{end}}}}")),
-            BlockEnd::Block => Vec::new(),
-            BlockEnd::Else(more) if more.is_empty() => match self.block()? {
-                (nodes, BlockEnd::Block) => nodes,
+            TemplateBlockTerminator::Text => {
+                return fail(format!("{{{{{keyword}}}}} has no {{{{end}}}}"));
+            }
+            TemplateBlockTerminator::Block => Vec::new(),
+            TemplateBlockTerminator::Else(more) if more.is_empty() => match self.block()? {
+                (nodes, TemplateBlockTerminator::Block) => nodes,
                 _ => return fail("{{else}} has no {{end}}"),
             },
-            BlockEnd::Else(more) => match more.first() {
+            TemplateBlockTerminator::Else(more) => match more.first() {
                 Some(TemplateToken::Word(word)) if word == "if" || word == "with" => {
                     let word = word.clone();
                     vec![self.control(&word, &more[1..])?]

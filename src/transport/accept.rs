@@ -300,7 +300,7 @@ impl ConnectionLimiter {
                 tls,
                 peer_identity,
                 &token,
-                HeldConnectionSlot::Anonymous { _slot: slot },
+                HeldConnectionPermit::Anonymous { _slot: slot },
             ));
         };
         match Certificate::from_der(der) {
@@ -317,7 +317,7 @@ impl ConnectionLimiter {
                     tls,
                     peer_identity,
                     &token,
-                    HeldConnectionSlot::Member { _slot: slot },
+                    HeldConnectionPermit::Member { _slot: slot },
                 ))
             }
             Err(error) => {
@@ -395,7 +395,7 @@ impl ConnectionLimiter {
 
 /// A connection's entry in the connection limit for anonymous peers or for cluster members. It is held while the
 /// connection is open.
-enum HeldConnectionSlot {
+enum HeldConnectionPermit {
     Anonymous { _slot: ConnectionSlot<IpAddr> },
     Member { _slot: ConnectionSlot<NodeIdentity> },
 }
@@ -407,7 +407,7 @@ pub(super) struct Connection {
     peer_identity: PeerIdentity,
     lost: Pin<Box<WaitForCancellationFutureOwned>>,
     is_lost: bool,
-    _slot: HeldConnectionSlot,
+    _slot: HeldConnectionPermit,
 }
 
 impl Connection {
@@ -415,7 +415,7 @@ impl Connection {
         tls: TlsStream<TcpStream>,
         peer_identity: PeerIdentity,
         token: &CancellationToken,
-        slot: HeldConnectionSlot,
+        slot: HeldConnectionPermit,
     ) -> Self {
         let lost = Box::pin(token.clone().cancelled_owned());
         Self { tls, peer_identity, lost, is_lost: false, _slot: slot }

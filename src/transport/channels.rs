@@ -62,13 +62,13 @@ struct Pool {
 
 /// Redirects connections for a manager's recorded address to another address, until this value is dropped.
 #[derive(Debug)]
-pub struct AddressOverride {
+pub struct ManagerAddressOverride {
     known: SocketAddr,
     real: SocketAddr,
     channels: Channels,
 }
 
-impl AddressOverride {
+impl ManagerAddressOverride {
     /// Returns the manager's address as recorded in the cluster state.
     #[must_use]
     pub const fn known(&self) -> SocketAddr {
@@ -82,7 +82,7 @@ impl AddressOverride {
     }
 }
 
-impl Drop for AddressOverride {
+impl Drop for ManagerAddressOverride {
     fn drop(&mut self) {
         let overrides = &self.channels.pool.overrides;
         overrides.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.known);
@@ -122,10 +122,10 @@ impl Channels {
 
     /// Dials `real` instead of a manager's known address, until the returned override is dropped.
     #[must_use]
-    pub fn override_address(&self, known: SocketAddr, real: SocketAddr) -> AddressOverride {
+    pub fn override_address(&self, known: SocketAddr, real: SocketAddr) -> ManagerAddressOverride {
         let mut overrides = self.pool.overrides.lock().unwrap_or_else(PoisonError::into_inner);
         overrides.insert(known, real);
-        AddressOverride { known, real, channels: self.clone() }
+        ManagerAddressOverride { known, real, channels: self.clone() }
     }
 
     /// The channel for ordinary calls to a manager. Call this for each request, so that the channel

@@ -85,13 +85,16 @@ impl Dialer {
     }
 
     /// Connects to the manager with this node's TLS settings.
-    pub(super) async fn dial(self: Arc<Self>, config: ClientTls) -> io::Result<MonitoredStream> {
+    pub(super) async fn dial(
+        self: Arc<Self>,
+        config: ClientTls,
+    ) -> io::Result<CloseReportingConnection> {
         match connect(self.target_address(), config, &self.env).await {
             Ok(tls) => {
                 let number = self.newest.fetch_add(1, Ordering::SeqCst) + 1;
                 self.set_last_error(None);
                 self.state.send_replace(ConnectionState::Connected);
-                Ok(MonitoredStream { tls, dialer: self, number, is_closed: false })
+                Ok(CloseReportingConnection { tls, dialer: self, number, is_closed: false })
             }
             Err(error) => {
                 let refused = error.kind() == io::ErrorKind::ConnectionRefused;
@@ -207,14 +210,14 @@ fn describe_connect_error(error: &io::Error) -> String {
 
 /// A connection that reports its end to the [`Dialer`].
 #[derive(Debug)]
-pub(super) struct MonitoredStream {
+pub(super) struct CloseReportingConnection {
     tls: TlsStream<TcpStream>,
     dialer: Arc<Dialer>,
     number: u64,
     is_closed: bool,
 }
 
-impl MonitoredStream {
+impl CloseReportingConnection {
     fn ended(&mut self, error: Option<&io::Error>) {
         if self.is_closed {
             return;
@@ -230,7 +233,7 @@ impl MonitoredStream {
     }
 }
 
-impl Drop for MonitoredStream {
+impl Drop for CloseReportingConnection {
     fn drop(&mut self) {
         if !self.is_closed {
             self.dialer.ended(self.number, ConnectionState::Closed { refused: false });
@@ -238,7 +241,7 @@ impl Drop for MonitoredStream {
     }
 }
 
-impl AsyncRead for MonitoredStream {
+impl AsyncRead for CloseReportingConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -256,7 +259,7 @@ impl AsyncRead for MonitoredStream {
     }
 }
 
-impl AsyncWrite for MonitoredStream {
+impl AsyncWrite for CloseReportingConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

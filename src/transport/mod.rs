@@ -35,7 +35,7 @@ pub use acme::{acme_account, acme_identifier, acme_open_order};
 pub use authorization::{
     AuthenticatedPeer, ClusterDirectory, MembershipStatus, PeerIdentity, peer,
 };
-pub use channels::{AddressOverride, Channels, ConnectionState, TrafficClass};
+pub use channels::{Channels, ConnectionState, ManagerAddressOverride, TrafficClass};
 pub use direct::{DirectTunnelConnector, TunnelListener};
 pub use enroll::{EnrollError, EnrollRequest, EnrollmentResult, enroll, resolve};
 pub use grpc_link::GrpcManagerLink;

@@ -30,7 +30,7 @@ use swarm::domain::{
     AssignmentSet, Meta, Network, NetworkId, NetworkNode, NodeId, Position, ServiceId, TaskId,
 };
 use swarm::env::{Env, Scope};
-use swarm::overlay::{self, ReconcileDepth, Settings};
+use swarm::overlay::{self, NetworkReconcileScope, Settings};
 
 /// The measured sizes: the numbers of networks, services and tasks.
 const SIZES: [[u16; 3]; 4] =
@@ -223,13 +223,13 @@ async fn follow(size: ClusterSize) {
     let overlay = overlay::start(settings, env, scope.clone()).await.unwrap();
     let mut set = size.assignments();
     let before = cpu_time();
-    overlay.apply(&set, &local, ReconcileDepth::Kernel).await.unwrap();
+    overlay.apply(&set, &local, NetworkReconcileScope::Kernel).await.unwrap();
     let all = cpu_time().saturating_sub(before);
     let mut names = NodeRecords::default().next(&set, node(1), &local);
     let (before, began) = (cpu_time(), Instant::now());
     for number in 0..CHANGES {
         set = set.clone().after(size.change(number, set.position)).unwrap();
-        let report = overlay.apply(&set, &local, ReconcileDepth::Memory).await.unwrap();
+        let report = overlay.apply(&set, &local, NetworkReconcileScope::Memory).await.unwrap();
         assert!(report.rules_loaded, "a service has other tasks now");
         names = names.next(&set, node(1), &local);
     }

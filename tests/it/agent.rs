@@ -24,7 +24,7 @@ use swarm::domain::{
     ServiceId, SpecVersion, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
 use swarm::env::{Env, Scope};
-use swarm::overlay::{self, ApplyReport, ReconcileDepth};
+use swarm::overlay::{self, NetworkApplyReport, NetworkReconcileScope};
 use swarm::runtime::{Runtime, docker};
 use swarm::transport::{AgentSessionStreams, LinkError, ManagerLink, Tunnel};
 use swarm::wire::node::agent_message::Kind as FromAgent;
@@ -81,9 +81,9 @@ impl OverlayDriver for BridgeOnly {
         &self,
         _: &AssignmentSet,
         _: &BTreeMap<TaskId, bool>,
-        _: ReconcileDepth,
-    ) -> Result<ApplyReport, overlay::Error> {
-        Ok(ApplyReport::default())
+        _: NetworkReconcileScope,
+    ) -> Result<NetworkApplyReport, overlay::Error> {
+        Ok(NetworkApplyReport::default())
     }
 
     fn mtu(&self, _local: IpAddr) -> u32 {

@@ -21,14 +21,14 @@ use swarm::domain::node::assignment::{AssignmentItem, OverlayPeer};
 use swarm::domain::service::{PortConfig, Protocol};
 use swarm::domain::task::TaskAddress;
 use swarm::env::{Env, Scope};
-use swarm::overlay::{ApplyReport, Error, ReconcileDepth};
+use swarm::overlay::{Error, NetworkApplyReport, NetworkReconcileScope};
 use tokio::sync::watch;
 
 /// The time within which connections that a change has made stale are closed, if another change was made just before.
 const STALE_CONNECTION_TIMEOUT: Duration = Duration::from_millis(400);
 
-fn nothing_new() -> ApplyReport {
-    ApplyReport::default()
+fn nothing_new() -> NetworkApplyReport {
+    NetworkApplyReport::default()
 }
 
 /// Gives the first network's service a virtual IP and a published port; `serving` lists the hosts that run its tasks.
@@ -120,9 +120,11 @@ fn service_responds_at_its_virtual_ip_and_on_every_node() {
         assert_eq!(opened(), before + 1);
         let links = overlay.connections_to(&[addr(0, 1, 1), addr(0, 2, 1)].into());
         assert!(links.keys().any(|(from, _)| *from == addr(0, 1, 2)), "{links:?}");
-        let news = overlay.apply(&balanced(&rest), &BTreeMap::new(), ReconcileDepth::Memory).await;
+        let news =
+            overlay.apply(&balanced(&rest), &BTreeMap::new(), NetworkReconcileScope::Memory).await;
         assert!(news.unwrap().rules_loaded);
-        let again = overlay.apply(&balanced(&rest), &BTreeMap::new(), ReconcileDepth::Memory).await;
+        let again =
+            overlay.apply(&balanced(&rest), &BTreeMap::new(), NetworkReconcileScope::Memory).await;
         assert_eq!(again, Ok(nothing_new()), "nothing is new");
         Env::system().clock.sleep(STALE_CONNECTION_TIMEOUT).await;
     });
@@ -158,7 +160,7 @@ fn idle_client_is_notified_when_its_task_is_gone() {
                     within(space, move || TcpStream::connect_timeout(&to, limit).unwrap())
                 });
         run(&format!("ip -n {dead} link set eth0 down"));
-        overlay.apply(&after, &BTreeMap::new(), ReconcileDepth::Memory).await.unwrap();
+        overlay.apply(&after, &BTreeMap::new(), NetworkReconcileScope::Memory).await.unwrap();
         Env::system().clock.sleep(STALE_CONNECTION_TIMEOUT).await;
         open.map(|mut stream| {
             stream.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
@@ -188,7 +190,8 @@ fn netlink_messages_create_the_same_rules_as_nft() {
         let change = |before: AssignmentSet, after: AssignmentSet| {
             lab.with_overlay(1, async move |overlay| {
                 resync_and_apply(&overlay, &before).await.unwrap();
-                let done = overlay.apply(&after, &BTreeMap::new(), ReconcileDepth::Memory).await;
+                let done =
+                    overlay.apply(&after, &BTreeMap::new(), NetworkReconcileScope::Memory).await;
                 assert!(done.unwrap().rules_loaded);
             });
         };
@@ -427,7 +430,7 @@ fn a_second_apply_does_nothing_and_drift_is_repaired() {
     assert!(lab.pings(&client, addr(0, 2, 1)));
     // An agent that restarts finds everything in place, and loads its rules only once.
     let again = lab.apply(1, &assignments(2));
-    assert_eq!(again, ApplyReport { rules_loaded: true, ..nothing_new() });
+    assert_eq!(again, NetworkApplyReport { rules_loaded: true, ..nothing_new() });
 }
 
 #[test]

@@ -15,7 +15,7 @@ use swarm::domain::service::policy::{
 use swarm::domain::service::{EndpointSpec, Mode, PortConfig, PublishMode};
 use swarm::domain::task::Slot;
 use swarm::domain::{Format, Nanos, NodeId, RaftId, ServiceSpec, Task, TaskId, TaskState};
-use swarm::planner::RaftEffect;
+use swarm::planner::RaftMembershipOrLeaderChange;
 use swarm::state::ObjectKey;
 
 use super::world::{Behaviour, World};
@@ -470,14 +470,22 @@ fn managers(world: &mut World) -> Vec<String> {
         .effects
         .iter()
         .map(|effect| match *effect {
-            RaftEffect::AddLearner { raft_id, addr, .. } if addr.port() != 2377 => {
+            RaftMembershipOrLeaderChange::AddLearner { raft_id, addr, .. }
+                if addr.port() != 2377 =>
+            {
                 format!("look for {} at {addr}", name(raft_id))
             }
-            RaftEffect::AddLearner { raft_id, .. } => format!("add {}", name(raft_id)),
-            RaftEffect::Promote { raft_id } => format!("promote {}", name(raft_id)),
-            RaftEffect::Remove { raft_id } => format!("remove {}", name(raft_id)),
-            RaftEffect::TransferLeader { to } => format!("transfer to {}", name(to)),
-            RaftEffect::LeaveJoint => "leave joint".to_owned(),
+            RaftMembershipOrLeaderChange::AddLearner { raft_id, .. } => {
+                format!("add {}", name(raft_id))
+            }
+            RaftMembershipOrLeaderChange::Promote { raft_id } => {
+                format!("promote {}", name(raft_id))
+            }
+            RaftMembershipOrLeaderChange::Remove { raft_id } => format!("remove {}", name(raft_id)),
+            RaftMembershipOrLeaderChange::TransferLeader { to } => {
+                format!("transfer to {}", name(to))
+            }
+            RaftMembershipOrLeaderChange::LeaveJoint => "leave joint".to_owned(),
         })
         .collect();
     if !effects.is_empty() {

@@ -18,7 +18,8 @@ use swarm::domain::{
     ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
 use swarm::planner::{
-    DirtyObjects, LeaderObservations, Lease, Plan, Planner, RaftEffect, RaftMembers, ServiceLoad,
+    DirtyObjects, LeaderObservations, Lease, Plan, Planner, RaftMembers,
+    RaftMembershipOrLeaderChange, ServiceLoad,
 };
 use swarm::state::{
     Change, Command, Event, Object, ObjectKey, Precondition, Rejection, State, View, apply,
@@ -48,7 +49,7 @@ pub(crate) struct World {
     pub(crate) now: Timestamp,
     pub(crate) raft: RaftMembers,
     pub(crate) notes: Vec<(ObjectKey, String)>,
-    pub(crate) effects: Vec<RaftEffect>,
+    pub(crate) effects: Vec<RaftMembershipOrLeaderChange>,
     pub(crate) behaviours: BTreeMap<String, Behaviour>,
     /// The format that each node's binary supports, and since when; the newest one for nodes without an entry.
     pub(crate) releases: BTreeMap<NodeId, (Format, Timestamp)>,
@@ -504,23 +505,23 @@ impl World {
         let Some(effect) = plan.effect else { return };
         self.effects.push(effect);
         match effect {
-            RaftEffect::AddLearner { raft_id, addr, .. } => {
+            RaftMembershipOrLeaderChange::AddLearner { raft_id, addr, .. } => {
                 self.raft.addrs.insert(raft_id, addr);
                 if !self.raft.voters.contains(&raft_id) {
                     self.raft.learners.insert(raft_id, 0);
                 }
             }
-            RaftEffect::Promote { raft_id } => {
+            RaftMembershipOrLeaderChange::Promote { raft_id } => {
                 self.raft.learners.remove(&raft_id);
                 self.raft.voters.insert(raft_id);
             }
-            RaftEffect::Remove { raft_id } => {
+            RaftMembershipOrLeaderChange::Remove { raft_id } => {
                 self.raft.learners.remove(&raft_id);
                 self.raft.voters.remove(&raft_id);
                 self.raft.silent.remove(&raft_id);
             }
-            RaftEffect::TransferLeader { to } => self.raft.me = Some(to),
-            RaftEffect::LeaveJoint => self.raft.is_joint = false,
+            RaftMembershipOrLeaderChange::TransferLeader { to } => self.raft.me = Some(to),
+            RaftMembershipOrLeaderChange::LeaveJoint => self.raft.is_joint = false,
         }
     }
 

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use super::*;
-use crate::dns::{PublicZoneClient, RecordChange, TxtRecord};
+use crate::dns::{DnsRecordChange, PublicZoneClient, TxtRecord};
 use crate::domain::certificate::TsigKey;
 
 /// The wildcard and the domain itself, which have the same record.
@@ -168,29 +168,29 @@ async fn leftover_records_are_removed_later() {
     next = None;
     acme_client.retry_leftovers(&mut next).await.unwrap();
     assert_eq!((knot.records(), next), (0, None));
-    assert!(acme_client.garbage(AcmeStateKind::Leftover).is_empty());
+    assert!(acme_client.garbage(StoredAcmeRecordKind::Leftover).is_empty());
 }
 
 #[tokio::test]
 async fn rejected_updates_report_the_reason() {
     let knot = Knot::start().await;
     let client = knot.zone_client().with_server("127.0.0.1", knot.at.port()).await.unwrap();
-    let change = async |key: &str, record: &TxtRecord, change: RecordChange| {
+    let change = async |key: &str, record: &TxtRecord, change: DnsRecordChange| {
         let key = TsigKey::read(key.as_bytes()).unwrap();
         client.change(record, change, Some(&key)).await
     };
     let record = txt("mine");
-    assert_eq!(change(KEY, &record, RecordChange::Add).await, Ok(()));
-    assert_eq!(change(KEY, &record, RecordChange::Add).await, Ok(()), "it is there already");
+    assert_eq!(change(KEY, &record, DnsRecordChange::Add).await, Ok(()));
+    assert_eq!(change(KEY, &record, DnsRecordChange::Add).await, Ok(()), "it is there already");
     assert_eq!(client.propagation(&record).await.has.len(), 1);
-    assert_eq!(change(KEY, &record, RecordChange::Remove).await, Ok(()));
+    assert_eq!(change(KEY, &record, DnsRecordChange::Remove).await, Ok(()));
     assert_eq!(client.propagation(&record).await.lacks, ["ns.a.test"]);
     assert_eq!(client.propagation(&txt("another")).await.has, ["ns.a.test"]);
-    let refused = async |key: &str| change(key, &record, RecordChange::Add).await.unwrap_err();
+    let refused = async |key: &str| change(key, &record, DnsRecordChange::Add).await.unwrap_err();
     assert!(refused("swarm:c2VjcmV0").await.contains("BADSIG"));
     assert!(refused("nobody:c2VjcmV0").await.contains("BADKEY"));
     let elsewhere = TxtRecord { name: "_acme-challenge.b.test".to_owned(), ..record.clone() };
-    let error = change(KEY, &elsewhere, RecordChange::Add).await.unwrap_err();
+    let error = change(KEY, &elsewhere, DnsRecordChange::Add).await.unwrap_err();
     assert!(error.contains("no zone for _acme-challenge.b.test"), "{error}");
 }
 

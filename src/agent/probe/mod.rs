@@ -12,7 +12,9 @@ use std::time::Duration;
 pub(super) use request::probe_once;
 use tokio::sync::watch;
 
-use crate::domain::container::probe::{Probe, ProbeHandler, ProbeKind, ProbeStreak, Probes};
+use crate::domain::container::probe::{
+    ConsecutiveProbeResults, Probe, ProbeHandler, ProbeKind, Probes,
+};
 use crate::domain::task::condition::{TaskCondition, overdue_reason};
 use crate::domain::{TaskId, TaskState, TaskStatus};
 use crate::env::{Env, Instant, Scope};
@@ -165,7 +167,8 @@ impl ProbeLoop {
         let clock = &self.env.clock;
         let mut holds = self.await_first_probe(kind, probe, age).await;
         let begun = clock.instant();
-        let (mut row, mut counted, mut told) = (ProbeStreak::default(), begun, None::<Instant>);
+        let (mut row, mut counted, mut told) =
+            (ConsecutiveProbeResults::default(), begun, None::<Instant>);
         // Since when the task has not been ready, and whether that is known to be too long.
         let (mut unready, mut is_overdue) = (begun, false);
         loop {
@@ -190,7 +193,7 @@ impl ProbeLoop {
                 && (holds || kind == ProbeKind::Startup)
                 && self.is_paused().await
             {
-                (row, verdict) = (ProbeStreak::default(), None);
+                (row, verdict) = (ConsecutiveProbeResults::default(), None);
             }
             let was_overdue = std::mem::replace(
                 &mut is_overdue,

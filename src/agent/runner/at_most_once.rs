@@ -3,7 +3,7 @@
 
 use super::Runner;
 use crate::agent::fencing::LeaderContact;
-use crate::agent::step::{ObservedContainer, TaskGoal};
+use crate::agent::step::{DesiredTaskState, ObservedContainer};
 use crate::agent::worker::TaskAssignment;
 use crate::domain::TaskState;
 use crate::runtime::ContainerPhase;
@@ -26,9 +26,9 @@ impl Runner {
             self.fencing.count_at_start = wanted.contact.fence_count;
         } else if wanted.contact.fence_count > self.fencing.count_at_start {
             self.fencing.is_fenced |=
-                wanted.goal <= TaskGoal::Run && !self.status.state.is_terminal();
+                wanted.goal <= DesiredTaskState::Run && !self.status.state.is_terminal();
             self.drained = true;
-            wanted.goal = wanted.goal.max(TaskGoal::Stop);
+            wanted.goal = wanted.goal.max(DesiredTaskState::Stop);
         }
     }
 

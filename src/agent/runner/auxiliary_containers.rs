@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Runner, RunnerLoopControl};
-use crate::agent::auxiliary::{self, AuxiliaryAction};
+use crate::agent::auxiliary::{self, AuxiliaryContainerAction};
 use crate::agent::step::ObservedContainer;
 use crate::agent::worker::TaskAssignment;
 use crate::domain::container::auxiliary::Companion;
@@ -40,8 +40,13 @@ fn auxiliaries(wanted: &TaskAssignment) -> &[Companion] {
 
 impl Runner {
     /// The next action for the task's auxiliary containers, and whether one of them is running.
-    pub(super) fn auxiliary_action(&self, wanted: &TaskAssignment) -> (AuxiliaryAction, bool) {
-        let Some(container) = &self.container else { return (AuxiliaryAction::Nothing, false) };
+    pub(super) fn auxiliary_action(
+        &self,
+        wanted: &TaskAssignment,
+    ) -> (AuxiliaryContainerAction, bool) {
+        let Some(container) = &self.container else {
+            return (AuxiliaryContainerAction::Nothing, false);
+        };
         let runs =
             container.auxiliaries.iter().any(|it| matches!(it.phase, ContainerPhase::Running(_)));
         (auxiliary::next_action(auxiliaries(wanted), &container.auxiliaries, container.phase), runs)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Runner;
 use super::operations::grace_period;
-use crate::agent::hooks::{self, HookTarget};
+use crate::agent::hooks::{self, LifecycleHookContainer};
 use crate::agent::step::ObservedContainer;
 use crate::agent::worker::TaskAssignment;
 use crate::domain::container::hook::Hooks;
@@ -47,7 +47,7 @@ impl Runner {
         };
         let (context, mut ends) = (Arc::clone(&self.context), self.wanted.clone());
         let addr = wanted.inputs.as_ref().and_then(|it| spec::address(&it.task, &it.spec));
-        let target = HookTarget { id: &container.id, addr };
+        let target = LifecycleHookContainer { id: &container.id, addr };
         let task = self.task;
         // A sleep or HTTP hook does not notice that the container has exited.
         let ended = async {
@@ -99,7 +99,7 @@ impl Runner {
         }
         let context = Arc::clone(&self.context);
         let addr = wanted.inputs.as_ref().and_then(|it| spec::address(&it.task, &it.spec));
-        let target = HookTarget { id: &container.id, addr };
+        let target = LifecycleHookContainer { id: &container.id, addr };
         Some(
             hooks::run_pre_stop(&context.env, &*context.runtime, target, &hooks.pre_stop, limit)
                 .await,

@@ -8,12 +8,12 @@ use super::policy_check::check_node_policy;
 use super::restart_delay::missing_device;
 use super::start_queue::{acquire_permit, with_permit};
 use super::{Runner, SLOW_THRESHOLD};
-use crate::agent::auxiliary::AuxiliaryAction;
+use crate::agent::auxiliary::AuxiliaryContainerAction;
 use crate::agent::images::PULL_IDLE_TIMEOUT;
-use crate::agent::step::{ObservedContainer, TaskGoal};
-use crate::agent::stop_order::StopOrder;
+use crate::agent::step::{DesiredTaskState, ObservedContainer};
+use crate::agent::stop_order::TaskStopOrdering;
 use crate::agent::volume::marker::unusable_volume;
-use crate::agent::worker::{TaskAssignment, TaskInputs};
+use crate::agent::worker::{TaskAssignment, TaskRunnerInputs};
 use crate::domain::{TaskCondition, TaskState, TaskStatus};
 use crate::env::{Env, Failpoint};
 use crate::runtime::{
@@ -49,7 +49,7 @@ impl Runner {
                 let phase = container.phase;
                 self.seen = ObservedContainer::Present(phase);
                 let is_well = matches!(phase, ContainerPhase::Running(it) if it != ContainerHealth::Unhealthy);
-                let is_wanted = self.wanted.borrow().goal <= TaskGoal::Run;
+                let is_wanted = self.wanted.borrow().goal <= DesiredTaskState::Run;
                 if is_well && is_wanted && self.status.state == TaskState::Running {
                     // The container is running, so earlier engine errors no longer count as consecutive failures.
                     self.reset_retries();
@@ -58,8 +58,10 @@ impl Runner {
                 self.container = Some(container);
                 self.ended_by = None;
                 let wanted = self.wanted.borrow().clone();
-                let is_whole =
-                    !matches!(self.auxiliary_action(&wanted).0, AuxiliaryAction::Restart(_));
+                let is_whole = !matches!(
+                    self.auxiliary_action(&wanted).0,
+                    AuxiliaryContainerAction::Restart(_)
+                );
                 let has_passed = is_whole && self.counts_as_healthy(phase);
                 if has_passed {
                     self.clear_error().await;
@@ -77,7 +79,7 @@ impl Runner {
                 let now = self.context.env.clock.instant();
                 if now.since(*self.ended_by.get_or_insert(now)) < EXIT_CODE_TIMEOUT {
                     self.handle_error(error).await;
-                } else if self.wanted.borrow().goal > TaskGoal::Run {
+                } else if self.wanted.borrow().goal > DesiredTaskState::Run {
                     self.report_state(TaskState::Shutdown).await;
                 } else {
                     self.finish(TaskState::Failed, TaskCondition::Vanished.to_string()).await;
@@ -121,8 +123,9 @@ impl Runner {
     /// Removes the auxiliary containers of a task whose main container is gone.
     async fn remove_orphaned_auxiliaries(&self) -> Result<(), Error> {
         let wanted = self.wanted.borrow().clone();
-        let is_over = wanted.goal > TaskGoal::Run || self.status.state >= TaskState::Starting;
-        let has_others = |it: &Arc<TaskInputs>| !it.spec.task_template.companions.is_empty();
+        let is_over =
+            wanted.goal > DesiredTaskState::Run || self.status.state >= TaskState::Starting;
+        let has_others = |it: &Arc<TaskRunnerInputs>| !it.spec.task_template.companions.is_empty();
         if is_over && wanted.inputs.as_ref().is_none_or(has_others) {
             self.context.runtime.remove(self.task).await?;
         }
@@ -183,7 +186,7 @@ impl Runner {
             biased;
             // Only the end of the task cancels a pull: the engine discards the downloaded layers of
             // a cancelled pull.
-            _ = self.wanted.wait_for(|wanted| wanted.goal > TaskGoal::Run) => return,
+            _ = self.wanted.wait_for(|wanted| wanted.goal > DesiredTaskState::Run) => return,
             pulled = all => pulled,
         };
         match pulled {
@@ -196,7 +199,7 @@ impl Runner {
     }
 
     /// Collects everything that the engine needs to create the container.
-    fn plan(&self, inputs: &TaskInputs, networks: Vec<NetworkPlan>) -> ContainerPlan {
+    fn plan(&self, inputs: &TaskRunnerInputs, networks: Vec<NetworkPlan>) -> ContainerPlan {
         let description = self.context.shared.description.borrow().clone();
         let description =
             description.unwrap_or_else(|| crate::agent::describe::machine(&self.context.env));
@@ -228,7 +231,7 @@ impl Runner {
         let permitted = tokio::select! {
             biased;
             // Checking a mount may hang indefinitely if its file server is down.
-            _ = ends.wait_for(|wanted| wanted.goal > TaskGoal::Run) => return,
+            _ = ends.wait_for(|wanted| wanted.goal > DesiredTaskState::Run) => return,
             permitted = self.report_if_slow(check_node_policy(&context, &plan, inputs)) => permitted,
         };
         if let Err(error) = permitted {
@@ -300,7 +303,7 @@ impl Runner {
             self.report_error(reason).await;
             tokio::select! {
                 biased;
-                _ = wanted.wait_for(|wanted| wanted.goal > TaskGoal::Run) => return false,
+                _ = wanted.wait_for(|wanted| wanted.goal > DesiredTaskState::Run) => return false,
                 _ = copies.changed() => {}
                 // A user may have removed the volume.
                 () = context.env.clock.sleep(SLOW_THRESHOLD) => {}
@@ -405,7 +408,7 @@ impl Runner {
     async fn wait_for_dependents(&self) {
         let shared = &self.context.shared;
         let set = Arc::clone(&shared.assignments.borrow());
-        let order = StopOrder::of(&set, |task| task.desired > TaskState::Running);
+        let order = TaskStopOrdering::of(&set, |task| task.desired > TaskState::Running);
         let runs = |task| shared.status(task).is_some_and(|it| !it.state.is_terminal());
         let mut moves = shared.task_changes.subscribe();
         let ended = async {

@@ -3,14 +3,14 @@
 use super::RunnerContext;
 use super::api_socket::await_socket;
 use crate::agent::node_policy::host_path_volumes;
-use crate::agent::worker::TaskInputs;
+use crate::agent::worker::TaskRunnerInputs;
 use crate::runtime::{ContainerPlan, Error};
 
 /// Checks whether the policy of this node permits the container.
 pub(super) async fn check_node_policy(
     context: &RunnerContext,
     plan: &ContainerPlan,
-    inputs: &TaskInputs,
+    inputs: &TaskRunnerInputs,
 ) -> Result<(), Error> {
     await_socket(&context.env, plan).await;
     let kept = host_path_volumes(&*context.runtime, plan, &inputs.volume_limits).await?;

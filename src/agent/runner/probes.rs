@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::Runner;
 use super::lifecycle_hooks::TaskHooks;
 use crate::agent::probe::{ProbeStage, ProbeStatus, ProbedTask, Prober};
-use crate::agent::step::{ObservedContainer, TaskGoal};
-use crate::agent::worker::{TaskAssignment, TaskInputs};
+use crate::agent::step::{DesiredTaskState, ObservedContainer};
+use crate::agent::worker::{TaskAssignment, TaskRunnerInputs};
 use crate::domain::container::probe::{ProbeKind, Probes};
 use crate::domain::{TaskCondition, TaskState, TaskStatus};
 use crate::runtime::{ContainerHealth, ContainerPhase, spec};
@@ -85,7 +85,7 @@ impl Runner {
         let is_due = runs
             && !self.has_start_hooks(wanted)
             && !wanted.is_paused
-            && wanted.goal <= TaskGoal::Run
+            && wanted.goal <= DesiredTaskState::Run
             && self.status.state >= TaskState::Starting
             && !self.status.state.is_terminal();
         if !is_due {
@@ -95,7 +95,7 @@ impl Runner {
         }
     }
 
-    fn prober(&self, inputs: &TaskInputs) -> Option<Prober> {
+    fn prober(&self, inputs: &TaskRunnerInputs) -> Option<Prober> {
         let probes = self.probes.wanted.as_ref().filter(|it| it.iter().next().is_some())?;
         let context = &self.context;
         let task = ProbedTask {
@@ -124,7 +124,7 @@ impl Runner {
 
     /// Publishes to this node's load balancing whether the task can receive requests.
     pub(super) fn publish_local(&self, wanted: &TaskAssignment) {
-        if self.seen == ObservedContainer::Unknown && wanted.goal <= TaskGoal::Run {
+        if self.seen == ObservedContainer::Unknown && wanted.goal <= DesiredTaskState::Run {
             return;
         }
         // For a task that was healthy before, `Starting` only means that the engine was restarted
@@ -137,7 +137,7 @@ impl Runner {
             | ObservedContainer::Absent
             | ObservedContainer::Unknown => false,
         };
-        let goes = wanted.goal <= TaskGoal::Run && !wanted.is_paused;
+        let goes = wanted.goal <= DesiredTaskState::Run && !wanted.is_paused;
         let serving = goes && self.status.serves() && well;
         self.context.shared.set_local(self.task, Some(serving));
     }

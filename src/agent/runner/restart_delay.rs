@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Runner;
-use crate::agent::step::{TaskGoal, TaskStartCondition};
+use crate::agent::step::{DesiredTaskState, TaskStartCondition};
 use crate::agent::worker::TaskAssignment;
 use crate::domain::{ServiceSpec, TaskState};
 
@@ -29,7 +29,7 @@ impl Runner {
         let clock = &self.context.env.clock;
         let task = &inputs.task;
         // The node can wait for a restart delay itself; only the managers can tell when the replaced task has stopped.
-        if wanted.goal == TaskGoal::Prepare && task.not_before <= task.meta.created_at {
+        if wanted.goal == DesiredTaskState::Prepare && task.not_before <= task.meta.created_at {
             return TaskStartCondition::AwaitingManager;
         }
         // The clocks of the cluster and this node may differ: the delay counts from the task's

@@ -3,7 +3,7 @@
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 use super::{RunnerContext, SLOW_THRESHOLD};
-use crate::agent::step::TaskGoal;
+use crate::agent::step::DesiredTaskState;
 use crate::agent::worker::TaskAssignment;
 
 /// Waits for a semaphore permit to create or start a container; `None` if the task is shut down meanwhile. So if a
@@ -15,7 +15,7 @@ pub(super) async fn acquire_permit<'s>(
     let mut wanted = wanted.clone();
     tokio::select! {
         biased;
-        _ = wanted.wait_for(|wanted| wanted.goal > TaskGoal::Run) => None,
+        _ = wanted.wait_for(|wanted| wanted.goal > DesiredTaskState::Run) => None,
         permit = starts.acquire() => permit.ok(),
     }
 }
@@ -49,12 +49,12 @@ mod tests {
             inputs: None,
             contact: LeaderContact::default(),
         };
-        let (orders, wanted) = watch::channel(order(TaskGoal::Run));
+        let (orders, wanted) = watch::channel(order(DesiredTaskState::Run));
         let starts = Semaphore::new(1);
         let first = acquire_permit(&starts, &wanted).await;
         assert!(first.is_some());
         let next = acquire_permit(&starts, &wanted);
-        orders.send_replace(order(TaskGoal::Stop));
+        orders.send_replace(order(DesiredTaskState::Stop));
         assert!(next.await.is_none());
         drop(first);
         assert!(acquire_permit(&starts, &wanted).await.is_none(), "nor does it take a free place");

@@ -11,9 +11,9 @@ const EXITED: ObservedContainer = ObservedContainer::Present(ContainerPhase::Exi
     unhealthy: false,
 });
 
-fn facts(goal: TaskGoal, state: TaskState, seen: ObservedContainer) -> TaskSnapshot {
+fn facts(goal: DesiredTaskState, state: TaskState, seen: ObservedContainer) -> TaskSnapshot {
     let (start_gate, traffic) = (TaskStartCondition::Open, TaskTrafficState::None);
-    let (auxiliary, has_running_auxiliary) = (AuxiliaryAction::Nothing, false);
+    let (auxiliary, has_running_auxiliary) = (AuxiliaryContainerAction::Nothing, false);
     let (probe_stage, has_probe_update) = (ProbeStage::Started, false);
     TaskSnapshot {
         goal,
@@ -31,7 +31,7 @@ fn facts(goal: TaskGoal, state: TaskState, seen: ObservedContainer) -> TaskSnaps
     }
 }
 
-fn check(goal: TaskGoal, state: TaskState, seen: ObservedContainer, wanted: Operation) {
+fn check(goal: DesiredTaskState, state: TaskState, seen: ObservedContainer, wanted: Operation) {
     assert_eq!(step(&facts(goal, state, seen)), wanted, "{goal:?} {state} {seen:?}");
 }
 
@@ -39,26 +39,27 @@ fn check(goal: TaskGoal, state: TaskState, seen: ObservedContainer, wanted: Oper
 fn task_lifecycle_advances_in_order() {
     use Operation::{AwaitEvent, Create, Inspect, Report, Start};
     use TaskState as S;
-    check(TaskGoal::Run, S::Assigned, ObservedContainer::Unknown, Inspect);
-    check(TaskGoal::Run, S::Assigned, ObservedContainer::Absent, Report(S::Accepted));
-    check(TaskGoal::Run, S::Accepted, ObservedContainer::Absent, Report(S::Preparing));
-    check(TaskGoal::Run, S::Preparing, ObservedContainer::Absent, Create);
-    check(TaskGoal::Run, S::Preparing, CREATED, Report(S::Ready));
-    check(TaskGoal::Run, S::Ready, CREATED, Report(S::Starting));
-    check(TaskGoal::Run, S::Starting, CREATED, Start);
-    check(TaskGoal::Run, S::Starting, UP, Report(S::Running));
-    check(TaskGoal::Run, S::Running, UP, AwaitEvent);
-    let hooked = TaskSnapshot { has_hooks: true, ..facts(TaskGoal::Run, S::Starting, UP) };
+    check(DesiredTaskState::Run, S::Assigned, ObservedContainer::Unknown, Inspect);
+    check(DesiredTaskState::Run, S::Assigned, ObservedContainer::Absent, Report(S::Accepted));
+    check(DesiredTaskState::Run, S::Accepted, ObservedContainer::Absent, Report(S::Preparing));
+    check(DesiredTaskState::Run, S::Preparing, ObservedContainer::Absent, Create);
+    check(DesiredTaskState::Run, S::Preparing, CREATED, Report(S::Ready));
+    check(DesiredTaskState::Run, S::Ready, CREATED, Report(S::Starting));
+    check(DesiredTaskState::Run, S::Starting, CREATED, Start);
+    check(DesiredTaskState::Run, S::Starting, UP, Report(S::Running));
+    check(DesiredTaskState::Run, S::Running, UP, AwaitEvent);
+    let hooked = TaskSnapshot { has_hooks: true, ..facts(DesiredTaskState::Run, S::Starting, UP) };
     assert_eq!(step(&hooked), Operation::RunHooks);
     let ended = Operation::Ended { code: 1, oom_killed: false, unhealthy: false };
-    check(TaskGoal::Run, S::Running, EXITED, ended);
-    check(TaskGoal::Run, S::Failed, EXITED, Operation::Idle);
+    check(DesiredTaskState::Run, S::Running, EXITED, ended);
+    check(DesiredTaskState::Run, S::Failed, EXITED, Operation::Idle);
 }
 
 #[test]
 fn a_container_is_paused_once_it_runs() {
     let pause_change = Some(PauseState::Paused);
-    let at = |state| step(&TaskSnapshot { pause_change, ..facts(TaskGoal::Run, state, UP) });
+    let at =
+        |state| step(&TaskSnapshot { pause_change, ..facts(DesiredTaskState::Run, state, UP) });
     assert_eq!(at(TaskState::Starting), Operation::Report(TaskState::Running));
     assert_eq!(at(TaskState::Running), Operation::SetPaused(PauseState::Paused));
 }
@@ -66,19 +67,19 @@ fn a_container_is_paused_once_it_runs() {
 #[test]
 fn adopted_container_is_reported_and_never_recreated() {
     use TaskState as S;
-    check(TaskGoal::Run, S::Assigned, UP, Operation::Report(S::Running));
-    check(TaskGoal::Run, S::Assigned, CREATED, Operation::Report(S::Ready));
-    check(TaskGoal::Run, S::Ready, ObservedContainer::Absent, Operation::Create);
-    check(TaskGoal::Run, S::Starting, ObservedContainer::Absent, Operation::Destroyed);
-    check(TaskGoal::Run, S::Running, ObservedContainer::Absent, Operation::Destroyed);
+    check(DesiredTaskState::Run, S::Assigned, UP, Operation::Report(S::Running));
+    check(DesiredTaskState::Run, S::Assigned, CREATED, Operation::Report(S::Ready));
+    check(DesiredTaskState::Run, S::Ready, ObservedContainer::Absent, Operation::Create);
+    check(DesiredTaskState::Run, S::Starting, ObservedContainer::Absent, Operation::Destroyed);
+    check(DesiredTaskState::Run, S::Running, ObservedContainer::Absent, Operation::Destroyed);
 }
 
 #[test]
 fn dead_task_is_never_revived() {
     for state in [TaskState::Complete, TaskState::Failed, TaskState::Rejected] {
-        check(TaskGoal::Run, state, ObservedContainer::Absent, Operation::Idle);
-        check(TaskGoal::Run, state, CREATED, Operation::Idle);
-        check(TaskGoal::Run, state, UP, Operation::Stop);
+        check(DesiredTaskState::Run, state, ObservedContainer::Absent, Operation::Idle);
+        check(DesiredTaskState::Run, state, CREATED, Operation::Idle);
+        check(DesiredTaskState::Run, state, UP, Operation::Stop);
     }
 }
 
@@ -86,16 +87,21 @@ fn dead_task_is_never_revived() {
 fn health_check_gates_the_running_state() {
     let with = |health| ObservedContainer::Present(ContainerPhase::Running(health));
     let starting = TaskState::Starting;
-    check(TaskGoal::Run, starting, with(ContainerHealth::Starting), Operation::AwaitEvent);
+    check(DesiredTaskState::Run, starting, with(ContainerHealth::Starting), Operation::AwaitEvent);
     check(
-        TaskGoal::Run,
+        DesiredTaskState::Run,
         starting,
         with(ContainerHealth::Healthy),
         Operation::Report(TaskState::Running),
     );
-    check(TaskGoal::Run, starting, with(ContainerHealth::Unhealthy), Operation::StopUnhealthy);
     check(
-        TaskGoal::Run,
+        DesiredTaskState::Run,
+        starting,
+        with(ContainerHealth::Unhealthy),
+        Operation::StopUnhealthy,
+    );
+    check(
+        DesiredTaskState::Run,
         TaskState::Running,
         with(ContainerHealth::Unhealthy),
         Operation::StopUnhealthy,
@@ -105,7 +111,7 @@ fn health_check_gates_the_running_state() {
 #[test]
 fn missing_prerequisites_block_the_task() {
     let blocked = |blocker, seen, state| {
-        step(&TaskSnapshot { blocker: Some(blocker), ..facts(TaskGoal::Run, state, seen) })
+        step(&TaskSnapshot { blocker: Some(blocker), ..facts(DesiredTaskState::Run, state, seen) })
     };
     let preparing = TaskState::Preparing;
     let network = Operation::Await(MissingPrerequisite::Network);
@@ -128,12 +134,12 @@ fn missing_prerequisites_block_the_task() {
     assert_eq!(blocked(MissingPrerequisite::Image, CREATED, TaskState::Starting), Operation::Start);
     let early = TaskSnapshot {
         start_gate: TaskStartCondition::RestartDelay,
-        ..facts(TaskGoal::Run, TaskState::Ready, CREATED)
+        ..facts(DesiredTaskState::Run, TaskState::Ready, CREATED)
     };
     assert_eq!(step(&early), Operation::AwaitRestartDelay);
     let early = TaskSnapshot {
         start_gate: TaskStartCondition::AwaitingManager,
-        goal: TaskGoal::Prepare,
+        goal: DesiredTaskState::Prepare,
         ..early
     };
     assert_eq!(step(&early), Operation::AwaitEvent, "its predecessor still runs");
@@ -144,24 +150,29 @@ fn shutdown_drains_stops_reports_and_removes() {
     use TaskState as S;
     let served = TaskSnapshot {
         traffic: TaskTrafficState::Possible,
-        ..facts(TaskGoal::Stop, S::Running, UP)
+        ..facts(DesiredTaskState::Stop, S::Running, UP)
     };
     assert_eq!(step(&served), Operation::Drain);
-    check(TaskGoal::Stop, S::Running, UP, Operation::Stop);
-    check(TaskGoal::Stop, S::Running, EXITED, Operation::Report(S::Shutdown));
-    check(TaskGoal::Stop, S::Shutdown, EXITED, Operation::Idle);
-    check(TaskGoal::Stop, S::Assigned, ObservedContainer::Absent, Operation::Report(S::Shutdown));
-    check(TaskGoal::Remove, S::Shutdown, EXITED, Operation::Remove);
-    check(TaskGoal::Remove, S::Shutdown, ObservedContainer::Absent, Operation::Idle);
-    check(TaskGoal::Gone, S::Running, UP, Operation::Stop);
-    check(TaskGoal::Gone, S::Running, EXITED, Operation::Remove);
-    check(TaskGoal::Gone, S::Running, ObservedContainer::Absent, Operation::Forget);
+    check(DesiredTaskState::Stop, S::Running, UP, Operation::Stop);
+    check(DesiredTaskState::Stop, S::Running, EXITED, Operation::Report(S::Shutdown));
+    check(DesiredTaskState::Stop, S::Shutdown, EXITED, Operation::Idle);
+    check(
+        DesiredTaskState::Stop,
+        S::Assigned,
+        ObservedContainer::Absent,
+        Operation::Report(S::Shutdown),
+    );
+    check(DesiredTaskState::Remove, S::Shutdown, EXITED, Operation::Remove);
+    check(DesiredTaskState::Remove, S::Shutdown, ObservedContainer::Absent, Operation::Idle);
+    check(DesiredTaskState::Gone, S::Running, UP, Operation::Stop);
+    check(DesiredTaskState::Gone, S::Running, EXITED, Operation::Remove);
+    check(DesiredTaskState::Gone, S::Running, ObservedContainer::Absent, Operation::Forget);
 }
 
 #[test]
 fn goal_follows_the_desired_state() {
-    assert_eq!(TaskGoal::of(TaskState::Running), TaskGoal::Run);
-    assert_eq!(TaskGoal::of(TaskState::Ready), TaskGoal::Prepare);
-    assert_eq!(TaskGoal::of(TaskState::Shutdown), TaskGoal::Stop);
-    assert_eq!(TaskGoal::of(TaskState::Remove), TaskGoal::Remove);
+    assert_eq!(DesiredTaskState::of(TaskState::Running), DesiredTaskState::Run);
+    assert_eq!(DesiredTaskState::of(TaskState::Ready), DesiredTaskState::Prepare);
+    assert_eq!(DesiredTaskState::of(TaskState::Shutdown), DesiredTaskState::Stop);
+    assert_eq!(DesiredTaskState::of(TaskState::Remove), DesiredTaskState::Remove);
 }

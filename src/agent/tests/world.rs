@@ -15,7 +15,7 @@ use crate::agent::{AgentDeps, Handle, NodePolicy, OverlayDriver, Settings, start
 use crate::domain::cluster::timing::Timing;
 use crate::domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus};
 use crate::env::{Env, Scope};
-use crate::overlay::{ApplyReport, ReconcileDepth};
+use crate::overlay::{NetworkApplyReport, NetworkReconcileScope};
 use crate::runtime::Runtime;
 use crate::runtime::model::{FakeRuntime, RecordedCall};
 use crate::transport::{
@@ -133,13 +133,13 @@ impl OverlayDriver for FakeOverlayDriver {
         &self,
         set: &AssignmentSet,
         _local: &BTreeMap<TaskId, bool>,
-        look: ReconcileDepth,
-    ) -> Result<ApplyReport, crate::overlay::Error> {
-        if look == ReconcileDepth::Kernel && self.hangs.load(Ordering::Relaxed) {
+        look: NetworkReconcileScope,
+    ) -> Result<NetworkApplyReport, crate::overlay::Error> {
+        if look == NetworkReconcileScope::Kernel && self.hangs.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
         self.applied.lock().unwrap().push(set.position);
-        Ok(ApplyReport::default())
+        Ok(NetworkApplyReport::default())
     }
 
     fn mtu(&self, _local: IpAddr) -> u32 {

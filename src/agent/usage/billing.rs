@@ -25,7 +25,7 @@ const MAX_TOTAL_BYTES: u64 = 128 << 20;
 
 /// Stores hourly usage totals for billing: the current day in memory, and all days in files.
 #[derive(Debug)]
-pub(super) struct BillingStore {
+pub(super) struct CumulativeUsageStore {
     files: UsageFiles,
     /// The start of the current hour.
     hour: Timestamp,
@@ -43,7 +43,7 @@ const fn start(at: Timestamp, span: u64) -> Timestamp {
     Timestamp(at.0 / span * span)
 }
 
-impl BillingStore {
+impl CumulativeUsageStore {
     /// Opens the store, and reads the hours of the current day from disk. Blocks.
     pub(super) fn new(device: Arc<dyn StorageDevice>, folder: PathBuf, now: Timestamp) -> Self {
         let prefix = "bills-";
@@ -144,13 +144,14 @@ mod tests {
     #[test]
     fn totals_survive_restarts_and_day_changes_with_their_labels() {
         let folder = tempfile::tempdir().unwrap();
-        let open = |at| BillingStore::new(Env::system().device, folder.path().to_owned(), at);
+        let open =
+            |at| CumulativeUsageStore::new(Env::system().device, folder.path().to_owned(), at);
         let at = |day: u64, minute: u64| Timestamp(day * DAY + minute * 60_000_000_000);
         let used = |team: &str, cpu| {
             let labels = [("team".to_owned(), team.to_owned())].into();
             vec![UsageTotals { service: "web".to_owned(), labels, cpu, ..UsageTotals::default() }]
         };
-        let told = |bills: &BillingStore, since| -> Vec<(String, u64)> {
+        let told = |bills: &CumulativeUsageStore, since| -> Vec<(String, u64)> {
             let bills = bills.since(since).into_iter();
             bills.map(|bill| (bill.labels["team"].clone(), bill.cpu)).collect()
         };

@@ -18,7 +18,7 @@ use rusty_s3::{Bucket, Credentials, Method, UrlStyle};
 use tokio::sync::mpsc;
 
 use self::request::{
-    IDLE_TIMEOUT, MAX_ATTEMPTS, RequestContent, element_texts, elements, error_message,
+    IDLE_TIMEOUT, MAX_ATTEMPTS, S3RequestBody, element_texts, elements, error_message,
 };
 use super::pack::BackupDigestAndSize;
 use super::storage::{BackupReader, StoredFile, blocking};
@@ -144,8 +144,8 @@ impl ObjectStore {
 
     /// Checks that the object store is writable, by writing, reading and removing an empty object.
     pub(super) async fn check_writable(&self, name: &str) -> Result<(), VolumeError> {
-        self.send(Method::Put, name, &[], RequestContent::new(Bytes::new())).await?;
-        let read = self.send(Method::Get, name, &[], RequestContent::None).await.map(drop);
+        self.send(Method::Put, name, &[], S3RequestBody::new(Bytes::new())).await?;
+        let read = self.send(Method::Get, name, &[], S3RequestBody::None).await.map(drop);
         read.and(self.remove(name).await)
     }
 
@@ -162,7 +162,7 @@ impl ObjectStore {
         C: FnOnce(BackupReader, BackupDigestAndSize) -> Result<(), VolumeError> + Send + 'static,
     {
         let mark = format!("{name}{UNVERIFIED}");
-        self.send(Method::Put, &mark, &[], RequestContent::new(Bytes::new())).await?;
+        self.send(Method::Put, &mark, &[], S3RequestBody::new(Bytes::new())).await?;
         let stored = async {
             let packed = self.upload(scope, (name, size), pack).await?;
             self.read(scope, name, move |reader| compare(reader, packed)).await?;
@@ -186,7 +186,7 @@ impl ObjectStore {
     where
         P: FnOnce(&mut dyn Write) -> Result<BackupDigestAndSize, VolumeError> + Send + 'static,
     {
-        let begun = self.send(Method::Post, name, &[("uploads", "")], RequestContent::None).await?;
+        let begun = self.send(Method::Post, name, &[("uploads", "")], S3RequestBody::None).await?;
         let begun = self.text(begun).await?;
         let id = element_texts(&begun, "UploadId").next();
         let id = id.ok_or_else(|| {
@@ -206,7 +206,7 @@ impl ObjectStore {
         };
         if done.is_err() {
             let aborted =
-                self.send(Method::Delete, name, &[("uploadId", &id)], RequestContent::None).await;
+                self.send(Method::Delete, name, &[("uploadId", &id)], S3RequestBody::None).await;
             if let Err(error) = aborted {
                 tracing::warn!(
                     error,
@@ -245,7 +245,7 @@ impl ObjectStore {
                  parts of a multipart upload",
             )?;
             let query = [("partNumber", &*number.to_string()), ("uploadId", id)];
-            let body = blocking(scope, move || Ok(RequestContent::new(body))).await?;
+            let body = blocking(scope, move || Ok(S3RequestBody::new(body))).await?;
             let response = self.send(Method::Put, name, &query, body).await?;
             let tag = response.headers.get(header::ETAG).and_then(|tag| tag.to_str().ok());
             let tag = tag.ok_or_else(|| {
@@ -268,7 +268,7 @@ impl ObjectStore {
         let parts: String = parts.iter().enumerate().map(part).collect();
         let body = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
         let response = self
-            .send(Method::Post, name, &[("uploadId", id)], RequestContent::new(body.into()))
+            .send(Method::Post, name, &[("uploadId", id)], S3RequestBody::new(body.into()))
             .await?;
         // The server sends the status code before it has finished, so an error may be in the body.
         let text = self.text(response).await?;
@@ -291,7 +291,7 @@ impl ObjectStore {
         T: Send + 'static,
         W: FnOnce(BackupReader) -> Result<T, VolumeError> + Send + 'static,
     {
-        let mut response = self.send(Method::Get, name, &[], RequestContent::None).await?;
+        let mut response = self.send(Method::Get, name, &[], S3RequestBody::None).await?;
         let (to, chunks) = mpsc::channel(QUEUE_CAPACITY);
         let reader = Box::new(DownloadReader { chunks, chunk: Bytes::new(), has_ended: false });
         let working = scope.blocking(move || work(reader));
@@ -313,8 +313,7 @@ impl ObjectStore {
                         began = at;
                         let again = match failures {
                             0..MAX_ATTEMPTS => {
-                                self.send(Method::Get, name, &[], RequestContent::ResumeAt(at))
-                                    .await
+                                self.send(Method::Get, name, &[], S3RequestBody::ResumeAt(at)).await
                             }
                             _ => Err(format!("{}: {error}", self.display_path(name))),
                         };
@@ -348,7 +347,7 @@ impl ObjectStore {
                 query.insert(0, ("continuation-token", next));
             }
             let page =
-                self.text(self.send(Method::Get, "", &query, RequestContent::None).await?).await?;
+                self.text(self.send(Method::Get, "", &query, S3RequestBody::None).await?).await?;
             files.extend(elements(&page, "Contents").filter_map(file));
             next = element_texts(&page, "NextContinuationToken").next().filter(|it| !it.is_empty());
             if next.is_none() {
@@ -358,7 +357,7 @@ impl ObjectStore {
     }
 
     pub(super) async fn remove(&self, name: &str) -> Result<(), VolumeError> {
-        self.send(Method::Delete, name, &[], RequestContent::None).await.map(drop)
+        self.send(Method::Delete, name, &[], S3RequestBody::None).await.map(drop)
     }
 }
 

@@ -46,7 +46,7 @@ use tokio::sync::{Mutex, mpsc};
 
 use self::blocks::BlockHasher;
 use self::frame_relay::TransferFrameRelay;
-use self::route::TransferRoute;
+use self::route::VolumeTransferPath;
 use self::source::VolumeCopySource;
 use self::target::VolumeCopyTarget;
 use self::tree::{VolumeError, VolumeTree};
@@ -260,7 +260,12 @@ impl VolumeManager {
     }
 
     /// Runs one side of a transfer on a blocking thread, and relays its frames.
-    async fn serve<W>(&self, volume: &str, route: TransferRoute, work: W) -> Result<(), TunnelError>
+    async fn serve<W>(
+        &self,
+        volume: &str,
+        route: VolumeTransferPath,
+        work: W,
+    ) -> Result<(), TunnelError>
     where
         W: FnOnce(
             BlockHasher,
@@ -269,7 +274,7 @@ impl VolumeManager {
         ) -> Result<(), VolumeError>,
         W: Send + 'static,
     {
-        let TransferRoute { manager: Tunnel { to, from }, direct, first_frame: first, hasher } =
+        let VolumeTransferPath { manager: Tunnel { to, from }, direct, first_frame: first, hasher } =
             route;
         let (direct, heard) = direct.map(|Tunnel { to, from }| (to, from)).unzip();
         let (frames, inbox) = mpsc::channel(QUEUE_CAPACITY);

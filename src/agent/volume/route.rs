@@ -33,7 +33,7 @@ const ERROR_REPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// The connections of a volume transfer: the tunnel to the manager, and optionally a direct one to the other node.
 #[derive(Debug)]
-pub(super) struct TransferRoute {
+pub(super) struct VolumeTransferPath {
     pub(super) manager: Tunnel,
     pub(super) direct: Option<Tunnel>,
     /// A frame that was already read from the manager's tunnel.
@@ -42,7 +42,7 @@ pub(super) struct TransferRoute {
     pub(super) hasher: BlockHasher,
 }
 
-impl TransferRoute {
+impl VolumeTransferPath {
     /// The route that relays all frames through the manager.
     fn relayed(manager: Tunnel, first_frame: Option<Bytes>) -> Self {
         Self { manager, direct: None, first_frame, hasher: BlockHasher::Sha256 }
@@ -72,14 +72,14 @@ impl VolumeManager {
         &self,
         mut manager: Tunnel,
         peer: &[u8],
-    ) -> Result<TransferRoute, TunnelError> {
+    ) -> Result<VolumeTransferPath, TunnelError> {
         let (Some(connector), Some(node)) = (self.link.direct(), NodeId::from_slice(peer)) else {
-            return Ok(TransferRoute::relayed(manager, None));
+            return Ok(VolumeTransferPath::relayed(manager, None));
         };
         let first_frame = manager.from.next().await?;
         let VolumeFrame { kind, key } = first_frame.as_ref().map(decoded).unwrap_or_default();
         let Some(Frame::Door(door)) = kind else {
-            return Ok(TransferRoute::relayed(manager, first_frame));
+            return Ok(VolumeTransferPath::relayed(manager, first_frame));
         };
         let mut direct = match door.parse::<SocketAddr>() {
             Ok(door) => connector.connect(door, node).await.ok(),
@@ -93,7 +93,7 @@ impl VolumeManager {
         let hasher = BlockHasher::negotiate(&key);
         let response = VolumeFrame { kind: Some(Frame::Joined(direct.is_some())), key };
         manager.to.send(response.encode_to_vec().into()).await?;
-        Ok(TransferRoute { manager, direct, first_frame: None, hasher })
+        Ok(VolumeTransferPath { manager, direct, first_frame: None, hasher })
     }
 
     /// Sets up the route from the source, and listens for its direct connection.
@@ -101,14 +101,14 @@ impl VolumeManager {
         &self,
         mut manager: Tunnel,
         peer: &[u8],
-    ) -> Result<TransferRoute, TunnelError> {
+    ) -> Result<VolumeTransferPath, TunnelError> {
         let (Some(connector), Some(node)) = (self.link.direct(), NodeId::from_slice(peer)) else {
-            return Ok(TransferRoute::relayed(manager, None));
+            return Ok(VolumeTransferPath::relayed(manager, None));
         };
         let addr = *self.shared.addr.borrow();
         let door = connector.listen(addr).await.and_then(|door| Ok((door.port()?, door)));
         let Ok((port, door)) = door else {
-            return Ok(TransferRoute::relayed(manager, None));
+            return Ok(VolumeTransferPath::relayed(manager, None));
         };
         let endpoint = SocketAddr::new(addr, port).to_string();
         let key = Bytes::copy_from_slice(&self.env.entropy.key());
@@ -134,7 +134,7 @@ impl VolumeManager {
         // Earlier releases do not repeat the key.
         let hasher = BlockHasher::negotiate(if response.key == key { &key[..] } else { &[] });
         let direct = direct.filter(|_| is_joined);
-        Ok(TransferRoute { manager, direct, first_frame: None, hasher })
+        Ok(VolumeTransferPath { manager, direct, first_frame: None, hasher })
     }
 
     /// Forwards the frames of the direct connection to the worker, until that connection ends.

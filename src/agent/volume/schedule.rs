@@ -77,8 +77,8 @@ impl BackupQueue {
     }
 
     /// Whether a volume's backup is due: its last backup is older than the latest scheduled time. The first backup of a
-    /// data set is due at once. A failed backup is retried after `RETRY_DELAY`, or without that delay if the backup
-    /// labels have changed.
+    /// data set (one history of writes to a volume) is due at once. A failed backup is retried after `RETRY_DELAY`, or
+    /// without that delay if the backup labels have changed.
     fn is_due(&self, it: &VolumeWithBackupSchedule, now: Timestamp, instant: Instant) -> bool {
         let failure = self.failed.get(&it.volume).filter(|(failed, _)| failed == it);
         if self.running.contains_key(&it.volume)
@@ -119,7 +119,8 @@ impl BackupQueue {
 }
 
 impl LastSuccessfulBackup {
-    /// Parses a state file: the time in nanoseconds, then the data set if there is one.
+    /// Parses a state file: the time in nanoseconds, then the data set (one history of writes to a volume) if there is
+    /// one.
     fn parse(note: &str) -> Option<Self> {
         let mut words = note.split_whitespace();
         let began = Timestamp(words.next()?.parse().ok()?);

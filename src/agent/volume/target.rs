@@ -49,7 +49,7 @@ pub(super) struct VolumeCopyTarget {
     open: Option<Arc<TargetFile>>,
     /// The volume size for which free space has been checked.
     checked_size: u64,
-    /// The data set that is being received, if known.
+    /// The data set (one history of writes to a volume) that is being received, if known.
     data_set: Option<DataSet>,
 }
 
@@ -71,8 +71,8 @@ impl VolumeCopyTarget {
         }
     }
 
-    /// Sets the data set that is being received. It is recorded in the marker file if the complete copy becomes a standby
-    /// copy.
+    /// Sets the data set (one history of writes to a volume) that is being received. It is recorded in the marker file if
+    /// the complete copy becomes a standby copy.
     pub(super) fn with_data_set(self, data_set: Option<DataSet>) -> Self {
         Self { data_set, ..self }
     }

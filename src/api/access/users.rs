@@ -13,8 +13,8 @@ use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::super::route_entry::{AccessRule, RouteTable};
 use crate::api_types::accounts::{
-    AccountResponse, AuthorizationResponse, ConnectionDetails, CreateAccountRequest,
-    CreatedAccount, IssueKeyRequest, IssuedCredential, KeyResponse, UpdateAccountRequest,
+    AccountResponse, AuthorizationResponse, CreateAccountRequest, CreatedAccount, IssueKeyRequest,
+    IssuedCredential, KeyResponse, RemoteApiAccessDetails, UpdateAccountRequest,
 };
 use crate::app::accounts::{
     self, AccountUpdate, CreateKeyRequest, KeySecret, RemoteApiConnectionInfo, access,
@@ -118,8 +118,11 @@ pub(in crate::api) async fn create_key(
 }
 
 /// Returns the managers' addresses, their API port and its CA certificate.
-pub(super) fn connection_details(ctx: &Ctx, port: &RemoteApiConnectionInfo) -> ConnectionDetails {
-    ConnectionDetails {
+pub(super) fn connection_details(
+    ctx: &Ctx,
+    port: &RemoteApiConnectionInfo,
+) -> RemoteApiAccessDetails {
+    RemoteApiAccessDetails {
         root: port.root_pem().to_owned(),
         managers: port.managers.iter().map(ToString::to_string).collect(),
         port: ctx.deps.control.access_port(),

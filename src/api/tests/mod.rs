@@ -180,7 +180,7 @@ impl NodeControl for MockControl {
 
     fn recover(&self, request: RecoverRequest) -> BoxFuture<'_, Result<Recovery, ControlError>> {
         Box::pin(async move {
-            if request.run == RunMode::Real {
+            if request.run == ExecuteOrDryRun::Real {
                 return Err(ControlError::Unavailable("the managers have a quorum".to_owned()));
             }
             Ok(Recovery {

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::error::Error;
-use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeStep};
+use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
 use crate::app::volumes::steps::{ProgressEvent, ProgressReceiver};
 use crate::dispatcher::{DumpOutputChunk, TransferPassKind};
 use crate::domain::text::base64;
@@ -21,40 +21,42 @@ pub(super) fn stream_progress(events: ProgressReceiver) -> Response {
     ([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response()
 }
 
-fn volume_step(event: ProgressEvent) -> VolumeStep {
+fn volume_step(event: ProgressEvent) -> VolumeProgressEvent {
     match event {
         ProgressEvent::Planned { host, volumes, services } => {
-            VolumeStep::Planned(MovePlan { node: host, volumes, services })
+            VolumeProgressEvent::Planned(MovePlan { node: host, volumes, services })
         }
-        ProgressEvent::Warning(message) => VolumeStep::Warning { message },
+        ProgressEvent::Warning(message) => VolumeProgressEvent::Warning { message },
         ProgressEvent::Passing(kind, it) => {
             let progress = TransferProgress { done: it.done, total: it.total, sent: it.sent };
             if kind == TransferPassKind::Live {
-                VolumeStep::Copying(progress)
+                VolumeProgressEvent::Copying(progress)
             } else {
-                VolumeStep::Finishing(progress)
+                VolumeProgressEvent::Finishing(progress)
             }
         }
         ProgressEvent::Interrupted(error) => {
-            VolumeStep::Interrupted { message: Error::from(error).message }
+            VolumeProgressEvent::Interrupted { message: Error::from(error).message }
         }
-        ProgressEvent::Switching(services) => VolumeStep::Switching { services },
-        ProgressEvent::Moved(pause) => {
-            VolumeStep::Moved { pause: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX) }
-        }
-        ProgressEvent::Reading => VolumeStep::Reading,
-        ProgressEvent::Stored { file, bytes } => VolumeStep::Stored { file, bytes },
-        ProgressEvent::Copied => VolumeStep::Copied,
-        ProgressEvent::Selected(file) => VolumeStep::Selected { file },
+        ProgressEvent::Switching(services) => VolumeProgressEvent::Switching { services },
+        ProgressEvent::Moved(pause) => VolumeProgressEvent::Moved {
+            pause: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
+        },
+        ProgressEvent::Reading => VolumeProgressEvent::Reading,
+        ProgressEvent::Stored { file, bytes } => VolumeProgressEvent::Stored { file, bytes },
+        ProgressEvent::Copied => VolumeProgressEvent::Copied,
+        ProgressEvent::Selected(file) => VolumeProgressEvent::Selected { file },
         ProgressEvent::Output(DumpOutputChunk::Stdout(data)) => {
-            VolumeStep::Stdout { data: base64::encode(&data) }
+            VolumeProgressEvent::Stdout { data: base64::encode(&data) }
         }
         ProgressEvent::Output(DumpOutputChunk::Stderr(data)) => {
-            VolumeStep::Stderr { data: base64::encode(&data) }
+            VolumeProgressEvent::Stderr { data: base64::encode(&data) }
         }
-        ProgressEvent::Unpacking => VolumeStep::Unpacking,
-        ProgressEvent::Restored(former) => VolumeStep::Restored { former },
-        ProgressEvent::Done => VolumeStep::Done,
-        ProgressEvent::Failed(error) => VolumeStep::Failed { error: Error::from(error).message },
+        ProgressEvent::Unpacking => VolumeProgressEvent::Unpacking,
+        ProgressEvent::Restored(former) => VolumeProgressEvent::Restored { former },
+        ProgressEvent::Done => VolumeProgressEvent::Done,
+        ProgressEvent::Failed(error) => {
+            VolumeProgressEvent::Failed { error: Error::from(error).message }
+        }
     }
 }

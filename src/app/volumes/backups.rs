@@ -39,8 +39,8 @@ pub(crate) fn credentials(
     Ok(Bytes::copy_from_slice(secret.data.expose()))
 }
 
-/// Returns the ID of the data set in a node's volume. Returns `None` if the cluster does not track the volume, or if the
-/// node's copy is not the current one.
+/// Returns the ID of the data set (one history of writes to a volume) in a node's volume. Returns `None` if the cluster
+/// does not track the volume, or if the node's copy is not the current one.
 pub(super) fn data_set_of(view: &View, node: NodeId, volume: &str) -> Option<DataSet> {
     view.data().claimed_copy(node, volume)?.data_set()
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::put_claims;
-use super::relocation::{self, VolumeSplitPolicy, claims_to_replace, with_new_data};
+use super::relocation::{self, VolumeGroupSplitPolicy, claims_to_replace, with_new_data};
 use super::users::{node_with_volume, qualified_name};
 use crate::app::{App, Error, Requester, lookup};
 use crate::dispatcher::VolumeCopyRole;
@@ -85,7 +85,7 @@ pub(crate) async fn adopt(app: &App, by: &Requester, copies: &[String]) -> Resul
             all.extend(present.map(|it| VolumeClaim::clone(it)).chain(claims.iter().cloned()));
             changed.extend(claims);
         }
-        relocation::check(state, node, &all, VolumeSplitPolicy::Refuse)?;
+        relocation::check(state, node, &all, VolumeGroupSplitPolicy::Refuse)?;
         Ok(put_claims(state, changed))
     };
     decide(&view)?;

@@ -16,7 +16,7 @@ use futures::future::try_join_all;
 
 use super::maintenance::{self, busy, check_jobs, check_users, has_tasks};
 use super::put_claims;
-use super::relocation::{self, VolumeSplitPolicy};
+use super::relocation::{self, VolumeGroupSplitPolicy};
 use super::steps::{ProgressEvent, ProgressSender};
 use super::transfers::{Transfer, check_route, is_transient};
 use super::users::tasks_using;
@@ -74,7 +74,7 @@ impl MovePlan {
         }
         let claims: Vec<_> = group.copies.iter().flat_map(|it| it.claims()).cloned().collect();
         let moved: Vec<_> = claims.iter().map(|it| it.moved(to, state.clock)).collect();
-        relocation::check(state, to, &moved, VolumeSplitPolicy::AcceptIfStopped)?;
+        relocation::check(state, to, &moved, VolumeGroupSplitPolicy::AcceptIfStopped)?;
         let mut images = Vec::new();
         for (image, auth) in group.members.iter().flat_map(|it| it.spec.task_template.images()) {
             if images.iter().all(|(known, _)| known != image) {

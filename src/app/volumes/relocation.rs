@@ -14,7 +14,7 @@ use crate::domain::volume::data_set::DataSet;
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Node, NodeId, Task, VolumeClaim};
 use crate::state::State;
-use crate::state::data::copies::{CurrentVolumeCopy, StateWithVolumeClaims};
+use crate::state::data::copies::{CurrentVolumeCopy, VolumeOwnershipView};
 use crate::state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
 use crate::state::data::placement::{VolumePlacement, VolumePlacementError};
 use crate::state::data::placer::VolumePlacementResolver;
@@ -24,7 +24,7 @@ type VolumeClaimFilter<'a> = &'a dyn Fn(&Arc<VolumeClaim>) -> bool;
 
 /// Whether a service may be left with volumes on several nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum VolumeSplitPolicy {
+pub(super) enum VolumeGroupSplitPolicy {
     /// A split is refused: the service must be able to run afterwards.
     Refuse,
     /// A split is accepted if the service cannot run now either, so that its volumes can be relocated one at a time.
@@ -39,11 +39,11 @@ pub(super) fn check(
     state: &State,
     node: &Node,
     claims: &[VolumeClaim],
-    splits: VolumeSplitPolicy,
+    splits: VolumeGroupSplitPolicy,
 ) -> Result<(), Error> {
     let mut table = state.claim_table.clone();
     claims.iter().for_each(|claim| table.insert(Arc::new(claim.clone())));
-    let after = StateWithVolumeClaims { state, claims: &table };
+    let after = VolumeOwnershipView { state, claims: &table };
     let volumes: BTreeSet<&str> = claims.iter().map(|it| it.volume.as_str()).collect();
     let copies: Vec<_> = volumes.iter().filter_map(|it| after.claimed_copy(node.id, it)).collect();
     let mut members = VolumeGroup::of(after, copies).members;
@@ -83,7 +83,7 @@ pub(super) fn check(
         };
         let placement = placer.place(after, member.request());
         if let Some(text) = explain(after, (node, &volumes), member, &placement)
-            && (splits == VolumeSplitPolicy::Refuse || !is_stopped())
+            && (splits == VolumeGroupSplitPolicy::Refuse || !is_stopped())
         {
             return Err(Error::conflict(text));
         }
@@ -93,7 +93,7 @@ pub(super) fn check(
 
 /// Whether a global service needs the volume of a volume claim on the node of its slot. That is the case if the service
 /// writes to the volume, or if no service writes to it.
-fn stays_on_its_node(data: StateWithVolumeClaims<'_>, claim: &VolumeClaim) -> bool {
+fn stays_on_its_node(data: VolumeOwnershipView<'_>, claim: &VolumeClaim) -> bool {
     let service = data.state.service_named(&claim.service).filter(|it| !it.removing);
     let spec = service.and_then(|it| data.state.current_spec(it));
     let volumes = spec.map(|it| it.tied_volumes(claim.slot)).unwrap_or_default();
@@ -104,7 +104,7 @@ fn stays_on_its_node(data: StateWithVolumeClaims<'_>, claim: &VolumeClaim) -> bo
 /// Returns the reason why a service's slot could not run on `node` after the given volumes are relocated there. Returns
 /// `None` if the slot could run there, either at once or after another operation has ended.
 fn explain(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     (node, volumes): (&Node, &BTreeSet<&str>),
     member: &VolumeGroupMember,
     placement: &VolumePlacement,
@@ -224,8 +224,8 @@ fn has_service_twice(copies: &[&Vec<Arc<VolumeClaim>>]) -> bool {
         .any(|it| *nodes.entry(&it.service).or_insert(it.node) != it.node)
 }
 
-/// Returns the volume claims as they are after the volume on `node` has become their current copy, with a new data set
-/// ID.
+/// Returns the volume claims as they are after the volume on `node` has become their current copy, with a new data set ID
+/// (which identifies a volume's write history).
 pub(super) fn with_new_data(
     state: &State,
     claims: &[Arc<VolumeClaim>],

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::maintenance::{self, busy, check_jobs, check_users, has_tasks, is_lost};
 use super::put_claims;
-use super::relocation::{self, VolumeSplitPolicy, claims_to_replace, with_new_data};
+use super::relocation::{self, VolumeGroupSplitPolicy, claims_to_replace, with_new_data};
 use super::steps::{ProgressEvent, ProgressSender};
 use crate::app::admit::require_format;
 use crate::app::{App, Error, Requester};
@@ -39,7 +39,7 @@ pub(super) fn check(state: &State, volume: &str, node: NodeId) -> Result<(), Err
             let node =
                 state.node(node).ok_or_else(|| Error::not_found("node", &node.to_string()))?;
             let claims: Vec<_> = copy.claims().iter().map(|it| VolumeClaim::clone(it)).collect();
-            relocation::check(state, node, &claims, VolumeSplitPolicy::Refuse)
+            relocation::check(state, node, &claims, VolumeGroupSplitPolicy::Refuse)
         }
         Some(_) => Ok(()),
         None => {
@@ -58,7 +58,7 @@ fn arriving_claims(
 ) -> Result<Vec<VolumeClaim>, Error> {
     let node = state.node(node).ok_or_else(|| Error::not_found("node", &node.to_string()))?;
     let claims = with_new_data(state, &claims_to_replace(state, node, volume)?, node, data_set);
-    relocation::check(state, node, &claims, VolumeSplitPolicy::AcceptIfStopped)?;
+    relocation::check(state, node, &claims, VolumeGroupSplitPolicy::AcceptIfStopped)?;
     Ok(claims)
 }
 

@@ -177,7 +177,7 @@ pub(crate) struct StoredBackup {
     pub(crate) path: String,
     /// The size in bytes.
     pub(crate) size: u64,
-    /// Whether the volume has the backup's data set now.
+    /// Whether the volume has the backup's data set (one history of writes to a volume) now.
     pub(crate) is_current: bool,
 }
 

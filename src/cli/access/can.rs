@@ -15,7 +15,7 @@ use crate::values::UsageError;
   swarm can anna node ls
 
 Admins can ask about every account, others about their own.")]
-pub(crate) struct CanArgs {
+pub(crate) struct CheckPermissionArgs {
     /// Account name
     name: String,
     /// Command and the name of its object, such as `service update web`, `volume ls` or `exec web.1`
@@ -23,7 +23,7 @@ pub(crate) struct CanArgs {
     words: Vec<String>,
 }
 
-impl CanArgs {
+impl CheckPermissionArgs {
     /// Prints `yes` if the account is authorized, and otherwise returns an error with the reason.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let (name, command) = (&self.name, self.words.join(" "));

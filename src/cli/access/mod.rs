@@ -11,14 +11,15 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 
 pub(super) use bundle::ContextArchive;
-pub(crate) use can::CanArgs;
+pub(crate) use can::CheckPermissionArgs;
 pub(crate) use provider::ProviderCommand;
 
 use super::os;
 use super::shell::Shell;
 use super::text::rows::{Row, TableLayout};
 use crate::api_types::accounts::{
-    AccountResponse, ConnectionDetails, CreateAccountRequest, IssueKeyRequest, UpdateAccountRequest,
+    AccountResponse, CreateAccountRequest, IssueKeyRequest, RemoteApiAccessDetails,
+    UpdateAccountRequest,
 };
 use crate::domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
 use crate::domain::text::duration::DurationSyntax;
@@ -205,7 +206,7 @@ fn parse_lifetime(text: &str) -> Result<u64, String> {
 }
 
 /// Returns the dashboard's URL, or `None` if the remote API port is disabled.
-fn dashboard_url(connection: &ConnectionDetails, address: Option<&str>) -> Option<String> {
+fn dashboard_url(connection: &RemoteApiAccessDetails, address: Option<&str>) -> Option<String> {
     let host = address.or_else(|| connection.managers.first().map(String::as_str))?;
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     (connection.port != 0).then(|| format!("https://{host}:{}/", connection.port))
@@ -368,7 +369,7 @@ impl ContextFileArgs {
 
 fn warn_if_remote_api_disabled(
     shell: &mut Shell,
-    connection: &ConnectionDetails,
+    connection: &RemoteApiAccessDetails,
 ) -> anyhow::Result<()> {
     if connection.port == 0 {
         shell.out.note(

@@ -12,9 +12,9 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
 use super::page::Body;
-use crate::api_types::map::MapUpdate;
-use crate::cli::os::{self, Moment};
-use crate::client::extensions::map::MapOptions;
+use crate::api_types::map::ClusterMapUpdate;
+use crate::cli::os::{self, MonotonicInstant};
+use crate::client::extensions::map::ClusterMapOptions;
 use crate::client::{Client, ResponseStream};
 
 /// The poll interval for resource usage and for the connections between services. It equals the agents' own sampling
@@ -37,7 +37,7 @@ struct EventStream {
     /// The length of the prefix of `buffer` that is known to contain no newline.
     searched: usize,
     /// The times of the last status request and the last usage request; `None` before the first.
-    last_polled: [Option<Moment>; 2],
+    last_polled: [Option<MonotonicInstant>; 2],
     /// The events that are queued for the browser.
     queued_events: VecDeque<Bytes>,
 }
@@ -100,7 +100,7 @@ impl EventStream {
 
     /// Polls the cluster status, and reopens the daemon's cluster state stream if that stream has ended.
     async fn poll_status(&mut self) {
-        self.last_polled[0] = Some(Moment::now());
+        self.last_polled[0] = Some(MonotonicInstant::now());
 
         let error = match os::timeout(REQUEST_TIMEOUT, self.client.status_raw()).await {
             Some(Ok(status)) => {
@@ -119,7 +119,7 @@ impl EventStream {
             return;
         }
         // A stale read lets a manager without a quorum serve its last known state.
-        let options = MapOptions { allow_stale: true, since: self.last_revision.as_deref() };
+        let options = ClusterMapOptions { allow_stale: true, since: self.last_revision.as_deref() };
         // An error is ignored here, because the status event reports its cause.
         self.map = os::timeout(REQUEST_TIMEOUT, self.client.stream_map(options))
             .await
@@ -129,7 +129,7 @@ impl EventStream {
     /// Polls the resource usage, the connections between services, and the reverse proxy's routes. A failed request is
     /// ignored, since the next poll may succeed.
     async fn poll_usage(&mut self) {
-        self.last_polled[1] = Some(Moment::now());
+        self.last_polled[1] = Some(MonotonicInstant::now());
         let client = &self.client;
         let responses = [
             ("usage", os::timeout(REQUEST_TIMEOUT, client.usage_raw()).await),
@@ -155,7 +155,7 @@ async fn read(map: &mut Option<ResponseStream>) -> Option<Bytes> {
 /// Returns a line's revision and the event's `id:` field, which the browser sends back when it reconnects. Both are empty
 /// if the line has no revision.
 fn revision(line: &[u8]) -> (Option<String>, Vec<u8>) {
-    let Ok(MapUpdate { revision: Some(revision), .. }) = serde_json::from_slice(line) else {
+    let Ok(ClusterMapUpdate { revision: Some(revision), .. }) = serde_json::from_slice(line) else {
         return (None, Vec::new());
     };
     (Some(revision.to_string()), format!("id: {revision}\n").into_bytes())

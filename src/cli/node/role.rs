@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 
 use super::{change, resolve};
-use crate::cli::os::{self, Moment};
+use crate::cli::os::{self, MonotonicInstant};
 use crate::cli::shell::Shell;
 use crate::cli::swarm::admin::{JoinRole, print_join_command};
 use crate::client::Client;
@@ -99,7 +99,7 @@ pub(super) async fn replace(shell: &mut Shell, name: &str) -> anyhow::Result<()>
         Role::Worker => JoinRole::Worker,
     };
     change_role(shell, std::slice::from_ref(&id), Role::Worker).await?;
-    let since = Moment::now();
+    let since = MonotonicInstant::now();
     loop {
         match shell.client.remove_node(&id, true).await {
             Ok(()) => break,

@@ -2,7 +2,9 @@
 
 use clap::Args;
 
-use crate::api_types::routes::{ListedRoute, RequestMetrics, RouteCertificate, RouteMember};
+use crate::api_types::routes::{
+    ListedRoute, RequestMetrics, RouteBackendService, RouteCertificate,
+};
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{ListArgs, Row, TableLayout};
 
@@ -76,7 +78,7 @@ pub(crate) async fn traffic(shell: &Shell, services: &[String]) -> anyhow::Resul
     if shown.is_empty() { Ok(String::new()) } else { TRAFFIC.text(None, shown) }
 }
 
-fn row(route: &ListedRoute, member: &RouteMember, lost: RequestMetrics) -> Row {
+fn row(route: &ListedRoute, member: &RouteBackendService, lost: RequestMetrics) -> Row {
     let traffic = &member.last_minute;
     let share = member.share.map(|share| format!(" ({share}%)")).unwrap_or_default();
     let latency = match traffic.requests {

@@ -13,7 +13,7 @@ use clap::Args;
 use futures::future::BoxFuture;
 
 use super::schedule;
-use crate::cli::os::{self, Moment};
+use crate::cli::os::{self, MonotonicInstant};
 use crate::cli::shell::{OutputStreams, Shell, StdoutKind};
 use crate::cli::text::units;
 use crate::client::auth;
@@ -81,7 +81,7 @@ pub(super) async fn wait_for_convergence(
     let mut display =
         ProgressDisplay::new(if flags.quiet { None } else { Some(shell.out.screen()) });
     let mut follower = ServiceConvergenceTracker::new(options);
-    let begun = Moment::now();
+    let begun = MonotonicInstant::now();
     // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
     let mut interrupted = std::pin::pin!(os::interrupted());
     let mut pause = Duration::ZERO;

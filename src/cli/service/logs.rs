@@ -109,7 +109,7 @@ impl LogFlags {
             open.push(OpenLogSource { source, stream, frames: FrameDecoder::default() });
         }
         let most = open.iter().map(|it| it.source.replicas).max().unwrap_or(1);
-        let mut prefixes = PrefixCache {
+        let mut prefixes = LogPrefixCache {
             names: if self.no_resolve {
                 NameCache::non_resolving(shell.client.clone())
             } else {
@@ -153,7 +153,7 @@ impl LogFlags {
     async fn print_frames(
         &self,
         shell: &mut Shell,
-        prefixes: &mut PrefixCache,
+        prefixes: &mut LogPrefixCache,
         frames: &mut FrameDecoder,
     ) -> anyhow::Result<Option<String>> {
         loop {
@@ -186,7 +186,7 @@ impl LogFlags {
     async fn print_frame(
         &self,
         shell: &mut Shell,
-        prefixes: &mut PrefixCache,
+        prefixes: &mut LogPrefixCache,
         frame: &LogFrame,
     ) -> anyhow::Result<()> {
         let text = if self.raw {
@@ -262,14 +262,14 @@ pub(in crate::cli) fn messages(stream: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// A cache of the task name prefixes of log lines, each looked up on the daemon once.
-struct PrefixCache {
+struct LogPrefixCache {
     names: NameCache,
     /// The number of digits of the highest slot number. Task names are padded to this width so that log lines align.
     digits: usize,
     known: BTreeMap<String, String>,
 }
 
-impl PrefixCache {
+impl LogPrefixCache {
     async fn of(
         &mut self,
         shell: &Shell,

@@ -14,7 +14,7 @@ use crate::values::UsageError;
 
 /// The arguments that `swarm stack deploy` and `plan` share: the files, the stack name and how to compute the plan.
 #[derive(Args, Clone, Debug)]
-struct DeployTarget {
+struct StackDeployInput {
     #[command(flatten)]
     files: StackFileFlags,
     /// Stack name [default: `name` in the file]
@@ -50,7 +50,7 @@ Waits until all services are running; Ctrl-C stops waiting but not the deploymen
 are not touched. Variables come from the environment, then from .env next to the first file.")]
 pub(crate) struct DeployArgs {
     #[command(flatten)]
-    target: DeployTarget,
+    target: StackDeployInput,
     /// Exit immediately instead of waiting for the services to converge
     #[arg(short, long)]
     detach: bool,
@@ -76,7 +76,7 @@ pub(crate) struct DeployArgs {
   swarm stack plan -c stack.yml --exit-code shop || swarm stack deploy -c stack.yml shop")]
 pub(crate) struct PlanArgs {
     #[command(flatten)]
-    target: DeployTarget,
+    target: StackDeployInput,
     /// Output format: 'text' or 'json'
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: String,
@@ -125,7 +125,7 @@ impl DeployArgs {
     }
 }
 
-impl DeployTarget {
+impl StackDeployInput {
     async fn plan(&self, shell: &mut Shell) -> anyhow::Result<PlannedDeploy> {
         let stack = self.files.stack(shell, self.stack.as_deref())?;
         let lookup = match self.resolve_image {

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use tokio::process::Command;
 
 use crate::cli::DaemonPaths;
-use crate::cli::os::{self, Moment};
+use crate::cli::os::{self, MonotonicInstant};
 use crate::cli::shell::Shell;
 use crate::client::address::{Address, DEFAULT_SOCKET};
 use crate::client::context::DEFAULT_STATE_DIR;
@@ -57,7 +57,7 @@ pub(crate) async fn ensure_daemon_running(shell: &mut Shell) -> anyhow::Result<(
         let state_dir = state_dir.as_deref().unwrap_or_else(|| Path::new(DEFAULT_STATE_DIR));
         LogLocation::File(state_dir.join("daemon.log"))
     };
-    let started = Moment::now();
+    let started = MonotonicInstant::now();
     while started.elapsed() < STARTUP_TIMEOUT {
         if shell.client.ping().await? {
             return Ok(());

@@ -5,11 +5,11 @@ use clap::Args;
 
 use super::dump::copy_output;
 use super::steps::follow;
-use crate::api_types::volumes::VolumeStep;
+use crate::api_types::volumes::VolumeProgressEvent;
 use crate::cli::shell::Shell;
 use crate::cli::swarm::recovery::PassphraseSource;
 use crate::client::extensions::volumes::{
-    RestoreSource, RestoreTarget, VolumeBackupOptions, VolumeOnNode, VolumeSteps,
+    RestoreSource, RestoreTarget, VolumeBackupOptions, VolumeOnNode, VolumeProgressStream,
 };
 
 /// `swarm volume backup`.
@@ -100,7 +100,7 @@ impl VolumeBackupFlags {
         };
         let done = done.await;
         let done = done.with_context(|| format!("cannot back up {}", self.volume))?;
-        if let Some(VolumeStep::Stored { file, .. }) = done
+        if let Some(VolumeProgressEvent::Stored { file, .. }) = done
             && !file.is_empty()
         {
             shell.out.line(file)?;
@@ -130,7 +130,7 @@ impl VolumeRestoreFlags {
         let done =
             done.await.with_context(|| format!("the restore failed, {name} is unchanged"))?;
         let text = match done {
-            Some(VolumeStep::Restored { former }) if !former.is_empty() => {
+            Some(VolumeProgressEvent::Restored { former }) if !former.is_empty() => {
                 format!("{name} is restored; its previous data is in the volume {former}")
             }
             _ => format!("{name} is restored"),
@@ -147,7 +147,11 @@ impl VolumeRestoreFlags {
         copy_output(&mut shell.out, steps).await
     }
 
-    async fn begin(&self, shell: &Shell, target: RestoreTarget<'_>) -> anyhow::Result<VolumeSteps> {
+    async fn begin(
+        &self,
+        shell: &Shell,
+        target: RestoreTarget<'_>,
+    ) -> anyhow::Result<VolumeProgressStream> {
         let (volume, passphrase) = (parse_volume(&self.volume)?, self.secret.read()?);
         let source = RestoreSource {
             file: self.from.as_deref(),

@@ -3,9 +3,9 @@
 
 use anyhow::{Context as _, anyhow, bail};
 
-use crate::api_types::volumes::VolumeStep;
+use crate::api_types::volumes::VolumeProgressEvent;
 use crate::cli::shell::OutputStreams;
-use crate::client::extensions::volumes::VolumeSteps;
+use crate::client::extensions::volumes::VolumeProgressStream;
 use crate::domain::text::base64;
 
 const CONNECTION_LOST: &str = "the connection to the daemon was lost before the end of the dump";
@@ -13,16 +13,16 @@ const CONNECTION_LOST: &str = "the connection to the daemon was lost before the 
 /// Copies the restore's output to standard output and standard error until it ends.
 pub(super) async fn copy_output(
     out: &mut OutputStreams,
-    mut steps: VolumeSteps,
+    mut steps: VolumeProgressStream,
 ) -> anyhow::Result<()> {
     let decode = |data: &str| base64::decode(data).map_err(anyhow::Error::msg);
     loop {
         let written = match steps.next().await.context(CONNECTION_LOST)?.context(CONNECTION_LOST)? {
-            VolumeStep::Selected { file } => out.note(format!("restoring {file}")),
-            VolumeStep::Stdout { data } => out.bytes(&decode(&data)?),
-            VolumeStep::Stderr { data } => out.error_bytes(&decode(&data)?),
-            VolumeStep::Done => return Ok(()),
-            VolumeStep::Failed { error } => bail!("{error}"),
+            VolumeProgressEvent::Selected { file } => out.note(format!("restoring {file}")),
+            VolumeProgressEvent::Stdout { data } => out.bytes(&decode(&data)?),
+            VolumeProgressEvent::Stderr { data } => out.error_bytes(&decode(&data)?),
+            VolumeProgressEvent::Done => return Ok(()),
+            VolumeProgressEvent::Failed { error } => bail!("{error}"),
             _ => Ok(()),
         };
         // The error is converted, because a closed pipe as an `io::Error` would end the program with status 0.

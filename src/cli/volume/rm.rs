@@ -39,7 +39,8 @@ pub(crate) struct PruneArgs {
 }
 
 pub(super) async fn run(shell: &mut Shell, args: &RmArgs) -> anyhow::Result<()> {
-    let if_missing = if args.force { IfMissing::Ignore } else { IfMissing::Fail };
+    let if_missing =
+        if args.force { MissingVolumePolicy::Ignore } else { MissingVolumePolicy::Fail };
     let mut failed = Vec::new();
     for name in &args.volumes {
         let volume = match &args.node {
@@ -56,14 +57,20 @@ pub(super) async fn run(shell: &mut Shell, args: &RmArgs) -> anyhow::Result<()> 
 
 /// Whether removing a volume that does not exist is an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum IfMissing {
+enum MissingVolumePolicy {
     Fail,
     Ignore,
 }
 
-async fn remove(shell: &Shell, volume: &str, if_missing: IfMissing) -> anyhow::Result<()> {
-    let request =
-        VolumeRemoval { volume: volume.to_owned(), force: if_missing == IfMissing::Ignore };
+async fn remove(
+    shell: &Shell,
+    volume: &str,
+    if_missing: MissingVolumePolicy,
+) -> anyhow::Result<()> {
+    let request = VolumeRemoval {
+        volume: volume.to_owned(),
+        force: if_missing == MissingVolumePolicy::Ignore,
+    };
     shell.client.remove_volume(&request).await
 }
 
@@ -86,7 +93,13 @@ pub(super) async fn prune(shell: &mut Shell, args: &PruneArgs) -> anyhow::Result
     }
     let (mut failed, mut freed, mut removed) = (Vec::new(), 0, 0);
     for volume in &found {
-        match remove(shell, &format!("{}/{}", volume.node, volume.name), IfMissing::Ignore).await {
+        match remove(
+            shell,
+            &format!("{}/{}", volume.node, volume.name),
+            MissingVolumePolicy::Ignore,
+        )
+        .await
+        {
             Ok(()) => {
                 removed += 1;
                 freed += volume.size.unwrap_or_default();

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 
-use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeStep};
+use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
 use crate::cli::shell::{Shell, StdoutKind};
 use crate::cli::text::units::{human_duration, human_size};
-use crate::client::extensions::volumes::VolumeSteps;
+use crate::client::extensions::volumes::VolumeProgressStream;
 
 /// The error for a connection to the daemon that was lost during an operation, or cannot be reestablished yet.
 #[derive(Clone, Copy, Debug)]
@@ -21,9 +21,9 @@ impl fmt::Display for ConnectionLost {
 }
 
 /// Reads the first progress message of a volume move, which describes the planned move.
-pub(super) async fn planned(mut steps: VolumeSteps) -> anyhow::Result<MovePlan> {
+pub(super) async fn planned(mut steps: VolumeProgressStream) -> anyhow::Result<MovePlan> {
     match steps.next().await? {
-        Some(VolumeStep::Planned(plan)) => Ok(plan),
+        Some(VolumeProgressEvent::Planned(plan)) => Ok(plan),
         _ => bail!("the daemon did not report the volume's destination: upgrade the daemon"),
     }
 }
@@ -32,15 +32,15 @@ pub(super) async fn planned(mut steps: VolumeSteps) -> anyhow::Result<MovePlan> 
 /// result.
 pub(super) async fn follow(
     shell: &mut Shell,
-    mut steps: VolumeSteps,
-) -> anyhow::Result<Option<VolumeStep>> {
+    mut steps: VolumeProgressStream,
+) -> anyhow::Result<Option<VolumeProgressEvent>> {
     let (mut said, mut last) = (String::new(), None);
     while let Some(step) = steps.next().await.context(ConnectionLost)? {
-        if matches!(step, VolumeStep::Done | VolumeStep::Failed { .. }) {
+        if matches!(step, VolumeProgressEvent::Done | VolumeProgressEvent::Failed { .. }) {
             if !said.is_empty() && matches!(shell.out.screen(), StdoutKind::Terminal(_)) {
                 shell.out.line("")?;
             }
-            if let VolumeStep::Failed { error } = step {
+            if let VolumeProgressEvent::Failed { error } = step {
                 bail!("{error}");
             }
             return Ok(last);
@@ -68,10 +68,10 @@ pub(super) async fn follow(
 
 /// Returns the text of a progress message that must stay on the screen, such as a warning. Returns `None` for a message
 /// that the next one may overwrite.
-fn persistent_message(step: &VolumeStep) -> Option<String> {
+fn persistent_message(step: &VolumeProgressEvent) -> Option<String> {
     match step {
-        VolumeStep::Warning { message } => Some(message.clone()),
-        VolumeStep::Planned(MovePlan { volumes, services, .. }) => {
+        VolumeProgressEvent::Warning { message } => Some(message.clone()),
+        VolumeProgressEvent::Planned(MovePlan { volumes, services, .. }) => {
             let [first, others @ ..] = volumes.as_slice() else { return None };
             let (names, services) = (others.join(", "), services.join(", "));
             (!others.is_empty())
@@ -82,26 +82,30 @@ fn persistent_message(step: &VolumeStep) -> Option<String> {
 }
 
 /// Formats a step as a progress line. Percentages are whole numbers, which limits the lines written to files and pipes.
-fn progress_line(step: &VolumeStep) -> String {
+fn progress_line(step: &VolumeProgressEvent) -> String {
     match step {
-        VolumeStep::Copying(progress) => transfer_line("copying", progress),
-        VolumeStep::Finishing(progress) => transfer_line("finishing", progress),
-        VolumeStep::Switching { services } if services.is_empty() => {
+        VolumeProgressEvent::Copying(progress) => transfer_line("copying", progress),
+        VolumeProgressEvent::Finishing(progress) => transfer_line("finishing", progress),
+        VolumeProgressEvent::Switching { services } if services.is_empty() => {
             "waiting until no container uses it".to_owned()
         }
-        VolumeStep::Switching { services } => format!("restarting {}", services.join(", ")),
-        VolumeStep::Moved { pause } => {
+        VolumeProgressEvent::Switching { services } => {
+            format!("restarting {}", services.join(", "))
+        }
+        VolumeProgressEvent::Moved { pause } => {
             let pause = Duration::from_millis(*pause);
             match pause.as_secs() {
                 0..60 => format!("moved; unavailable for {:.1}s", pause.as_secs_f64()),
                 _ => format!("moved; unavailable for {}", human_duration(pause)),
             }
         }
-        VolumeStep::Reading => "reading the volume".to_owned(),
-        VolumeStep::Selected { file } => format!("restoring {file}"),
-        VolumeStep::Unpacking => "unpacking the backup next to the volume".to_owned(),
-        VolumeStep::Stored { bytes, .. } => format!("{} written and verified", human_size(*bytes)),
-        VolumeStep::Interrupted { message } => format!("{message}; trying again"),
+        VolumeProgressEvent::Reading => "reading the volume".to_owned(),
+        VolumeProgressEvent::Selected { file } => format!("restoring {file}"),
+        VolumeProgressEvent::Unpacking => "unpacking the backup next to the volume".to_owned(),
+        VolumeProgressEvent::Stored { bytes, .. } => {
+            format!("{} written and verified", human_size(*bytes))
+        }
+        VolumeProgressEvent::Interrupted { message } => format!("{message}; trying again"),
         _ => String::new(),
     }
 }

@@ -4,7 +4,7 @@ use crate::client::{ApiPath, Client, ResponseStream};
 
 /// The options of the cluster map stream.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct MapOptions<'a> {
+pub(crate) struct ClusterMapOptions<'a> {
     /// Whether a manager without a quorum may serve its last known state.
     pub(crate) allow_stale: bool,
     /// The revision from which to resume the stream.
@@ -12,10 +12,10 @@ pub(crate) struct MapOptions<'a> {
 }
 
 impl Client {
-    /// Opens a stream with one [`MapUpdate`](crate::api_types::map::MapUpdate) per line.
+    /// Opens a stream with one [`ClusterMapUpdate`](crate::api_types::map::MapUpdate) per line.
     pub(crate) async fn stream_map(
         &self,
-        options: MapOptions<'_>,
+        options: ClusterMapOptions<'_>,
     ) -> anyhow::Result<ResponseStream> {
         let route = ApiPath::new(["x", "v1", "map"])
             .flag("stale", "true", options.allow_stale)

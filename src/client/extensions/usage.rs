@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::api_types::usage::{BillsResponse, UsageResponse};
+use crate::api_types::usage::{CumulativeUsageResponse, UsageResponse};
 use crate::client::{ApiPath, Client};
 
 fn usage_path() -> ApiPath {
@@ -21,11 +21,11 @@ impl Client {
     }
 
     /// Returns the resources that services have used since a Unix time.
-    pub(crate) async fn usage_bills(&self, since: &str) -> anyhow::Result<BillsResponse> {
+    pub(crate) async fn usage_bills(&self, since: &str) -> anyhow::Result<CumulativeUsageResponse> {
         self.get(&usage_path().join(["bills"]).query("since", since)).await
     }
 
-    /// Returns the JSON text of a [`LinksResponse`](crate::api_types::usage::LinksResponse).
+    /// Returns the JSON text of a [`ServiceConnectionsResponse`](crate::api_types::usage::LinksResponse).
     pub(crate) async fn usage_links_raw(&self) -> anyhow::Result<Bytes> {
         self.get_raw(&usage_path().join(["links"])).await
     }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::api_types::cluster_backups::PASSPHRASE_HEADER;
 use crate::api_types::volumes::{
-    ApiVolume, DetachResponse, UnusedVolume, VolumeBackupList, VolumeRemoval, VolumeSelection,
-    VolumeStep,
+    ApiVolume, DetachResponse, UnusedVolume, VolumeBackupList, VolumeProgressEvent, VolumeRemoval,
+    VolumeSelection,
 };
 use crate::client::filters::FilterArgs;
 use crate::client::{ApiPath, Client, ResponseStream};
@@ -82,11 +82,11 @@ pub(crate) enum RestoreTarget<'a> {
 
 /// The streamed response to a long-running volume operation.
 #[derive(Debug)]
-pub(crate) struct VolumeSteps(ResponseStream);
+pub(crate) struct VolumeProgressStream(ResponseStream);
 
-impl VolumeSteps {
+impl VolumeProgressStream {
     /// Returns the next step, or `None` at the end of the stream.
-    pub(crate) async fn next(&mut self) -> anyhow::Result<Option<VolumeStep>> {
+    pub(crate) async fn next(&mut self) -> anyhow::Result<Option<VolumeProgressEvent>> {
         self.0.next_object().await
     }
 }
@@ -152,7 +152,7 @@ impl Client {
         &self,
         volume: VolumeOnNode<'_>,
         to: &str,
-    ) -> anyhow::Result<VolumeSteps> {
+    ) -> anyhow::Result<VolumeProgressStream> {
         self.volume_steps(&volume.transfer_path("move", to).query("dry-run", "1"), None).await
     }
 
@@ -163,7 +163,7 @@ impl Client {
         to: &str,
         kind: TransferKind,
         limit: i64,
-    ) -> anyhow::Result<VolumeSteps> {
+    ) -> anyhow::Result<VolumeProgressStream> {
         let (action, every) = match kind {
             TransferKind::Copy { every } => ("copy", every),
             TransferKind::Move => ("move", None),
@@ -178,7 +178,7 @@ impl Client {
         &self,
         volume: VolumeOnNode<'_>,
         name: &str,
-    ) -> anyhow::Result<VolumeSteps> {
+    ) -> anyhow::Result<VolumeProgressStream> {
         self.volume_steps(&volume.path("snapshot").query("as", name), None).await
     }
 
@@ -187,7 +187,7 @@ impl Client {
         &self,
         volume: VolumeOnNode<'_>,
         options: &VolumeBackupOptions<'_>,
-    ) -> anyhow::Result<VolumeSteps> {
+    ) -> anyhow::Result<VolumeProgressStream> {
         let parameters = [
             ("directory", options.directory),
             ("command", options.command),
@@ -209,7 +209,7 @@ impl Client {
         volume: VolumeOnNode<'_>,
         source: &RestoreSource<'_>,
         target: RestoreTarget<'_>,
-    ) -> anyhow::Result<VolumeSteps> {
+    ) -> anyhow::Result<VolumeProgressStream> {
         let path = |action| {
             volume
                 .path(action)
@@ -240,9 +240,9 @@ impl Client {
         &self,
         path: &ApiPath,
         passphrase: Option<&[u8]>,
-    ) -> anyhow::Result<VolumeSteps> {
+    ) -> anyhow::Result<VolumeProgressStream> {
         let encoded = passphrase.map(base64::encode);
         let header = encoded.as_deref().map(|encoded| (PASSPHRASE_HEADER, encoded));
-        self.post_stream(path, header).await.map(VolumeSteps)
+        self.post_stream(path, header).await.map(VolumeProgressStream)
     }
 }

@@ -55,7 +55,7 @@ impl WaitCondition {
 }
 
 /// The state of a service that is waited for.
-struct AwaitedService {
+struct AwaitedServiceState {
     follower: ServiceConvergenceTracker,
     /// The result, once the wait for the service has ended.
     end: Option<Result<(), String>>,
@@ -70,7 +70,7 @@ pub(crate) async fn wait_for_stack(
     name: &str,
     until: &WaitCondition,
 ) -> anyhow::Result<()> {
-    let mut awaited: BTreeMap<String, AwaitedService> = BTreeMap::new();
+    let mut awaited: BTreeMap<String, AwaitedServiceState> = BTreeMap::new();
     // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
     let mut interrupted = session.out.interrupted();
     let mut pause = Duration::ZERO;
@@ -96,8 +96,10 @@ pub(crate) async fn wait_for_stack(
         };
         if std::mem::take(&mut is_first) {
             for snapshot in snapshots.iter().filter(|snapshot| until.applies_to(snapshot)) {
-                let awaiting =
-                    AwaitedService { follower: ServiceConvergenceTracker::new(change), end: None };
+                let awaiting = AwaitedServiceState {
+                    follower: ServiceConvergenceTracker::new(change),
+                    end: None,
+                };
                 awaited.insert(snapshot.service.spec.name.clone(), awaiting);
             }
         }
@@ -120,7 +122,7 @@ pub(crate) async fn wait_for_stack(
     }
 }
 
-impl AwaitedService {
+impl AwaitedServiceState {
     fn step(&mut self, snapshot: &ServiceSnapshot, until: &WaitCondition) {
         if self.end.is_some() {
             return;
@@ -147,7 +149,7 @@ fn handle_interrupt(
 /// Returns the progress lines, such as `app_web: 2 out of 3 tasks`, each with the error that blocks the service.
 fn lines(
     snapshots: &[ServiceSnapshot],
-    awaited: &BTreeMap<String, AwaitedService>,
+    awaited: &BTreeMap<String, AwaitedServiceState>,
 ) -> Vec<(String, String)> {
     let line = |snapshot: &ServiceSnapshot| {
         let name = &snapshot.service.spec.name;

@@ -9,7 +9,7 @@ use super::plan::ObjectKind;
 use super::{list_with_canaries, stack_filter};
 use crate::client::filters::FilterArgs;
 use crate::client::observer::Session;
-use crate::client::os::{self, Moment};
+use crate::client::os::{self, MonotonicInstant};
 use crate::client::{ApiPath, Client, is_not_found, reply};
 use crate::domain::ServiceSpec;
 use crate::domain::service::DEPENDS_ON;
@@ -136,7 +136,7 @@ async fn wait_until_stopped(client: &Client, service: &reply::ApiService) -> any
         .saturating_add(STOP_TIMEOUT_MARGIN);
     let route =
         ApiPath::new(["tasks"]).filters(&FilterArgs::default().with("service", &service.id));
-    let began = Moment::now();
+    let began = MonotonicInstant::now();
     while began.elapsed() < limit {
         let tasks: Vec<reply::ApiTask> = match client.get(&route).await {
             Err(error) if is_not_found(&error) => return Ok(()),

@@ -4,7 +4,7 @@ use tonic::Status;
 
 use super::AgentSession;
 use crate::dispatcher::status::StatusBatch;
-use crate::dispatcher::trust::TrustBundleStep;
+use crate::dispatcher::trust::TrustBundleSyncStep;
 use crate::domain::node::{Membership, Role};
 use crate::env::InjectedBug;
 use crate::state::{Change, State};
@@ -16,9 +16,9 @@ impl AgentSession {
     pub(super) async fn sync_trust(&mut self, state: &State) -> Result<(), Status> {
         let step = self.trust.step(state, self.peer.node);
         match step.map_err(|error| Status::internal(error.to_string()))? {
-            TrustBundleStep::Nothing => Ok(()),
-            TrustBundleStep::Notify(trust) => self.send(ToAgent::Trust(trust)).await,
-            TrustBundleStep::Record(trust) => {
+            TrustBundleSyncStep::Nothing => Ok(()),
+            TrustBundleSyncStep::Notify(trust) => self.send(ToAgent::Trust(trust)).await,
+            TrustBundleSyncStep::Record(trust) => {
                 // The change counts as part of the previous report: both are committed in this order.
                 let (committed, number) = (self.committed.clone(), self.reports);
                 let changes = vec![Change::ReportTrust { node: self.peer.node, trust }];

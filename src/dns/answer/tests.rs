@@ -51,7 +51,7 @@ fn query(name: &str, kind: RecordType, payload: Option<u16>) -> Vec<u8> {
 
 fn ask(zone: &Zone, bytes: &[u8], transport: Transport) -> Message {
     match decide(zone, ip("127.0.0.1"), bytes, transport, 7) {
-        QueryDecision::Reply(bytes) => Message::from_vec(&bytes).unwrap(),
+        DnsQueryDecision::Reply(bytes) => Message::from_vec(&bytes).unwrap(),
         other => panic!("{other:?}"),
     }
 }
@@ -95,11 +95,12 @@ fn external_names_are_forwarded() {
     for name in ["unknown.", "example.com.", "1.2.0.192.in-addr.arpa.", "."] {
         let bytes = query(name, RecordType::A, None);
         let decision = decide(&zone(), ip("10.1.0.20"), &bytes, Transport::Udp, 7);
-        assert_eq!(decision, QueryDecision::Forward, "{name}");
+        assert_eq!(decision, DnsQueryDecision::Forward, "{name}");
     }
     // A client outside of all networks gets no answer, and its queries are not forwarded.
     let bytes = query("example.com.", RecordType::A, None);
-    let QueryDecision::Reply(reply) = decide(&zone(), ip("192.0.2.9"), &bytes, Transport::Udp, 7)
+    let DnsQueryDecision::Reply(reply) =
+        decide(&zone(), ip("192.0.2.9"), &bytes, Transport::Udp, 7)
     else {
         panic!("no reply");
     };
@@ -130,7 +131,7 @@ fn udp_replies_are_truncated_to_the_clients_limit() {
     let size = |payload| {
         let bytes = query("web.", RecordType::A, payload);
         match decide(&zone, ip("127.0.0.1"), &bytes, Transport::Udp, 7) {
-            QueryDecision::Reply(bytes) => (bytes.len(), Message::from_vec(&bytes).unwrap()),
+            DnsQueryDecision::Reply(bytes) => (bytes.len(), Message::from_vec(&bytes).unwrap()),
             other => panic!("{other:?}"),
         }
     };
@@ -150,7 +151,7 @@ fn answers_are_shuffled_without_loss() {
     let zone = big(20);
     let order = |seed| {
         let bytes = query("web.", RecordType::A, None);
-        let QueryDecision::Reply(bytes) =
+        let DnsQueryDecision::Reply(bytes) =
             decide(&zone, ip("127.0.0.1"), &bytes, Transport::Tcp, seed)
         else {
             panic!("no reply")
@@ -175,14 +176,14 @@ fn bad_messages_are_refused_or_ignored_and_never_a_panic() {
     let zone = zone();
     let decide = |bytes: &[u8]| decide(&zone, ip("127.0.0.1"), bytes, Transport::Udp, 7);
     let code = |decision| match decision {
-        QueryDecision::Reply(bytes) => Message::from_vec(&bytes).unwrap().metadata.response_code,
+        DnsQueryDecision::Reply(bytes) => Message::from_vec(&bytes).unwrap().metadata.response_code,
         other => panic!("{other:?}"),
     };
     let good = query("web.", RecordType::A, Some(1232));
     let mut reply = good.clone();
     reply[2] |= 0x80;
-    assert_eq!(decide(&reply), QueryDecision::Ignore, "a reply is not answered");
-    assert_eq!(decide(&good[..11]), QueryDecision::Ignore);
+    assert_eq!(decide(&reply), DnsQueryDecision::Ignore, "a reply is not answered");
+    assert_eq!(decide(&good[..11]), DnsQueryDecision::Ignore);
     assert_eq!(code(decide(&good[..14])), ResponseCode::FormErr);
     let mut update = good.clone();
     update[2] = 5 << 3;

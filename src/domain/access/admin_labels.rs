@@ -12,13 +12,13 @@ use crate::domain::labels::LabelFamily;
 
 /// The position of a label in a spec.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct LabelPosition {
+struct AdminLabelLocation {
     /// The volume that has the label; `None` for a label of the service.
     volume: Option<String>,
     key: String,
 }
 
-impl LabelPosition {
+impl AdminLabelLocation {
     fn describe(&self) -> String {
         match &self.volume {
             Some(volume) => format!("{} of volume {volume}", self.key),
@@ -65,7 +65,7 @@ impl ServiceSpec {
         containers.flat_map(|it| &mut it.mounts).filter(|it| it.kind == MountKind::Volume)
     }
 
-    fn admin_labels(&self) -> BTreeMap<LabelPosition, String> {
+    fn admin_labels(&self) -> BTreeMap<AdminLabelLocation, String> {
         let own = self.labels.iter().filter(|(key, _)| is_service_label(key));
         let own = own.map(|(key, value)| (None, key, value.as_str()));
         let of_volumes = self.volume_mounts().flat_map(|mount| {
@@ -76,13 +76,13 @@ impl ServiceSpec {
         });
         own.chain(of_volumes)
             .map(|(volume, key, value)| {
-                (LabelPosition { volume, key: key.clone() }, value.to_owned())
+                (AdminLabelLocation { volume, key: key.clone() }, value.to_owned())
             })
             .collect()
     }
 
     /// The admin's labels that `current` has and this spec lacks. A volume that is no longer mounted needs none.
-    fn omitted_admin_labels(&self, current: &Self) -> BTreeMap<LabelPosition, String> {
+    fn omitted_admin_labels(&self, current: &Self) -> BTreeMap<AdminLabelLocation, String> {
         let is_mounted = |volume: &String| self.volume_mounts().any(|it| it.source == *volume);
         let (own, mut omitted) = (self.admin_labels(), current.admin_labels());
         omitted.retain(|it, _| !own.contains_key(it) && it.volume.as_ref().is_none_or(is_mounted));
@@ -99,7 +99,7 @@ impl ServiceSpec {
     /// there were any.
     pub fn keep_admin_labels(&mut self, current: &Self) -> Option<String> {
         let omitted = self.omitted_admin_labels(current);
-        for (LabelPosition { volume, key }, value) in &omitted {
+        for (AdminLabelLocation { volume, key }, value) in &omitted {
             let Some(volume) = volume else {
                 self.labels.insert(key.clone(), value.clone());
                 continue;
@@ -109,7 +109,7 @@ impl ServiceSpec {
                 labels.insert(key.clone(), value.as_str().into());
             }
         }
-        let kept: Vec<_> = omitted.keys().map(LabelPosition::describe).collect();
+        let kept: Vec<_> = omitted.keys().map(AdminLabelLocation::describe).collect();
         let (name, text) = (&self.name, kept.join(", "));
         (!kept.is_empty())
             .then(|| format!("service {name} keeps the labels that an admin has set: {text}"))
@@ -121,7 +121,7 @@ impl ServiceSpec {
     pub fn without_admin_labels_of(&self, current: &Self) -> Self {
         let (mut rest, known) = (self.clone(), current.admin_labels());
         let is_known = |volume: Option<&String>, key: &String, value: Option<&str>| {
-            let position = LabelPosition { volume: volume.cloned(), key: key.clone() };
+            let position = AdminLabelLocation { volume: volume.cloned(), key: key.clone() };
             known.get(&position).is_some_and(|known| Some(known.as_str()) == value)
         };
         rest.labels.retain(|key, value| !is_known(None, key, Some(value)));

@@ -25,7 +25,8 @@ pub enum BackupAmbiguity {
     BeganEmpty,
     /// Another volume of the same name, with different data, was in use at the same time, as with replicas.
     Concurrent,
-    /// There is no evidence that the newest backup's data set replaced the other data sets in the location.
+    /// There is no evidence that the newest backup's data set (one history of writes to a volume) replaced the other data
+    /// sets in the location.
     Unrelated,
 }
 

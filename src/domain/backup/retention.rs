@@ -83,7 +83,7 @@ pub fn expired_backups(
 }
 
 /// Whether the new backup `made` counts against `other` in the retention policy. Backups of earlier releases name no
-/// node, and are grouped with all backups that have no data set ID.
+/// node, and are grouped with all backups that have no data set ID (which identifies a volume's write history).
 fn may_displace(made: &BackupName, other: &BackupName) -> bool {
     let are_untracked =
         made.volume == other.volume && made.data_set.is_none() && other.node.is_none();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     ACME_CHALLENGE_SETTINGS, ACME_ERROR, ACME_FAILURES, ACME_NAMES, ACME_SERVER, ACME_URL,
-    AcmeSpec, AcmeStateKind, ProxyCertificateInfo,
+    AcmeSpec, ProxyCertificateInfo, StoredAcmeRecordKind,
 };
 use crate::domain::{Secret, SecretId, Timestamp};
 
@@ -44,7 +44,7 @@ impl AcmeOrderRecord {
     /// Reads the order from a secret; `None` if the secret holds no order.
     #[must_use]
     pub fn of(secret: &Secret) -> Option<Self> {
-        if AcmeStateKind::of(secret) != Some(AcmeStateKind::Order) {
+        if StoredAcmeRecordKind::of(secret) != Some(StoredAcmeRecordKind::Order) {
             return None;
         }
         let label = |name: &str| secret.spec.labels.get(name).cloned();
@@ -149,7 +149,7 @@ impl CertificateInventory {
         for secret in secrets {
             inventory.sites.extend(ProxyCertificateInfo::of(secret));
             inventory.orders.extend(AcmeOrderRecord::of(secret));
-            if AcmeStateKind::of(secret) == Some(AcmeStateKind::Challenge) {
+            if StoredAcmeRecordKind::of(secret) == Some(StoredAcmeRecordKind::Challenge) {
                 inventory.challenges.push(secret.id);
             }
         }

@@ -469,12 +469,12 @@ impl fmt::Display for Probe {
 
 /// Counts the consecutive successes or failures of a probe.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ProbeStreak {
+pub struct ConsecutiveProbeResults {
     has_succeeded: bool,
     length: u32,
 }
 
-impl ProbeStreak {
+impl ConsecutiveProbeResults {
     /// Records one probe result; `reason` is `None` for a success. Returns `Some(true)` once the success threshold is
     /// reached, `Some(false)` once the failure threshold is reached, and `None` before that.
     pub fn add(&mut self, probe: &Probe, reason: Option<&str>) -> Option<bool> {
@@ -585,7 +585,7 @@ mod tests {
     #[test]
     fn result_changes_only_at_the_threshold() {
         let probe = of(&[("readiness", "tcp://:1"), ("readiness.successes", "2")]).unwrap();
-        let (probe, mut row) = (probe.readiness.unwrap(), ProbeStreak::default());
+        let (probe, mut row) = (probe.readiness.unwrap(), ConsecutiveProbeResults::default());
         let found = [false, false, true, false, false, false, false, true, true];
         let found = found.map(|it| row.add(&probe, (!it).then_some("refused")));
         let expected = [None, None, None, None, None, Some(false), Some(false), None, Some(true)];

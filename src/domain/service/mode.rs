@@ -38,7 +38,7 @@ impl Default for Mode {
 
 /// The concurrency and the total completions of a replicated job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct JobSize {
+pub struct JobConcurrencyAndCompletions {
     /// Highest number of tasks that run at a time.
     pub at_once: u64,
     /// Number of tasks that must end without error.
@@ -94,7 +94,7 @@ impl Mode {
 
     /// The size of a replicated job; `None` for all other modes.
     #[must_use]
-    pub const fn extent(&self) -> Option<JobSize> {
+    pub const fn extent(&self) -> Option<JobConcurrencyAndCompletions> {
         let Self::ReplicatedJob { max_concurrent, total_completions } = self else { return None };
         let at_once = match max_concurrent {
             Some(at_once) => *at_once,
@@ -104,7 +104,7 @@ impl Mode {
             Some(total) => *total,
             None => at_once,
         };
-        Some(JobSize { at_once, total })
+        Some(JobConcurrencyAndCompletions { at_once, total })
     }
 
     /// Fills in the defaults that clients omit but expect to read.
@@ -137,9 +137,9 @@ impl Mode {
     }
 }
 
-/// An earlier name of [`JobSize`].
+/// An earlier name of [`JobConcurrencyAndCompletions`].
 #[deprecated(note = "use `JobSize`")]
-pub type Extent = JobSize;
+pub type Extent = JobConcurrencyAndCompletions;
 
 #[cfg(test)]
 mod tests {
@@ -151,15 +151,18 @@ mod tests {
     fn omitted_job_settings_get_defaults() {
         let mode = |value| serde_json::from_value::<Mode>(value).unwrap();
         let mut job = mode(json!({"ReplicatedJob": {"MaxConcurrent": 3}}));
-        assert_eq!(job.extent(), Some(JobSize { at_once: 3, total: 3 }));
+        assert_eq!(job.extent(), Some(JobConcurrencyAndCompletions { at_once: 3, total: 3 }));
         job.fill_defaults();
         let whole = json!({"ReplicatedJob": {"MaxConcurrent": 3, "TotalCompletions": 3}});
         assert_eq!(serde_json::to_value(&job).unwrap(), whole);
         assert_eq!(
             mode(json!({"ReplicatedJob": {}})).extent(),
-            Some(JobSize { at_once: 1, total: 1 })
+            Some(JobConcurrencyAndCompletions { at_once: 1, total: 1 })
         );
-        assert_eq!(job.scaled(9).unwrap().extent(), Some(JobSize { at_once: 3, total: 9 }));
+        assert_eq!(
+            job.scaled(9).unwrap().extent(),
+            Some(JobConcurrencyAndCompletions { at_once: 3, total: 9 })
+        );
         assert!(mode(json!({"GlobalJob": {}})).is_job());
     }
 }

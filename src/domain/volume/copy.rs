@@ -17,7 +17,7 @@ pub struct CopyMarker {
     pub kind: CopyKind,
     /// The point in time that the copy reflects; zero if unknown.
     pub as_of: Timestamp,
-    /// The ID of the volume data (data set) that the copy holds, if known.
+    /// The ID of the data set (one history of writes to a volume) that the copy holds, if known.
     pub data_set: Option<DataSet>,
 }
 

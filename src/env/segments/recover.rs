@@ -32,11 +32,11 @@ pub(super) struct RecoveredLog {
     /// The sequence number of the next frame.
     pub(super) sequence: u64,
     /// Leftovers of a crash that must be cleared before the next write.
-    pub(super) leftovers: Option<CrashLeftovers>,
+    pub(super) leftovers: Option<PartialWritesAfterCrash>,
 }
 
 /// Data that a crash has left after the end of the Raft log: a torn write, or an unused segment file.
-pub(super) struct CrashLeftovers {
+pub(super) struct PartialWritesAfterCrash {
     /// The offset after the last non-zero byte in the segment file.
     pub(super) until: u64,
     /// A segment that was created and never used.
@@ -109,8 +109,8 @@ pub(super) fn recover(dir: &Path, numbers: &[u64]) -> Result<RecoveredLog, OpenE
         return Err(missing_segment(dir, oldest));
     }
     let is_torn = end.until > end.at;
-    let leftovers =
-        (is_torn || unused.is_some()).then_some(CrashLeftovers { until: end.until as u64, unused });
+    let leftovers = (is_torn || unused.is_some())
+        .then_some(PartialWritesAfterCrash { until: end.until as u64, unused });
     let RecoveredSegment { head, at, sequence, .. } = end;
     Ok(RecoveredLog { log: head.log, index, number, at: at as u64, sequence, leftovers })
 }

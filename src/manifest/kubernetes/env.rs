@@ -12,7 +12,7 @@ use crate::values::files::SecretOrConfigRef;
 
 /// A part of a variable's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum ValuePart {
+enum EnvValueSegment {
     Text(String),
     /// A downward API value, as a template that the task's node expands.
     Template(&'static str),
@@ -25,7 +25,7 @@ enum ValuePart {
 
 /// The environment variables of a container, by name.
 #[derive(Debug, Default)]
-pub(super) struct Variables(BTreeMap<String, Vec<ValuePart>>);
+pub(super) struct Variables(BTreeMap<String, Vec<EnvValueSegment>>);
 
 /// Environment variables in the form that a container spec stores them.
 #[derive(Debug, Default)]
@@ -111,7 +111,7 @@ impl Variables {
                 note_missing(source, source_kind, &name, pod);
                 // Refer to all existing secrets `name.KEY`: the wildcard stands for the key.
                 let secret = pod.store.require_external_secret(&name, ALL_KEYS);
-                let value = vec![ValuePart::Secret { name: secret, data: None }];
+                let value = vec![EnvValueSegment::Secret { name: secret, data: None }];
                 self.0.insert(format!("{prefix}{ALL_KEYS}"), value);
             }
             return;
@@ -123,14 +123,14 @@ impl Variables {
     }
 
     /// Replaces `$(NAME)` where the variable is known; `$$` stands for `$`.
-    fn expand(&self, text: &str) -> Vec<ValuePart> {
+    fn expand(&self, text: &str) -> Vec<EnvValueSegment> {
         let mut parts = Vec::new();
         for piece in tokenize(text) {
             match piece {
-                Token::Text(text) => parts.push(ValuePart::Text(text.to_owned())),
+                Token::Text(text) => parts.push(EnvValueSegment::Text(text.to_owned())),
                 Token::Variable(name) => match self.0.get(name) {
                     Some(value) => parts.extend(value.iter().cloned()),
-                    None => parts.push(ValuePart::Text(format!("$({name})"))),
+                    None => parts.push(EnvValueSegment::Text(format!("$({name})"))),
                 },
             }
         }
@@ -142,8 +142,8 @@ impl Variables {
     fn text(&self, name: &str) -> Option<Option<String>> {
         let parts = self.0.get(name)?;
         let texts = parts.iter().map(|part| match part {
-            ValuePart::Text(text) => Some(text.as_str()),
-            ValuePart::Template(_) | ValuePart::Secret { .. } => None,
+            EnvValueSegment::Text(text) => Some(text.as_str()),
+            EnvValueSegment::Template(_) | EnvValueSegment::Secret { .. } => None,
         });
         Some(texts.collect())
     }
@@ -154,9 +154,11 @@ impl Variables {
         let mut environment = Environment::default();
         for (name, parts) in self.0 {
             let secret = match parts.as_slice() {
-                [ValuePart::Secret { data: Some(data), .. }] if data.is_empty() => None,
-                [ValuePart::Secret { name, .. }] => Some(name.clone()),
-                parts if parts.iter().any(|part| matches!(part, ValuePart::Secret { .. })) => {
+                [EnvValueSegment::Secret { data: Some(data), .. }] if data.is_empty() => None,
+                [EnvValueSegment::Secret { name, .. }] => Some(name.clone()),
+                parts
+                    if parts.iter().any(|part| matches!(part, EnvValueSegment::Secret { .. })) =>
+                {
                     let whole = concatenate(parts);
                     if whole.is_none() {
                         let message = format!(
@@ -193,7 +195,7 @@ fn value_from(
     source: &Fields<'_>,
     container: &Fields<'_>,
     pod: &PodContext<'_>,
-) -> Option<Vec<ValuePart>> {
+) -> Option<Vec<EnvValueSegment>> {
     let mut value = None;
     for (member, source_kind) in
         [("configMapKeyRef", SourceKind::ConfigMap), ("secretKeyRef", SourceKind::Secret)]
@@ -214,28 +216,28 @@ fn value_from(
         });
     }
     if let Some(resource) = source.nested("resourceFieldRef") {
-        value = resource::resolve_field_ref(&resource, container).map(ValuePart::Text);
+        value = resource::resolve_field_ref(&resource, container).map(EnvValueSegment::Text);
     }
     unused_fields::reject_unknown(source);
     value.map(|part| vec![part])
 }
 
 /// Concatenates a value that includes secrets. Returns `None` if the manifests do not contain all parts.
-fn concatenate(parts: &[ValuePart]) -> Option<Vec<u8>> {
+fn concatenate(parts: &[EnvValueSegment]) -> Option<Vec<u8>> {
     let parts = parts.iter().map(|part| match part {
-        ValuePart::Text(text) => Some(text.as_bytes()),
-        ValuePart::Secret { data, .. } => data.as_deref(),
-        ValuePart::Template(_) => None,
+        EnvValueSegment::Text(text) => Some(text.as_bytes()),
+        EnvValueSegment::Secret { data, .. } => data.as_deref(),
+        EnvValueSegment::Template(_) => None,
     });
     parts.collect::<Option<Vec<&[u8]>>>().map(|parts| parts.concat())
 }
 
 /// Renders a value as a template for the node to expand. Literal braces from the manifests are escaped.
-fn template(parts: &[ValuePart]) -> String {
+fn template(parts: &[EnvValueSegment]) -> String {
     let text = parts.iter().map(|part| match part {
-        ValuePart::Text(text) => text.replace("{{", r#"{{"{{"}}"#),
-        ValuePart::Template(template) => (*template).to_owned(),
-        ValuePart::Secret { .. } => String::new(),
+        EnvValueSegment::Text(text) => text.replace("{{", r#"{{"{{"}}"#),
+        EnvValueSegment::Template(template) => (*template).to_owned(),
+        EnvValueSegment::Secret { .. } => String::new(),
     });
     text.collect()
 }
@@ -245,9 +247,9 @@ fn part(
     (object, key): (&str, &str),
     data: &[u8],
     (at, pod): (SourcePosition, &PodContext<'_>),
-) -> ValuePart {
+) -> EnvValueSegment {
     match source_kind {
-        SourceKind::ConfigMap => ValuePart::Text(String::from_utf8_lossy(data).into_owned()),
+        SourceKind::ConfigMap => EnvValueSegment::Text(String::from_utf8_lossy(data).into_owned()),
         SourceKind::Secret => {
             let object = pod.store.unique_name(pod.namespace, object);
             let name = if data.is_empty() {
@@ -255,13 +257,17 @@ fn part(
             } else {
                 pod.store.add_secret(&object, key, data, at)
             };
-            ValuePart::Secret { name, data: Some(data.to_vec()) }
+            EnvValueSegment::Secret { name, data: Some(data.to_vec()) }
         }
     }
 }
 
 /// The value of a key in a ConfigMap or Secret.
-fn key_of(source: &Fields<'_>, source_kind: SourceKind, pod: &PodContext<'_>) -> Option<ValuePart> {
+fn key_of(
+    source: &Fields<'_>,
+    source_kind: SourceKind,
+    pod: &PodContext<'_>,
+) -> Option<EnvValueSegment> {
     let (name, key) = (source.text("name")?, source.text("key")?);
     let is_optional = source.flag("optional").unwrap_or_default();
     unused_fields::reject_unknown(source);
@@ -271,7 +277,7 @@ fn key_of(source: &Fields<'_>, source_kind: SourceKind, pod: &PodContext<'_>) ->
         }
         note_missing(source, source_kind, &name, pod);
         let name = pod.store.require_external_secret(&name, &key);
-        return Some(ValuePart::Secret { name, data: None });
+        return Some(EnvValueSegment::Secret { name, data: None });
     };
     let Some(data) = entries.get(&key) else {
         if !is_optional {
@@ -291,19 +297,19 @@ fn note_missing(source: &Fields<'_>, source_kind: SourceKind, name: &str, pod: &
 }
 
 /// Resolves a downward API `fieldPath`.
-fn downward_api_value(path: &str, pod: &PodContext<'_>) -> Option<ValuePart> {
+fn downward_api_value(path: &str, pod: &PodContext<'_>) -> Option<EnvValueSegment> {
     let member = |labels: &Labels, name: &str| {
         let key = path.strip_prefix(name)?.strip_prefix("['")?.strip_suffix("']")?;
-        Some(ValuePart::Text(labels.get(key).cloned().unwrap_or_default()))
+        Some(EnvValueSegment::Text(labels.get(key).cloned().unwrap_or_default()))
     };
     Some(match path {
-        "metadata.name" => ValuePart::Template("{{.Task.Name}}"),
-        "metadata.namespace" => ValuePart::Text(pod.namespace.to_owned()),
-        "metadata.uid" => ValuePart::Template("{{.Task.ID}}"),
-        "spec.nodeName" => ValuePart::Template("{{.Node.Hostname}}"),
-        "spec.serviceAccountName" => ValuePart::Text("default".to_owned()),
-        "status.podIP" | "status.podIPs" => ValuePart::Template("{{.Task.Address}}"),
-        "status.hostIP" | "status.hostIPs" => ValuePart::Template("{{.Node.Address}}"),
+        "metadata.name" => EnvValueSegment::Template("{{.Task.Name}}"),
+        "metadata.namespace" => EnvValueSegment::Text(pod.namespace.to_owned()),
+        "metadata.uid" => EnvValueSegment::Template("{{.Task.ID}}"),
+        "spec.nodeName" => EnvValueSegment::Template("{{.Node.Hostname}}"),
+        "spec.serviceAccountName" => EnvValueSegment::Text("default".to_owned()),
+        "status.podIP" | "status.podIPs" => EnvValueSegment::Template("{{.Task.Address}}"),
+        "status.hostIP" | "status.hostIPs" => EnvValueSegment::Template("{{.Node.Address}}"),
         _ => {
             return member(pod.labels, "metadata.labels")
                 .or_else(|| member(pod.annotations, "metadata.annotations"));

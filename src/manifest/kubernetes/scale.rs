@@ -79,10 +79,10 @@ pub(super) fn apply(object: &KubeObject<'_>, workloads: &mut [Workload<'_>]) {
 /// Returns the amounts of CPU time and of memory that utilization targets refer to.
 fn baselines(
     resources: Option<&ResourceRequirements>,
-) -> (UtilizationBaseline, UtilizationBaseline) {
+) -> (AutoscaleUtilizationBaseline, AutoscaleUtilizationBaseline) {
     (
-        UtilizationBaseline::of(resources, |it| it.nano_cpus, |it| it.nano_cpus),
-        UtilizationBaseline::of(resources, |it| it.memory_bytes, |it| it.memory_bytes),
+        AutoscaleUtilizationBaseline::of(resources, |it| it.nano_cpus, |it| it.nano_cpus),
+        AutoscaleUtilizationBaseline::of(resources, |it| it.memory_bytes, |it| it.memory_bytes),
     )
 }
 
@@ -104,12 +104,12 @@ fn cooldowns(fields: &Fields<'_>, policy: &mut Autoscale) {
 
 /// The amount of a resource that counts as 100 percent utilization. Kubernetes uses the container's request; the swarm
 /// uses its limit if it has one.
-struct UtilizationBaseline {
+struct AutoscaleUtilizationBaseline {
     kubernetes: i64,
     swarm: i64,
 }
 
-impl UtilizationBaseline {
+impl AutoscaleUtilizationBaseline {
     fn of(
         resources: Option<&ResourceRequirements>,
         limit: fn(&crate::domain::container::resources::Limits) -> i64,

@@ -31,12 +31,12 @@ pub(super) enum BackupScheduleAction {
 /// The recurring time intervals in each of which one manager writes one backup. Each manager's intervals have their own
 /// offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct BackupTimeSlots {
+pub(super) struct BackupScheduleTimes {
     every: u64,
     offset: u64,
 }
 
-impl BackupTimeSlots {
+impl BackupScheduleTimes {
     /// Creates the backup intervals of one manager. Their length is `every`, and their offset is derived from the node
     /// ID.
     pub(super) fn new(every: Duration, node: NodeId) -> Self {
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn one_backup_per_slot_whatever_the_clock_does() {
-        let slots = BackupTimeSlots::new(HOUR, node(0));
+        let slots = BackupScheduleTimes::new(HOUR, node(0));
         assert_eq!(slots.next(at(0), None), BackupScheduleAction::Now, "the first one at once");
         assert_eq!(
             slots.next(at(10), Some(at(0))),
@@ -197,7 +197,7 @@ mod tests {
         let dues: std::collections::BTreeSet<_> = [1_u8, 7, 90]
             .iter()
             .map(|number| {
-                match BackupTimeSlots::new(HOUR, node(*number)).next(at(0), Some(at(0))) {
+                match BackupScheduleTimes::new(HOUR, node(*number)).next(at(0), Some(at(0))) {
                     BackupScheduleAction::Wait(_, due) => due,
                     BackupScheduleAction::Now => panic!("it has just been made"),
                 }
@@ -209,11 +209,11 @@ mod tests {
 
     #[test]
     fn failures_are_retried_with_backoff_within_the_slot() {
-        let slots = BackupTimeSlots::new(HOUR, node(1));
+        let slots = BackupScheduleTimes::new(HOUR, node(1));
         assert_eq!([1, 2, 3].map(|it| slots.retry_delay(it).as_secs()), [5, 10, 20]);
         assert_eq!(slots.retry_delay(u32::MAX), Duration::from_secs(300));
         assert_eq!(
-            BackupTimeSlots::new(Duration::from_secs(10), node(1)).retry_delay(9).as_secs(),
+            BackupScheduleTimes::new(Duration::from_secs(10), node(1)).retry_delay(9).as_secs(),
             10
         );
     }

@@ -8,7 +8,7 @@ use super::candidates::{CandidateNodes, ConstraintIndex};
 use super::{FAILURES_WINDOW, PendingTaskGroup, TaskCountScope, kind};
 use crate::domain::service::placement::labels::PlacementStrategy;
 use crate::domain::{NetworkId, TaskState};
-use crate::planner::facts::SpecProperties;
+use crate::planner::facts::DerivedServiceSpecSettings;
 use crate::planner::gateways;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
@@ -75,7 +75,7 @@ impl ServiceTaskCounts {
         pass: &mut PlanningPass<'_>,
         plan: &mut ServicePlan,
         group: &PendingTaskGroup,
-    ) -> Rc<SpecProperties> {
+    ) -> Rc<DerivedServiceSpecSettings> {
         let facts = plan.facts(pass, group.version);
         self.exhausted = gateways::exhausted_networks(pass, &facts.demand.networks);
         self.barred = group.affinity.barred(pass, group.pinned);
@@ -112,7 +112,7 @@ impl ServiceTaskCounts {
         &self,
         pass: &PlanningPass<'_>,
         plan: &mut ServicePlan,
-        facts: &SpecProperties,
+        facts: &DerivedServiceSpecSettings,
         bound: TaskCountScope,
     ) -> TopologySpread {
         if facts.demand.labels.skew.is_none() {

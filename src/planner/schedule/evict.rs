@@ -14,7 +14,7 @@ use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts, count_task, 
 use crate::domain::service::placement::labels::priority_of;
 use crate::domain::service::policy::RestartCondition;
 use crate::domain::{NodeId, Service, ServiceSpec, TaskState, Timestamp};
-use crate::planner::facts::SpecProperties;
+use crate::planner::facts::DerivedServiceSpecSettings;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
 use crate::planner::task_usage::ResourceNeedsCache;
@@ -27,7 +27,7 @@ struct EvictionCandidate {
     since: Timestamp,
     /// The index of the service's plan, and of the task within that plan.
     at: (usize, usize),
-    facts: Rc<SpecProperties>,
+    facts: Rc<DerivedServiceSpecSettings>,
 }
 
 /// The cost of preempting on a node: the highest priority among the victims, and their number.
@@ -38,7 +38,11 @@ pub(super) fn reserve(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
+    (facts, usage, counts): (
+        &DerivedServiceSpecSettings,
+        &mut ReservedResources,
+        &mut ServiceTaskCounts,
+    ),
 ) {
     if plan.priority() <= usage.affinity_rules.lowest_priority {
         return;
@@ -133,7 +137,11 @@ fn waiting(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (&SpecProperties, &ReservedResources, &mut ServiceTaskCounts),
+    (facts, usage, counts): (
+        &DerivedServiceSpecSettings,
+        &ReservedResources,
+        &mut ServiceTaskCounts,
+    ),
 ) -> Vec<usize> {
     let mut waiting = Vec::new();
     for member in &group.members {
@@ -150,7 +158,11 @@ fn select_victims(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
+    (facts, usage, counts): (
+        &DerivedServiceSpecSettings,
+        &mut ReservedResources,
+        &mut ServiceTaskCounts,
+    ),
     (waiting, full, hosts): (&[usize], &[usize], &mut [Vec<EvictionCandidate>]),
 ) -> Vec<(usize, usize)> {
     let mut offers = BTreeSet::new();
@@ -262,7 +274,7 @@ fn victims_on_node(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    of: (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
+    of: (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
     (index, there): (usize, &[EvictionCandidate]),
 ) -> Option<(EvictionCost, Vec<usize>)> {
     let priority = plan.priority();

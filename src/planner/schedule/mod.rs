@@ -27,9 +27,9 @@ pub(super) use usage::ReservedResources;
 use volume_affinity::TaskVolumeAffinity;
 
 use super::claims;
-use super::facts::SpecProperties;
+use super::facts::DerivedServiceSpecSettings;
 use super::pass::PlanningPass;
-use super::service_plan::{NodeBinding, ServicePlan, TaskSummary};
+use super::service_plan::{ServicePlan, TaskNodeBinding, TaskSummary};
 use super::update_slots::starts_first;
 use crate::domain::service::VersionNumber;
 use crate::domain::service::placement::labels::PlacementStrategy;
@@ -174,10 +174,10 @@ fn groups(
             continue;
         }
         let is_tied = is_tied
-            || node_binding == NodeBinding::Pinned
+            || node_binding == TaskNodeBinding::Pinned
             || !plan.facts(pass, version).ties.is_empty();
         let is_new_slot = plan.has_volumes
-            && node_binding == NodeBinding::Unassigned
+            && node_binding == TaskNodeBinding::Unassigned
             && is_new_slot(pass, plan, index);
         let (pinned, affinity) = match &of_new_slots {
             Some((known, affinity)) if is_new_slot && *known == version => (None, affinity.clone()),
@@ -251,7 +251,11 @@ fn place_group(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &mut PendingTaskGroup,
-    (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
+    (facts, usage, counts): (
+        &DerivedServiceSpecSettings,
+        &mut ReservedResources,
+        &mut ServiceTaskCounts,
+    ),
 ) {
     place_on_preferred_nodes(pass, plan, group, (facts, usage, counts));
     let searched = group.pinned.is_none()
@@ -325,7 +329,7 @@ fn tree(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
+    (facts, usage, counts): (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
 ) -> SpreadTree {
     let mut tree = SpreadTree::default();
     let refusal = match &counts.candidates {
@@ -351,7 +355,11 @@ fn place_on_preferred_nodes(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &mut PendingTaskGroup,
-    (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
+    (facts, usage, counts): (
+        &DerivedServiceSpecSettings,
+        &mut ReservedResources,
+        &mut ServiceTaskCounts,
+    ),
 ) {
     let preferred =
         if group.pinned.is_none() { group.affinity.preferred(pass) } else { Vec::new() };
@@ -369,7 +377,7 @@ fn place_on_preferred_nodes(
 fn rank_node(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    of: (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
+    of: (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
     index: usize,
     bound: TaskCountScope,
 ) -> Option<NodeRank> {
@@ -380,7 +388,7 @@ fn rank_node(
 fn rank_node_with(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    (facts, usage, counts): (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
+    (facts, usage, counts): (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
     (index, bound): (usize, TaskCountScope),
     refusal: fn(&NodeRequirements, &CandidateNode<'_>) -> Option<UnfitCause>,
 ) -> Option<NodeRank> {
@@ -406,7 +414,7 @@ fn rank_node_with(
 fn kind(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    facts: &SpecProperties,
+    facts: &DerivedServiceSpecSettings,
     index: usize,
 ) -> usize {
     if facts.number == plan.service.current {
@@ -419,7 +427,11 @@ fn kind(
 fn count_task(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    (facts, usage, counts): (&SpecProperties, &mut ReservedResources, &mut ServiceTaskCounts),
+    (facts, usage, counts): (
+        &DerivedServiceSpecSettings,
+        &mut ReservedResources,
+        &mut ServiceTaskCounts,
+    ),
     index: usize,
 ) {
     usage.take(index, plan.service.id, &facts.demand.needs);
@@ -431,7 +443,7 @@ fn count_task(
 fn search(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    (facts, usage, counts): (&SpecProperties, &ReservedResources, &ServiceTaskCounts),
+    (facts, usage, counts): (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
     bound: TaskCountScope,
 ) -> Option<usize> {
     let mut best: Option<NodeRank> = None;

@@ -17,12 +17,12 @@ const CORE_OBSERVATION_TTL: Duration = Duration::from_millis(20);
 
 /// Tracks on which core and for how long each worker thread has been running.
 #[derive(Debug)]
-pub(super) struct CpuYieldTracker(Vec<PaddedRunState>);
+pub(super) struct CpuYieldTracker(Vec<CachePaddedWorkerState>);
 
 /// A worker thread's run state, aligned to its own cache line to avoid false sharing. Other threads rarely read it.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-struct PaddedRunState(Mutex<WorkerRunState>);
+struct CachePaddedWorkerState(Mutex<WorkerRunState>);
 
 #[derive(Debug, Default)]
 struct WorkerRunState {
@@ -35,7 +35,7 @@ struct WorkerRunState {
 
 impl CpuYieldTracker {
     pub(super) fn new(threads: usize) -> Self {
-        Self((0..threads).map(|_| PaddedRunState::default()).collect())
+        Self((0..threads).map(|_| CachePaddedWorkerState::default()).collect())
     }
 
     fn run_state(&self, thread: usize) -> MutexGuard<'_, WorkerRunState> {

@@ -48,18 +48,18 @@ struct TaskSelectionState {
     /// The tasks that have already failed for this request.
     tried: Vec<Arc<Backend>>,
     /// The request's slot in the pool's queue, once it has to wait.
-    queue: Option<QueueSlot>,
+    queue: Option<PendingRequestPermit>,
 }
 
 /// A slot in the queue of requests that wait for a task. Dropping it frees the slot.
 #[derive(Debug)]
-struct QueueSlot {
+struct PendingRequestPermit {
     changes: watch::Receiver<()>,
     until: Instant,
     waiting: Arc<AtomicUsize>,
 }
 
-impl Drop for QueueSlot {
+impl Drop for PendingRequestPermit {
     fn drop(&mut self) {
         self.waiting.fetch_sub(1, Ordering::Relaxed);
     }
@@ -241,10 +241,10 @@ fn enqueue(
     worker: &Worker,
     backend_pool: &BackendPool,
     now: Instant,
-) -> Result<QueueSlot, ProxyError> {
+) -> Result<PendingRequestPermit, ProxyError> {
     let (waiting, until) = (Arc::clone(&backend_pool.waiting), now.after(QUEUE_TIMEOUT));
     let before = waiting.fetch_add(1, Ordering::Relaxed);
-    let queue = QueueSlot { changes: worker.shared.changed.subscribe(), until, waiting };
+    let queue = PendingRequestPermit { changes: worker.shared.changed.subscribe(), until, waiting };
     if before < MAX_QUEUED_REQUESTS { Ok(queue) } else { Err(ProxyError::Overloaded) }
 }
 

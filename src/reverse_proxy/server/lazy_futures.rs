@@ -37,12 +37,12 @@ impl LazyTimer {
 }
 
 /// A waker that records that it was woken, and then wakes the async task.
-struct WakeFlag {
+struct TaskWakeFlag {
     is_woken: AtomicBool,
     task_waker: Waker,
 }
 
-impl Wake for WakeFlag {
+impl Wake for TaskWakeFlag {
     fn wake(self: Arc<Self>) {
         self.is_woken.store(true, Ordering::Release);
         self.task_waker.wake_by_ref();
@@ -53,13 +53,14 @@ impl Wake for WakeFlag {
 /// after its own waker has fired, not on every wakeup of the async task.
 pub(super) async fn poll_when_woken<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
-    let mut flag: Option<Arc<WakeFlag>> = None;
+    let mut flag: Option<Arc<TaskWakeFlag>> = None;
     poll_fn(|cx| {
-        let is_quiet = |it: &WakeFlag| !it.is_woken.load(Ordering::Acquire);
+        let is_quiet = |it: &TaskWakeFlag| !it.is_woken.load(Ordering::Acquire);
         if flag.as_ref().is_some_and(|it| is_quiet(it) && it.task_waker.will_wake(cx.waker())) {
             return Poll::Pending;
         }
-        let fresh = WakeFlag { is_woken: AtomicBool::new(false), task_waker: cx.waker().clone() };
+        let fresh =
+            TaskWakeFlag { is_woken: AtomicBool::new(false), task_waker: cx.waker().clone() };
         let waker = Waker::from(Arc::clone(flag.insert(Arc::new(fresh))));
         future.as_mut().poll(&mut Context::from_waker(&waker))
     })

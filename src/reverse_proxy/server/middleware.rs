@@ -25,7 +25,7 @@ use super::context::RequestContext;
 use super::headers::FORWARDED_PREFIX;
 use super::matcher::{compile, parse_ip_range};
 use super::normalize;
-use super::pages::{self, LocalResponse, PageFormat, ProxyError, RedirectKind};
+use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKind};
 use crate::domain::route::Middleware;
 use crate::domain::text::url;
 
@@ -70,7 +70,7 @@ pub(super) struct RequestInfo<'a> {
     pub(super) secure: bool,
     pub(super) host: &'a str,
     /// The format of error pages for this client.
-    pub(super) page_format: PageFormat,
+    pub(super) page_format: ErrorPageFormat,
 }
 
 /// A list of headers to set; a header without a value is removed.

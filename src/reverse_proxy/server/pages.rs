@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 
 /// The title and text of an error page, kept for filling in a custom page.
 #[derive(Clone, Debug)]
-struct PageText {
+struct ErrorPageText {
     title: &'static str,
     text: String,
 }
@@ -20,7 +20,7 @@ const MAX_RENDERED_PAGE_BYTES: usize = 2 << 20;
 
 /// The format of an error page: HTML for browsers, plain text for other clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PageFormat {
+pub(super) enum ErrorPageFormat {
     Html,
     PlainText,
 }
@@ -108,14 +108,15 @@ impl ProxyError {
     }
 
     /// Builds the error page: HTML for browsers, one line of text for other clients.
-    pub(super) fn page(&self, page_format: PageFormat) -> LocalResponse {
+    pub(super) fn page(&self, page_format: ErrorPageFormat) -> LocalResponse {
         let (status, title, text) = self.text();
-        let (kind, page) = if page_format == PageFormat::Html {
+        let (kind, page) = if page_format == ErrorPageFormat::Html {
             ("text/html; charset=utf-8", html(status, title, &text))
         } else {
             ("text/plain; charset=utf-8", format!("{title}: {text}\n"))
         };
-        let page_text = (page_format == PageFormat::Html).then_some(PageText { title, text });
+        let page_text =
+            (page_format == ErrorPageFormat::Html).then_some(ErrorPageText { title, text });
         let mut response = Box::new(Response::new(Bytes::from(page)));
         *response.status_mut() = status;
         page_text
@@ -138,15 +139,15 @@ impl ProxyError {
 }
 
 /// Chooses the format of error pages for a request: browsers list HTML first in `Accept`.
-pub(super) fn page_format(request_headers: &HeaderMap) -> PageFormat {
+pub(super) fn page_format(request_headers: &HeaderMap) -> ErrorPageFormat {
     let is_browser =
         request_headers.get(ACCEPT).is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
-    if is_browser { PageFormat::Html } else { PageFormat::PlainText }
+    if is_browser { ErrorPageFormat::Html } else { ErrorPageFormat::PlainText }
 }
 
 /// Replaces a built-in error page with a custom one, filling in `{status}`, `{title}`, `{text}` and `{host}`.
 pub(super) fn apply_custom_page(response: &mut LocalResponse, page: &str, host: &str) {
-    let Some(PageText { title, text }) = response.extensions_mut().remove() else { return };
+    let Some(ErrorPageText { title, text }) = response.extensions_mut().remove() else { return };
     let status = response.status().as_u16().to_string();
     let placeholders =
         [("{status}", &*status), ("{title}", title), ("{text}", &text), ("{host}", host)];
@@ -220,10 +221,10 @@ mod tests {
     #[test]
     fn custom_page_placeholders_are_filled_in() {
         let refusal = ProxyError::NoRoute("a.test".to_owned());
-        let mut response = refusal.page(PageFormat::Html);
+        let mut response = refusal.page(ErrorPageFormat::Html);
         apply_custom_page(&mut response, "{{status}} {title} \"{host}\" {x} {", "<{status}>'");
         assert_eq!(response.body(), "{404} Nothing is here \"&lt;{status}&gt;&#39;\" {x} {");
-        let mut response = refusal.page(PageFormat::PlainText);
+        let mut response = refusal.page(ErrorPageFormat::PlainText);
         apply_custom_page(&mut response, "{status}", "a.test");
         assert!(response.body().starts_with(b"Nothing is here: "), "programs get a line of text");
     }

@@ -26,7 +26,7 @@ use super::matcher::{CompiledRoute, MatchInput};
 use super::middleware::compress::{self, GzipBody};
 use super::middleware::{CompiledMiddleware, ErrorPages, RequestInfo, forward_auth, request_url};
 use super::normalize::{self, MalformedRequest};
-use super::pages::{self, LocalResponse, PageFormat, ProxyError, RedirectKind};
+use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKind};
 use super::worker::{Worker, spawn};
 
 /// The path prefix of ACME HTTP-01 challenges.
@@ -47,7 +47,7 @@ struct IncomingRequest {
 struct RouteMatch {
     route: Arc<CompiledRoute>,
     host: String,
-    page_format: PageFormat,
+    page_format: ErrorPageFormat,
 }
 
 /// Handles a request and returns its response.

@@ -45,7 +45,7 @@ impl CurrentVolumeCopy {
         &self.claims[0].volume
     }
 
-    /// The ID of the data (data set) that this copy of the volume holds.
+    /// The ID of the data set (one history of writes to a volume) that this copy of the volume holds.
     #[must_use]
     pub fn data_set(&self) -> Option<DataSet> {
         self.claims.iter().find_map(|it| it.data_set)
@@ -79,14 +79,14 @@ pub struct InactiveVolumeCopy {
     pub kind: CopyKind,
     /// The time at which the copy's data was current, if known.
     pub as_of: Option<Timestamp>,
-    /// The ID of the data (data set) that the copy holds, if known.
+    /// The ID of the data set (one history of writes to a volume) that the copy holds, if known.
     pub data_set: Option<DataSet>,
 }
 
 /// The cluster state together with a table of volume claims, for queries about volumes and their copies. The table holds
 /// either the stored claims, or those that a plan or a command is about to write.
 #[derive(Clone, Copy, Debug)]
-pub struct StateWithVolumeClaims<'a> {
+pub struct VolumeOwnershipView<'a> {
     /// Nodes, services and tasks.
     pub state: &'a State,
     /// The volume claims.
@@ -96,12 +96,12 @@ pub struct StateWithVolumeClaims<'a> {
 impl State {
     /// Returns the state with its stored volume claims, for queries about volumes and their copies.
     #[must_use]
-    pub const fn data(&self) -> StateWithVolumeClaims<'_> {
-        StateWithVolumeClaims { state: self, claims: &self.claim_table }
+    pub const fn data(&self) -> VolumeOwnershipView<'_> {
+        VolumeOwnershipView { state: self, claims: &self.claim_table }
     }
 }
 
-impl<'a> StateWithVolumeClaims<'a> {
+impl<'a> VolumeOwnershipView<'a> {
     /// How the replica of a volume claim uses its volume. Claims of data format version 4 record no role, so the role is
     /// derived from the service's spec; without a spec, the replica counts as a writer.
     #[must_use]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::copies::{CurrentVolumeCopy, StateWithVolumeClaims};
+use super::copies::{CurrentVolumeCopy, VolumeOwnershipView};
 use super::placement::SlotPlacementRequest;
 use super::placer::VolumePlacementResolver;
 use crate::domain::task::Slot;
@@ -71,7 +71,7 @@ impl VolumeGroupMember {
 impl VolumeGroup {
     /// Builds the group that contains the given copies, which are on one node.
     #[must_use]
-    pub fn of(data: StateWithVolumeClaims<'_>, copies: Vec<CurrentVolumeCopy>) -> Self {
+    pub fn of(data: VolumeOwnershipView<'_>, copies: Vec<CurrentVolumeCopy>) -> Self {
         let mut group = Self { copies, members: Vec::new() };
         let Some(node) = group.copies.first().map(CurrentVolumeCopy::node) else { return group };
         let mut others = slots_on(data, node);
@@ -111,7 +111,7 @@ impl VolumeGroup {
 }
 
 /// The service replicas (slots) that need a copy of a volume on the given node.
-fn slots_on(data: StateWithVolumeClaims<'_>, node: NodeId) -> Vec<VolumeGroupMember> {
+fn slots_on(data: VolumeOwnershipView<'_>, node: NodeId) -> Vec<VolumeGroupMember> {
     let (state, placer, mut found) = (data.state, VolumePlacementResolver::default(), Vec::new());
     for service in state.user_services() {
         let Some(spec) = state.current_spec(service) else { continue };
@@ -161,7 +161,7 @@ fn slots_on(data: StateWithVolumeClaims<'_>, node: NodeId) -> Vec<VolumeGroupMem
 }
 
 fn slots_of(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     (service, spec): (&Service, &ServiceSpec),
     node: NodeId,
 ) -> BTreeSet<Slot> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, StateWithVolumeClaims};
+use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, VolumeOwnershipView};
 use crate::domain::task::Slot;
 use crate::domain::volume::DataNodeUnavailable;
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
@@ -64,7 +64,7 @@ pub fn allows(spec: &ServiceSpec, node: &Node) -> bool {
 
 /// Why a task cannot start on a copy now, regardless of the state of the copy's node.
 fn obstacle_of(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     (request, volume): (SlotPlacementRequest<'_>, &NodeBoundVolume),
     copy: &CurrentVolumeCopy,
 ) -> Option<VolumePlacementError> {
@@ -103,7 +103,7 @@ impl VolumePlacement {
     #[must_use]
     pub fn away(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
     ) -> Option<(&CurrentVolumeCopy, DataNodeUnavailable)> {
         let takes_tasks =
             |id: &NodeId| DataNodeUnavailable::of(data.state.node(*id).map(Arc::as_ref)).is_none();
@@ -120,7 +120,7 @@ impl VolumePlacement {
     /// Adds the requirement that the task runs on the node of one of `copies`.
     pub(super) fn require(
         &mut self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         of: (SlotPlacementRequest<'_>, &NodeBoundVolume),
         mut copies: Vec<CurrentVolumeCopy>,
     ) {

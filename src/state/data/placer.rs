@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, StateWithVolumeClaims};
+use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, VolumeOwnershipView};
 use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError, allows};
 use crate::domain::task::Slot;
 use crate::domain::volume::claim::VolumeClaimRole;
@@ -59,7 +59,7 @@ impl VolumePlacementResolver {
     #[must_use]
     pub fn place(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         request: SlotPlacementRequest<'_>,
     ) -> VolumePlacement {
         let mut found = VolumePlacement::default();
@@ -122,7 +122,7 @@ impl VolumePlacementResolver {
 
     fn requirement(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         request: SlotPlacementRequest<'_>,
         volume: &NodeBoundVolume,
     ) -> VolumeRequirement {
@@ -174,7 +174,7 @@ impl VolumePlacementResolver {
     /// The requirement of a task that only reads a volume, or keeps a cache in it, while no service writes data to it.
     fn without_writer(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         request: SlotPlacementRequest<'_>,
         volume: &NodeBoundVolume,
     ) -> VolumeRequirement {
@@ -204,7 +204,7 @@ impl VolumePlacementResolver {
     /// `detached`.
     fn for_new_writer(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         request: SlotPlacementRequest<'_>,
         (volume, detached): (&NodeBoundVolume, Option<&Arc<VolumeClaim>>),
     ) -> VolumeRequirement {
@@ -241,7 +241,7 @@ impl VolumePlacementResolver {
     /// another swarm. The node whose volume was used most recently comes first.
     fn unclaimed(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         spec: &ServiceSpec,
         volume: &str,
     ) -> Vec<NodeId> {
@@ -269,7 +269,7 @@ impl VolumePlacementResolver {
 
     fn other_copies(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         volume: &NodeBoundVolume,
     ) -> Vec<(String, InactiveVolumeCopy)> {
         let holders = self.holders(data.state, &volume.name);
@@ -285,7 +285,7 @@ impl VolumePlacementResolver {
     /// have their own data on that node. These tasks could not follow the new volume to another node.
     fn nodes_of_bound_readers(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         request: SlotPlacementRequest<'_>,
     ) -> BTreeSet<NodeId> {
         let state = data.state;
@@ -316,7 +316,7 @@ impl VolumePlacementResolver {
     /// services that share the volume may run. Empty if there is no preference.
     fn nodes_for_group(
         &self,
-        data: StateWithVolumeClaims<'_>,
+        data: VolumeOwnershipView<'_>,
         spec: &ServiceSpec,
     ) -> BTreeSet<NodeId> {
         let users = self.users(data.state);
@@ -417,7 +417,7 @@ fn highest_ranked(state: &State, mut copies: Vec<CurrentVolumeCopy>) -> Vec<Curr
 
 /// The nodes whose current copy a slot cannot join, although it could have a new volume elsewhere.
 fn unusable_nodes(
-    data: StateWithVolumeClaims<'_>,
+    data: VolumeOwnershipView<'_>,
     request: SlotPlacementRequest<'_>,
     volume: &NodeBoundVolume,
 ) -> Vec<NodeId> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::copies::{CurrentVolumeCopy, StateWithVolumeClaims};
+use super::copies::{CurrentVolumeCopy, VolumeOwnershipView};
 use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
 use super::placer::VolumePlacementResolver;
 use crate::domain::node::Reachability;
@@ -16,7 +16,7 @@ use crate::state::State;
 impl VolumePlacementError {
     /// A short description of the obstacle that fits the error column of a table.
     #[must_use]
-    pub fn text(&self, data: StateWithVolumeClaims<'_>) -> String {
+    pub fn text(&self, data: VolumeOwnershipView<'_>) -> String {
         match self {
             Self::Maintenance(copy) => {
                 let restores = |it: &Arc<VolumeClaim>| {
@@ -78,7 +78,7 @@ impl State {
     }
 }
 
-impl StateWithVolumeClaims<'_> {
+impl VolumeOwnershipView<'_> {
     /// Whether a copy of a volume is usable as far as is known: its node is reachable, and the volume is not missing and
     /// has no marker file that blocks containers.
     #[must_use]

@@ -11,7 +11,7 @@ use crate::state::View;
 
 /// The last known condition of a task's host, ordered from most to least likely to be running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum HostCondition {
+enum HostReachability {
     Reachable,
     /// The host closed the daemon's connection, so it was running then.
     DaemonClosed,
@@ -23,7 +23,7 @@ enum HostCondition {
 
 /// The way in which a task takes part in its service's load balancing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum EndpointRole {
+pub(super) enum EndpointTrafficRole {
     /// The task receives new connections.
     Serving,
     /// The task only receives connections that address it specifically.
@@ -41,7 +41,7 @@ pub(super) struct EndpointRoleResolver<'a> {
     is_removing: bool,
     is_attachment: bool,
     /// The best condition among the hosts of the tasks that were last reported as serving.
-    best: Option<HostCondition>,
+    best: Option<HostReachability>,
 }
 
 impl<'a> EndpointRoleResolver<'a> {
@@ -51,32 +51,34 @@ impl<'a> EndpointRoleResolver<'a> {
         Self { view, is_removing: service.removing, is_attachment: spec.is_attachment(), best }
     }
 
-    pub(super) fn role(&self, task: &Task) -> EndpointRole {
+    pub(super) fn role(&self, task: &Task) -> EndpointTrafficRole {
         let host = condition(self.view, task);
         let is_candidate = is_eligible_for_traffic(task) && !self.is_removing;
-        if is_candidate && host != HostCondition::Absent && Some(host) == self.best {
-            return EndpointRole::Serving;
+        if is_candidate && host != HostReachability::Absent && Some(host) == self.best {
+            return EndpointTrafficRole::Serving;
         }
-        if is_candidate && host == HostCondition::DaemonClosed {
-            return EndpointRole::Unconfirmed;
+        if is_candidate && host == HostReachability::DaemonClosed {
+            return EndpointTrafficRole::Unconfirmed;
         }
         // Standalone containers have no replacement.
         let is_routed = !self.view.is_on_unreachable_node(task)
             || self.is_attachment
-            || (host == HostCondition::DaemonClosed && task.is_live());
-        if is_routed { EndpointRole::Routed } else { EndpointRole::Removed }
+            || (host == HostReachability::DaemonClosed && task.is_live());
+        if is_routed { EndpointTrafficRole::Routed } else { EndpointTrafficRole::Removed }
     }
 }
 
-fn condition(view: &View, task: &Task) -> HostCondition {
-    let Some(node) = task.node.and_then(|id| view.node(id)) else { return HostCondition::Absent };
+fn condition(view: &View, task: &Task) -> HostReachability {
+    let Some(node) = task.node.and_then(|id| view.node(id)) else {
+        return HostReachability::Absent;
+    };
     match (node.status.reachability, node.status.message.as_str()) {
-        (Reachability::Reachable, _) => HostCondition::Reachable,
-        (Reachability::Unreachable, NodeStatus::DAEMON_CLOSED) => HostCondition::DaemonClosed,
+        (Reachability::Reachable, _) => HostReachability::Reachable,
+        (Reachability::Unreachable, NodeStatus::DAEMON_CLOSED) => HostReachability::DaemonClosed,
         (Reachability::Unreachable, NodeStatus::LEFT) | (Reachability::Unknown, _) => {
-            HostCondition::Absent
+            HostReachability::Absent
         }
-        (Reachability::Unreachable, _) => HostCondition::Silent,
+        (Reachability::Unreachable, _) => HostReachability::Silent,
     }
 }
 
@@ -118,9 +120,9 @@ mod tests {
             self.1 = endpoints::all(&View::new(self.0.clone()), Some(&self.1));
             let set = self.1.sets.get(&(network_id(1), service_id(1))).unwrap();
             let role = |it: &Endpoint| match (it.serving, it.unconfirmed) {
-                (true, _) => EndpointRole::Serving,
-                (false, true) => EndpointRole::Unconfirmed,
-                (false, false) => EndpointRole::Routed,
+                (true, _) => EndpointTrafficRole::Serving,
+                (false, true) => EndpointTrafficRole::Unconfirmed,
+                (false, false) => EndpointTrafficRole::Routed,
             };
             set.endpoints.iter().map(|it| format!("{} {:?}", it.slot, role(it))).collect()
         }

@@ -28,7 +28,7 @@ use swarm::domain::{
     AssignmentSet, Meta, Network, NetworkId, NetworkNode, NodeId, ServiceId, TaskId, Timestamp,
 };
 use swarm::env::{Env, Scope};
-use swarm::overlay::{self, ApplyReport, Error, Handle, ReconcileDepth, Settings};
+use swarm::overlay::{self, Error, Handle, NetworkApplyReport, NetworkReconcileScope, Settings};
 
 pub(super) const DNS_PORT: u16 = 10053;
 /// The VNIs of the two networks; the second byte of their addresses is 200 and 201.
@@ -292,7 +292,7 @@ impl Lab {
         })
     }
 
-    pub(super) fn apply(&self, host: u8, set: &AssignmentSet) -> ApplyReport {
+    pub(super) fn apply(&self, host: u8, set: &AssignmentSet) -> NetworkApplyReport {
         let set = set.clone();
         self.with_overlay(host, async move |overlay| {
             resync_and_apply(&overlay, &set).await.unwrap()
@@ -304,8 +304,8 @@ impl Lab {
 pub(super) async fn resync_and_apply(
     overlay: &Handle,
     set: &AssignmentSet,
-) -> Result<ApplyReport, Error> {
-    overlay.apply(set, &BTreeMap::new(), ReconcileDepth::Kernel).await
+) -> Result<NetworkApplyReport, Error> {
+    overlay.apply(set, &BTreeMap::new(), NetworkReconcileScope::Kernel).await
 }
 
 impl Drop for Lab {

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use swarm::agent::OverlayDriver;
 use swarm::domain::{AssignmentSet, Position, TaskId};
-use swarm::overlay::{ApplyReport, ReconcileDepth};
+use swarm::overlay::{NetworkApplyReport, NetworkReconcileScope};
 
 /// The network of a machine: it accepts every plan, unless a fault has broken it.
 #[derive(Debug, Default)]
@@ -27,15 +27,15 @@ impl OverlayDriver for SimFabric {
         &self,
         set: &AssignmentSet,
         _: &BTreeMap<TaskId, bool>,
-        _: ReconcileDepth,
-    ) -> Result<ApplyReport, swarm::overlay::Error> {
+        _: NetworkReconcileScope,
+    ) -> Result<NetworkApplyReport, swarm::overlay::Error> {
         let mut inner = self.inner.lock().unwrap();
         if inner.0 {
             let reason = "the simulated kernel says no".to_owned();
             return Err(swarm::overlay::Error::Nft { reason });
         }
         inner.1 = set.position;
-        Ok(ApplyReport::default())
+        Ok(NetworkApplyReport::default())
     }
 
     fn mtu(&self, _: IpAddr) -> u32 {

@@ -30,7 +30,7 @@ const MAX_TEXT_BYTES: usize = 8 << 20;
 
 /// The body or the range of a request to an object store.
 #[derive(Debug)]
-pub(super) enum RequestContent {
+pub(super) enum S3RequestBody {
     None,
     /// The offset at which a download resumes.
     ResumeAt(usize),
@@ -41,7 +41,7 @@ pub(super) enum RequestContent {
     },
 }
 
-impl RequestContent {
+impl S3RequestBody {
     pub(super) fn new(bytes: Bytes) -> Self {
         Self::Body { md5: base64::encode(&Md5::digest(&bytes)), bytes }
     }
@@ -55,7 +55,7 @@ impl ObjectStore {
         method: Method,
         name: &str,
         query: &[(&str, &str)],
-        content: RequestContent,
+        content: S3RequestBody,
     ) -> Result<HttpResponse, VolumeError> {
         let mut back_off = RETRY_BACKOFF;
         for tries in 1.. {
@@ -64,7 +64,7 @@ impl ObjectStore {
             let error = match response.unwrap_or_else(|late| Err(late.to_string())) {
                 Ok(response)
                     if response.status == StatusCode::OK
-                        && matches!(content, RequestContent::ResumeAt(1..)) =>
+                        && matches!(content, S3RequestBody::ResumeAt(1..)) =>
                 {
                     return Err(format!(
                         "{}: the server cannot resume a download",
@@ -102,7 +102,7 @@ impl ObjectStore {
         method: Method,
         name: &str,
         query: &[(&str, &str)],
-        content: &RequestContent,
+        content: &S3RequestBody,
     ) -> Result<Request<Bytes>, VolumeError> {
         let now = self.env.clock.now().brief().parse();
         let now = now.map_err(|error| format!("invalid system time: {error}"))?;
@@ -116,11 +116,11 @@ impl ObjectStore {
         let mut request = Request::builder().method(method.to_str());
         let (mut body, mut checksum) = (Bytes::new(), None);
         match content {
-            RequestContent::None | RequestContent::ResumeAt(0) => {}
-            RequestContent::ResumeAt(at) => {
+            S3RequestBody::None | S3RequestBody::ResumeAt(0) => {}
+            S3RequestBody::ResumeAt(at) => {
                 request = request.header(header::RANGE, format!("bytes={at}-"))
             }
-            RequestContent::Body { bytes, md5 } => {
+            S3RequestBody::Body { bytes, md5 } => {
                 request = request.header(CONTENT_MD5, md5);
                 (body, checksum) = (bytes.clone(), Some((CONTENT_MD5, md5.as_str())));
             }

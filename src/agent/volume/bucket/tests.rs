@@ -195,7 +195,7 @@ fn credentials_and_url_are_parsed() {
     assert_eq!(store.display_path("db"), "s3://bucket/a/b/db");
     assert_eq!(store.credentials.secret(), "x=y");
     let signed =
-        store.request(Method::Get, "db", &[], &RequestContent::None).unwrap().uri().to_string();
+        store.request(Method::Get, "db", &[], &S3RequestBody::None).unwrap().uri().to_string();
     assert!(signed.starts_with("http://127.0.0.1:9000/bucket/a/b/db?X-Amz-"), "{signed}");
     let wrong = ObjectStore::new(&env, "s3://bucket", b"AWS_ACCESS_KEY_ID=me").unwrap_err();
     assert!(wrong.contains("AWS_SECRET_ACCESS_KEY"), "{wrong}");
