@@ -31,16 +31,17 @@ pub(super) async fn check(
 ) -> Result<Response, Error> {
     let request: DeployCheckRequest = serde_json::from_slice(&body)
         .map_err(|error| Error::bad_request(format!("invalid deployment: {error}")))?;
-    let app = ctx.app.for_dry_run().await?;
+    let names = request.steps.iter().map(|step| step.name.as_str()).collect();
+    let app = ctx.app.for_dry_run(&names).await?;
     // With an idempotency key, all objects of a kind would get the same ID.
     let by = Requester { key: None, ..req.by };
     let mut rejections: Vec<StepRejection> = Vec::new();
-    for step in request.steps {
+    for step in &request.steps {
         if rejections.last().is_some_and(|last| last.name == step.name) {
             continue;
         }
-        let Err(error) = Box::pin(try_step(&app, &by, &step)).await else { continue };
-        rejections.push(StepRejection { name: step.name, message: error.message });
+        let Err(error) = Box::pin(try_step(&app, &by, step)).await else { continue };
+        rejections.push(StepRejection { name: step.name.clone(), message: error.message });
         // Later steps may need a network, secret or config, but never another service.
         if !matches!(step.change, DeployChange::CreateService(_) | DeployChange::UpdateService(_)) {
             break;

@@ -1,7 +1,9 @@
 //! Dry runs: the use cases run unchanged, with all their checks, but on a private copy of the cluster state.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::services::{REMOVAL_TIMEOUT, wait_for_name};
 use super::{App, Error};
 use crate::domain::{Position, Revision, Service};
 use crate::state::{Change, Command, Object, Precondition, State, View, apply};
@@ -42,7 +44,19 @@ fn commit(state: &mut State, changes: Vec<Change>) -> Result<Revision, Error> {
 impl App {
     /// Returns an `App` whose changes go to a copy of the current state. It suits only use cases whose sole effect is a
     /// change of the state.
-    pub(crate) async fn for_dry_run(&self) -> Result<Self, Error> {
+    ///
+    /// Nothing completes a removal in the copy. So this first waits, as their creation would, until removed services and
+    /// networks with one of the `names` are gone.
+    pub(crate) async fn for_dry_run(&self, names: &BTreeSet<&str>) -> Result<Self, Error> {
+        let store = self.read_to_change().await?.store;
+        for name in names {
+            wait_for_name(self, &store, name).await?;
+        }
+        let mut views = store.watch();
+        let gone = views.wait_for(|view| {
+            !view.networks.values().any(|it| it.removing && names.contains(it.name.as_str()))
+        });
+        drop(self.env.clock.timeout(REMOVAL_TIMEOUT, gone).await);
         let view = self.read_to_change().await?.view;
         Ok(Self { dry_run: Some(DryRunState(Arc::new(Mutex::new(view)))), ..self.clone() })
     }
