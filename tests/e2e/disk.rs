@@ -58,14 +58,15 @@ fn full_disk_rejects_changes_with_a_clear_error_and_loses_nothing() {
     lab.swarm(1, &["grant", "anna", "viewer"]);
     lab.swarm(1, &["token", "create", "anna"]);
     let key = lab.swarm(1, &["token", "ls", "--format", "{{.ID}}"]);
-    let revocations: [&[&str]; 3] = [
-        &["revoke", "anna", "viewer"],
-        &["token", "rm", "anna", &key],
-        &["user", "disable", "anna"],
+    // The reserve for revocations is released only once, so the second round must not use it.
+    let revocations: [&[&[&str]]; 3] = [
+        &[&["revoke", "anna", "viewer"]],
+        &[],
+        &[&["token", "rm", "anna", &key], &["user", "disable", "anna"]],
     ];
     // First too little space is left, then none. The last round also fills the space of the
     // released ballast.
-    for (leave, revocation) in [40, 0, 0].into_iter().zip(revocations) {
+    for (leave, revocations) in [40, 0, 0].into_iter().zip(revocations) {
         fill(&lab, 1, leave);
         let mut accepted = 0;
         lab.until("changes are refused, naming the disk", || {
@@ -77,11 +78,17 @@ fn full_disk_rejects_changes_with_a_clear_error_and_loses_nothing() {
         let listed = lab.swarm(1, &["service", "ls", "--quiet"]);
         assert_eq!(listed.lines().count(), accepted, "reads go on");
         assert_eq!(lab.all_containers(&[1, 2], "web"), before, "tasks go on");
-        lab.swarm(1, revocation);
+        for revocation in revocations {
+            lab.swarm(1, revocation);
+        }
     }
     assert!(lab.try_swarm(1, &["user", "enable", "anna"]).err.contains("disk is full"));
     // This record can be neither committed nor saved, so it is lost when the daemon is killed.
     fill(&lab, 1, 0);
+    // A large write leaves a few blocks free, which would hold the record.
+    let fill_blocks = "sync -f /var/lib/swarm; n=0; \
+                       while head -c 1024 /dev/zero >/var/lib/swarm/filler-block-$n; do n=$((n + 1)); done; :";
+    assert!(lab.exec(1, &["sh", "-c", fill_blocks]).ok);
     lab.swarm(1, &["service", "logs", "web"]);
     let verify = || lab.try_swarm(1, &["audit", "verify"]);
     lab.until("the waiting record is reported", || verify().out.contains("not committed yet"));
