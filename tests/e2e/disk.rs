@@ -30,6 +30,21 @@ fn fill(lab: &Lab, host: usize, leave: u64) {
     assert!(filled.ok, "{}", filled.err);
 }
 
+/// Causes an audit record that can be neither committed nor saved, so that it is lost when the daemon is killed.
+fn leave_unsaved_audit_record(lab: &Lab) {
+    fill(lab, 1, 0);
+    // A large write leaves a few blocks free, which would hold the record.
+    let fill_blocks = "sync -f /var/lib/swarm; n=0; \
+                       while head -c 1024 /dev/zero >/var/lib/swarm/filler-block-$n; do n=$((n + 1)); done; :";
+    assert!(lab.exec(1, &["sh", "-c", fill_blocks]).ok);
+    lab.swarm(1, &["service", "logs", "web"]);
+    let verify = || lab.try_swarm(1, &["audit", "verify"]);
+    lab.until("the waiting record is reported", || verify().out.contains("not committed yet"));
+    lab.until("it is marked as unsaved", || {
+        lab.exec(1, &["test", "-e", "/var/lib/swarm/raft-audit/backlog-incomplete"]).ok
+    });
+}
+
 fn create(lab: &Lab, by: usize, name: &str) -> crate::lab::CommandOutput {
     let spec = ["service", "create", "--detach", "--name", name, "--replicas", "0", IMAGE];
     lab.try_swarm(by, &spec)
@@ -83,18 +98,7 @@ fn full_disk_rejects_changes_with_a_clear_error_and_loses_nothing() {
         }
     }
     assert!(lab.try_swarm(1, &["user", "enable", "anna"]).err.contains("disk is full"));
-    // This record can be neither committed nor saved, so it is lost when the daemon is killed.
-    fill(&lab, 1, 0);
-    // A large write leaves a few blocks free, which would hold the record.
-    let fill_blocks = "sync -f /var/lib/swarm; n=0; \
-                       while head -c 1024 /dev/zero >/var/lib/swarm/filler-block-$n; do n=$((n + 1)); done; :";
-    assert!(lab.exec(1, &["sh", "-c", fill_blocks]).ok);
-    lab.swarm(1, &["service", "logs", "web"]);
-    let verify = || lab.try_swarm(1, &["audit", "verify"]);
-    lab.until("the waiting record is reported", || verify().out.contains("not committed yet"));
-    lab.until("it is marked as unsaved", || {
-        lab.exec(1, &["test", "-e", "/var/lib/swarm/raft-audit/backlog-incomplete"]).ok
-    });
+    leave_unsaved_audit_record(&lab);
     lab.act(&["kill", "1", "daemon"]);
     assert!(lab.exec(1, &["sh", "-c", "rm /var/lib/swarm/filler-*"]).ok);
     lab.act(&["start", "1", "daemon"]);
@@ -111,7 +115,7 @@ fn full_disk_rejects_changes_with_a_clear_error_and_loses_nothing() {
     lab.until("all is well", || lab.ready() == 2 && lab.replicas(1, "web") == "2/2");
     let anna = lab.swarm(1, &["user", "ls", "--format", "{{.Status}} [{{.Grants}}] {{.Keys}}"]);
     assert_eq!(anna, "disabled [] 0");
-    let verified = verify();
+    let verified = lab.try_swarm(1, &["audit", "verify"]);
     assert!(!verified.ok && verified.out.contains("host-1 lost records"), "{verified:?}");
     assert_eq!(lab.all_containers(&[1, 2], "web"), before, "no container was touched");
 }

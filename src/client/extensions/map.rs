@@ -12,7 +12,7 @@ pub(crate) struct ClusterMapOptions<'a> {
 }
 
 impl Client {
-    /// Opens a stream with one [`ClusterMapUpdate`](crate::api_types::map::MapUpdate) per line.
+    /// Opens a stream with one [`ClusterMapUpdate`](crate::api_types::map::ClusterMapUpdate) per line.
     pub(crate) async fn stream_map(
         &self,
         options: ClusterMapOptions<'_>,
