@@ -31,7 +31,7 @@ use crate::raft::{ProposeError, Store};
 use crate::state::{Change, Object, ObjectKey, Precondition};
 use crate::transport::{acme_account, acme_identifier, acme_open_order};
 
-/// How long the commit of a change may take.
+/// How long the Raft commit of a change to the ACME secrets may take.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often and for how long the CA is polled for the status of an order.
 pub(super) const ORDER_POLL_POLICY: RetryPolicy = RetryPolicy::new()
@@ -127,7 +127,8 @@ impl AcmeClient {
         Ok(order_secret)
     }
 
-    /// Adds the order's URL to its secret, if a previous leader placed the order but failed before storing the URL.
+    /// Adds the ACME order's URL to the secret that tracks the order, if a previous leader placed the order but failed
+    /// before storing the URL.
     async fn resume(
         &self,
         order_secret: Arc<Secret>,
@@ -334,7 +335,8 @@ impl AcmeClient {
         Ok(order)
     }
 
-    /// Fetches the CA's suggested renewal time and the interval until the next query, for each certificate that has them.
+    /// Fetches ACME renewal information (ARI) for each certificate that has it: the CA's suggested renewal time, and the
+    /// interval until the next query.
     pub(super) async fn fetch_renewal_hints(
         &self,
         secrets: &[SecretId],
@@ -363,7 +365,7 @@ impl AcmeClient {
         hints
     }
 
-    /// Returns the changes that delete all ACME secrets of one kind for the configured CA.
+    /// Returns the cluster state changes that delete all ACME secrets of one kind for the configured CA.
     pub(super) fn garbage(&self, kind: StoredAcmeRecordKind) -> Vec<Change> {
         let view = self.store.view();
         let acme_secrets =
@@ -417,7 +419,7 @@ impl AcmeClient {
         Ok(Change::Put { object: Object::Secret(Arc::new(secret)), expect })
     }
 
-    /// Commits changes, provided that this manager is still the leader in the same term.
+    /// Commits changes to the cluster state, provided that this manager is still the leader in the same Raft term.
     pub(super) async fn write(&self, changes: Vec<Change>) -> Result<Revision, ProposeError> {
         let led = (self.term, self.env.clock.now());
         self.store.propose_in_term(led, changes, PROPOSE_TIMEOUT).await

@@ -18,13 +18,14 @@ use crate::domain::secret::Sensitive;
 const DISTRIBUTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the leader checks whether all nodes have received the challenge responses.
 const DISTRIBUTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the CA may take to validate one name before the next record with the same DNS name is written.
+/// How long to wait for the CA to validate one domain name before writing the next challenge record that has the same DNS
+/// name.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(60);
 const VALIDATION_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The challenge of an authorization that the CA has not validated yet.
 struct PendingChallenge {
-    /// The identifier as it appears in the order.
+    /// The domain name to validate, as it appears in the ACME order.
     name: String,
     token: String,
     key_authorization: KeyAuthorization,
@@ -199,7 +200,7 @@ impl AcmeClient {
     }
 }
 
-/// Writes a record, unless a previous leader has already done so.
+/// Writes a DNS-01 challenge record, unless a previous leader has already done so.
 async fn ensure_record(writer: &DnsRecordWriter, record: &TxtRecord) -> Result<(), String> {
     if writer.is_propagated(record).await {
         return Ok(());

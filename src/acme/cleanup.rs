@@ -11,13 +11,13 @@ use crate::domain::secret::Sensitive;
 use crate::domain::{Secret, SecretId, Timestamp};
 use crate::raft::ProposeError;
 
-/// The interval between attempts to remove leftover records.
+/// The interval between attempts to remove leftover DNS-01 challenge records.
 const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long the removal of leftover DNS challenge records is retried. It is then given up, because the records are
 /// harmless and the zone may have a new owner.
 const LEFTOVER_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Formats a record as it is stored in a secret's label.
+/// Formats a DNS-01 challenge record as it is stored in a label of the ACME order's secret.
 pub(super) fn encode_record(record: &TxtRecord) -> String {
     format!("{} {}", record.name, record.value)
 }
@@ -49,8 +49,8 @@ impl AcmeClient {
         }
     }
 
-    /// Retries the removal of leftover records if that is due. `next` is the time of the next attempt, and `None` while
-    /// there are no leftovers.
+    /// Retries the removal of leftover DNS-01 challenge records if an attempt is due. `next` is the time of the next
+    /// attempt, and `None` while there are no leftovers.
     ///
     /// # Errors
     /// When a change cannot be committed.

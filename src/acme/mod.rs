@@ -56,7 +56,8 @@ pub(crate) async fn run(env: Env, store: Store, leases: LeaseTable) {
 /// For each certificate, the renewal time that the CA suggests, if any, and the time of the next query.
 type RenewalHints = BTreeMap<SecretId, (Option<Timestamp>, Timestamp)>;
 
-/// The schedule of the requests to the CA and to name servers. It outlasts a term, so that an election repeats none of them.
+/// The times at which the next requests to the CA and to name servers are due. They are kept across Raft leadership
+/// terms, so that an election causes no repeated requests.
 #[derive(Default)]
 struct AcmeRequestPacing {
     hints: RenewalHints,
@@ -167,8 +168,8 @@ async fn refresh_renewal_hints(
     hints.values().map(|(_, again)| *again).min()
 }
 
-/// Removes secrets that are no longer needed. A secret that a service uses is kept, but the reverse proxy stops using it
-/// as a certificate.
+/// Removes the ACME secrets that are no longer needed. A secret that a service uses is kept, but the reverse proxy stops
+/// using it as a certificate.
 async fn remove_unneeded(
     acme_client: &AcmeClient,
     view: &View,

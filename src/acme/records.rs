@@ -90,7 +90,7 @@ impl DnsRecordWriter {
         }
     }
 
-    /// Adds or removes a record.
+    /// Adds or removes a DNS-01 challenge record through the DNS provider.
     ///
     /// # Errors
     /// When the provider fails. The message is meant for users.

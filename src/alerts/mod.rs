@@ -27,7 +27,7 @@ use crate::transport::post_json;
 /// The interval at which alert rules are evaluated. Agents measure the resource usage of their machines at the same
 /// interval.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(10);
-/// How long the commit of a change may take.
+/// How long the Raft commit of a change to the stored alerts may take.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff after a failed webhook request.
 const BACK_OFF: ExponentialBackoff =
@@ -157,8 +157,8 @@ fn pending_notifications(view: &View) -> Vec<(String, FiringAlert)> {
     unsent.filter_map(|it| Some((alerts::webhook_url(cluster, it)?, it.clone()))).collect()
 }
 
-/// Marks an alert as posted, or removes it if its resolution was posted. An alert that was resolved during the request is
-/// added again, so that its resolution is posted too.
+/// Records that an alert was delivered to its webhook, or removes the alert if the notification said that it is resolved.
+/// An alert that was resolved during the webhook request is added again, so that its resolution is delivered too.
 async fn mark_posted(store: &Store, sent: &FiringAlert, now: Timestamp) -> bool {
     let view = store.view();
     let mut firing = view.cluster.as_ref().map(|it| it.firing.clone()).unwrap_or_default();

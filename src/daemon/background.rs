@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The backoff between restarts of a failing daemon.
 const RESTART_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(POLL_INTERVAL, Duration::from_secs(10));
-/// The uptime after which the backoff is reset.
+/// How long the daemon must run before its restart backoff is reset.
 const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(60);
 /// How long `--background` waits for a running daemon to stop before it refuses to start a new one.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ pub(super) fn log_path(settings: &Settings) -> PathBuf {
     settings.state_dir.join("daemon.log")
 }
 
-/// Starts the supervisor in the background and returns.
+/// Starts the supervisor process, which runs and restarts the daemon, in the background and returns.
 ///
 /// # Errors
 /// When a daemon runs already, the state directory or the log cannot be written, or the process

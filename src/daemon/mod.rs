@@ -182,7 +182,8 @@ fn lock(state_dir: &Path) -> anyhow::Result<nix::fcntl::Flock<std::fs::File>> {
     Ok(held)
 }
 
-/// The process that holds the state directory, as a suffix for messages; empty if unknown.
+/// Describes the process that has locked the state directory, as a suffix for error messages; empty if the process is
+/// unknown.
 fn holder(state_dir: &Path) -> String {
     let text = std::fs::read_to_string(state_dir.join(LOCK_FILE)).unwrap_or_default();
     text.trim().parse::<u32>().map_or_else(|_| String::new(), |pid| format!(" (process {pid})"))

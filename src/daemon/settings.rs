@@ -94,7 +94,7 @@ struct DaemonCommand {
 }
 
 impl DaemonArgs {
-    /// Reads the arguments of the program, its name first.
+    /// Parses the daemon's command-line arguments; the first one is the program's name.
     ///
     /// # Errors
     /// On wrong usage, and for `--help`, which clap prints and ends with status 0.
@@ -102,7 +102,7 @@ impl DaemonArgs {
         DaemonCommand::try_parse_from(arguments).map(|program| program.args)
     }
 
-    /// The subcommand `daemon` of `swarm`, for the help and completions of the whole program.
+    /// Returns the clap definition of `swarm daemon`, for the help and the shell completions of the whole program.
     #[must_use]
     pub fn command() -> clap::Command {
         DaemonCommand::command().name("daemon").bin_name(Resettable::Reset)
@@ -242,7 +242,7 @@ pub struct Settings {
     pub metrics_addr: Option<SocketAddr>,
     /// The port of the remote API; 0 if it is disabled.
     pub api_port: u16,
-    /// The filter of log lines.
+    /// The log filter: a level, or `tracing` directives.
     pub log: String,
     /// The privileged options that this node permits services to use.
     pub policy: SpecPolicy,

@@ -111,7 +111,7 @@ pub(super) fn decide(
     encode(reply, limit)
 }
 
-/// Builds a reply without records to a message of which only the header can be trusted.
+/// Builds a DNS error reply, without records, to a malformed query of which only the header can be used.
 pub(super) fn failure(request: &[u8], code: ResponseCode) -> DnsQueryDecision {
     let Some(id) = request.first_chunk::<2>() else { return DnsQueryDecision::Ignore };
     let mut reply = Message::error_msg(u16::from_be_bytes(*id), OpCode::Query, code);

@@ -20,7 +20,8 @@ const QUERY_RATE: TokenRate =
 /// means that addresses are spoofed; all tracked rates are then reset.
 const MAX_TRACKED_CLIENTS: usize = 4_096;
 
-/// Limits one kind of concurrent work, in total and per client.
+/// Limits the number of concurrent operations of one kind (forwarded DNS queries or TCP connections), in total and per
+/// client.
 #[derive(Debug)]
 pub(super) struct ConcurrencyLimit {
     total: usize,
@@ -34,7 +35,7 @@ struct PermitCounts {
     by_client: BTreeMap<IpAddr, usize>,
 }
 
-/// A permit for one unit of work, which is released when dropped.
+/// A permit for one forwarded DNS query or one TCP connection, which is released when dropped.
 #[derive(Debug)]
 pub(super) struct Permit {
     taken: Arc<Mutex<PermitCounts>>,
@@ -46,7 +47,7 @@ impl ConcurrencyLimit {
         Self { total, per_client, taken: Arc::default() }
     }
 
-    /// Takes a permit for a client, if both limits leave room.
+    /// Takes a permit for a client, unless the total limit or the per-client limit is reached.
     pub(super) fn take(&self, client: IpAddr) -> Option<Permit> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let own = taken.by_client.get(&client).copied().unwrap_or_default();
@@ -80,7 +81,7 @@ pub(super) struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// Counts a query. Returns whether it may be answered.
+    /// Counts a DNS query against its client's rate limit. Returns whether the query may be answered.
     pub(super) fn admits(&self, client: IpAddr, now: Instant) -> bool {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         if buckets.len() >= MAX_TRACKED_CLIENTS && !buckets.contains_key(&client) {

@@ -59,7 +59,7 @@ pub enum Error {
     /// The port cannot be opened.
     #[error("cannot serve DNS on port {port}: is another program listening there?")]
     Bind {
-        /// The port.
+        /// The port that the DNS server tried to bind.
         port: u16,
         /// The error of the operating system.
         #[source]
@@ -127,7 +127,7 @@ pub fn host_servers() -> Vec<IpAddr> {
     upstream::host_servers()
 }
 
-/// Checks that a server could open its sockets now.
+/// Checks that the DNS server could bind its sockets now.
 ///
 /// # Errors
 /// When the port is still in use after one second, which is the time that a stopping server may need to release it.
@@ -157,8 +157,8 @@ impl NodeRecords {
         Self { zone: self.zone.next(set, node, local) }
     }
 
-    /// The addresses that a name (lower case) has for the node itself; `None` if the cluster has no
-    /// such name.
+    /// Returns the addresses that a name (lower case) resolves to when the node itself is the DNS client; `None` if the
+    /// cluster has no such name.
     #[must_use]
     pub fn addresses(&self, name: &str) -> Option<BTreeSet<IpAddr>> {
         let view = self.zone.view(Ipv4Addr::LOCALHOST.into())?;
@@ -185,7 +185,8 @@ fn next_zone(before: &Zone, sources: &mut Sources, node: NodeId) -> Zone {
     before.next(&set, node, &local)
 }
 
-/// Rebuilds the zone on each change of the sources, until one of them closes.
+/// Rebuilds the DNS zone whenever the node's assignments or the health of its tasks change, until one of those channels
+/// closes.
 async fn watch_sources(shared: Arc<DnsServerState>, mut sources: Sources, node: NodeId) {
     loop {
         let changed = tokio::select! {

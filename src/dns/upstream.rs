@@ -60,9 +60,9 @@ impl Upstream {
         Self { env, fixed, cache: Mutex::new(None) }
     }
 
-    /// Queries the servers in turn, except those that `skip` identifies as this server. The next one is queried as soon
-    /// as one fails or refuses, or in addition to a slow one. The first good reply wins; a refusal is returned only if no
-    /// other server does better. `None` if no server responds.
+    /// Sends a DNS query to the upstream name servers in turn, except those that `skip` identifies as this node's own DNS
+    /// server. The next server is queried as soon as one fails or refuses, or in parallel if one is slow. Returns the
+    /// first successful reply, a refusal only if no server gave a better reply, and `None` if no server responds.
     pub(super) async fn query(
         &self,
         query: &[u8],

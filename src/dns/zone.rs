@@ -32,7 +32,7 @@ pub(super) struct Zone {
     /// The assignments that the records are derived from.
     source: AssignmentSet,
     networks: BTreeMap<NetworkId, NetworkRecords>,
-    /// The networks that each local task may see, by the task's address.
+    /// The networks whose DNS names each local task may resolve, by the task's address.
     clients: Arc<BTreeMap<IpAddr, BTreeSet<NetworkId>>>,
     /// The node's own address.
     host: Option<IpAddr>,
@@ -48,13 +48,13 @@ struct NetworkRecords {
     /// The suffix `.<network>`, in lower case.
     suffix: String,
     subnet: Option<Subnet>,
-    /// Both subnets, if the tasks have IPv6 addresses, too.
+    /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
     dual: Option<DualStackSubnets>,
     /// Whether the network is internal, without a route to the outside.
     is_internal: bool,
     /// The endpoints of each service, by the service's name in lower case.
     services: Table<String, EndpointSet>,
-    /// The names of the services that have an alias, by alias; both in lower case.
+    /// Maps each network alias to the names of the services that have it; all in lower case.
     aliases: Arc<BTreeMap<String, BTreeSet<String>>>,
 }
 
@@ -89,7 +89,8 @@ pub(super) enum ReverseLookup {
 }
 
 impl Zone {
-    /// Returns the zone for a newer assignment set, without the tasks that are `false` in `local`.
+    /// Returns the DNS zone for a newer assignment set, without the tasks that the health map `local` marks as unhealthy
+    /// (`false`).
     pub(super) fn next(
         &self,
         set: &AssignmentSet,
@@ -195,8 +196,8 @@ impl Zone {
         (!view.networks.is_empty()).then_some(view)
     }
 
-    /// Whether a name server is this server, which listens on `port`: forwarding to it would loop.
-    /// A different name server may run on this host.
+    /// Whether an upstream name server's address is that of this node's own DNS server, which listens on `port`:
+    /// forwarding queries to it would loop. A different name server may run on this host.
     pub(super) fn is_own(&self, server: SocketAddr, port: u16) -> bool {
         let addr = server.ip();
         self.gateways.contains(&addr) || (server.port() == port && self.is_host(addr))
@@ -359,8 +360,8 @@ impl NetworkRecords {
     }
 }
 
-/// Returns the standalone container that a task attaches to a network, if the task is such a network attachment and has
-/// not ended.
+/// Returns the standalone container that a network attachment task stands for; `None` for any other task, and for one
+/// that has ended.
 fn container<'s>(set: &'s AssignmentSet, task: &Task) -> Option<&'s str> {
     let is_live = task.desired <= TaskState::Running && !task.status.state.is_terminal();
     set.spec(task.service, task.spec).filter(|_| is_live)?.spec.attached()

@@ -293,7 +293,7 @@ fn read(bytes: &[u8]) -> Result<Message, String> {
     Message::from_vec(bytes).map_err(|error| format!("invalid DNS response: {error}"))
 }
 
-/// Formats a name as the settings store it: in lower case and without a trailing dot.
+/// Formats a DNS name as the ACME settings store it: in lower case and without a trailing dot.
 fn text(name: &Name) -> String {
     name.to_ascii().trim_end_matches('.').to_ascii_lowercase()
 }

@@ -86,7 +86,8 @@ impl AdvertisedInterface {
         Some(Self { interface: held.interface.clone(), others })
     }
 
-    /// Creates the value after a daemon start, when only the interface name is known from the node's record.
+    /// Creates an `AdvertisedInterface` from only the interface name in the membership record, which is all that is known
+    /// after a daemon start.
     pub(super) fn on(interface: &str) -> Self {
         Self { interface: interface.to_owned(), others: Vec::new() }
     }
@@ -246,8 +247,8 @@ fn of_interface(name: &str, host: &[HostAddress]) -> Result<IpAddr, AddressError
     })
 }
 
-/// The host's only IPv4 address, or the only IPv6 address of a host without any; with several, the user must choose, as
-/// with Docker.
+/// Chooses the default advertise address: the host's only IPv4 address or, if it has none, its only IPv6 address. If
+/// there are several, the user must choose, as with Docker.
 fn choose(host: &[HostAddress]) -> Result<IpAddr, AddressError> {
     let own = host.iter().filter(|address| !is_engine_interface(&address.interface));
     let (four, six): (Vec<_>, Vec<_>) = own.partition(|address| address.addr.is_ipv4());

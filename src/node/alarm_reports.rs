@@ -12,8 +12,8 @@ use crate::raft::Store;
 
 /// The interval between checks of this node's alarms and disks.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The number of checks after which the texts of unchanged alarms are refreshed. The texts contain numbers, and every
-/// change is a write to the Raft log.
+/// The number of alarm checks after which the messages of alarms that are still firing are updated. This is done rarely
+/// because the messages contain changing numbers, and every update is a write to the Raft log.
 const CHECKS_PER_TEXT_REFRESH: u64 = 20;
 
 /// Reports this node's alarms for as long as the daemon runs.

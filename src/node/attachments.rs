@@ -14,14 +14,14 @@ use crate::transport::Channels;
 use crate::wire::node::attachments_client::AttachmentsClient;
 use crate::wire::node::{AttachRequest, DetachRequest};
 
-/// How long a manager may take to allocate the addresses and the node to set up the networks. The manager's own timeout
-/// is shorter.
+/// The timeout for attaching a standalone container to cluster networks: a manager allocates the addresses, and the node
+/// sets up the networks. The manager's own timeout is shorter.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(35);
-/// How long a manager may take to release addresses.
+/// How long a manager may take to release the network addresses of standalone containers.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl NodeHandle {
-    /// Allocates a container's addresses in those of the requested networks that belong to the cluster.
+    /// Allocates a standalone container's IP address in each requested network that is a cluster network.
     pub(super) async fn allocate_attachments(
         &self,
         container: &str,

@@ -41,7 +41,7 @@ pub(super) struct BackupScheduler {
     pub(super) env: Env,
     pub(super) store: Store,
     pub(super) scope: Scope,
-    /// The node's state for the API, which shows the status of backups.
+    /// The node's status as the API reports it, in which the status of backups is published.
     pub(super) local: watch::Sender<LocalState>,
 }
 

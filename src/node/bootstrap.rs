@@ -87,7 +87,7 @@ pub fn pools(given: &[String], subnet_size: u8) -> Result<Vec<AddressPool>, Addr
     Ok(pools)
 }
 
-/// All addresses of a pool.
+/// Returns the whole address range of an address pool as one subnet.
 const fn as_subnet(pool: AddressPool) -> Subnet {
     Subnet { base: pool.base, prefix: pool.prefix }
 }
@@ -124,7 +124,7 @@ fn default_subnet(pools: &[AddressPool], host: &[IpAddr]) -> Result<Subnet, Addr
     })
 }
 
-/// The changes that create a cluster, in order.
+/// Returns the cluster state changes that create a new cluster's first objects, in order.
 ///
 /// # Errors
 /// When no subnet of the pool can be used.

@@ -13,10 +13,10 @@ use crate::wire::cluster::autolock;
 use crate::wire::manager::membership_client::MembershipClient;
 use crate::wire::manager::{JoinRequest, LeaveRequest};
 
-/// How long a manager may take to commit a change of the membership.
+/// How long a manager may take to commit a change of the Raft group's membership.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client for membership requests to the other managers.
+/// A client that asks the other managers to add this node to the Raft group or remove it.
 #[derive(Debug)]
 pub(super) struct RaftMembershipClient<'a> {
     pub(super) channels: &'a Channels,

@@ -36,7 +36,8 @@ const PURPOSE: &[u8] = b"swarm data key";
 /// The context for deriving the key that encrypts the node's private key.
 const NODE_KEY: &[u8] = b"swarm node private key";
 
-/// The keys of this node. Clones share the same keys.
+/// This node's keys: its TLS private key and, on a manager, the key that encrypts the manager's data. Clones share the
+/// same keys.
 #[derive(Clone, Debug)]
 pub(super) struct Keyring {
     path: PathBuf,
@@ -131,7 +132,8 @@ impl Keyring {
         Ok(())
     }
 
-    /// Returns the data key. If there is none, generates one and stores it according to `lock`.
+    /// Returns the key that encrypts this manager's data. If there is none, generates one and stores it according to the
+    /// autolock setting `lock`.
     pub(super) fn data_key(&self, lock: &Autolock) -> anyhow::Result<[u8; 32]> {
         if let Some(opened) = &*self.opened() {
             return Ok(opened.data_key);
@@ -195,8 +197,8 @@ impl Keyring {
         files::remove(&self.path).with_context(|| self.error_context())
     }
 
-    /// Renames the data key file from an earlier time as a manager, before a new key is generated. The old key is kept
-    /// because it may still be needed for a Raft log that was moved elsewhere.
+    /// Renames a data key file that is left from when this node was previously a manager, before a new key is generated.
+    /// The old key is kept because it may still be needed for a Raft log that was moved elsewhere.
     pub(super) fn set_aside(&self) -> anyhow::Result<()> {
         *self.opened() = None;
         self.certificates.clear_encryption_key();
@@ -212,8 +214,8 @@ impl Keyring {
         self.opened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Remembers the data key, and gives the certificate directory the key that encrypts the
-    /// private key.
+    /// Caches the data key in memory, and passes the key that encrypts the node's private key to the on-disk certificate
+    /// store.
     fn cache_key(&self, opened: DecryptedDataKey) {
         let protection = match opened.lock.key {
             Some(_) => KeyProtection::Encrypted,

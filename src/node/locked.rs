@@ -25,7 +25,7 @@ use crate::transport::{
 };
 use crate::wire::node::{LineFrame, LogMessage};
 
-/// The running components of a locked manager.
+/// The components that run on a manager node while autolock keeps it locked, until `swarm unlock`.
 #[derive(Debug)]
 pub(super) struct LockedNode {
     pub(super) record: MembershipRecord,
@@ -42,7 +42,7 @@ pub(super) struct LinkToManagerAfterUnlock {
 }
 
 impl LinkToManagerAfterUnlock {
-    /// Creates a link whose connection to the managers is already set.
+    /// Creates a `DeferredManagerConnection` that is already set to the given connection to the managers.
     pub(super) fn of(link: GrpcManagerLink) -> Self {
         Self { link: Arc::new(OnceLock::from(link)) }
     }

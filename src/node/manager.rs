@@ -70,7 +70,8 @@ pub(super) enum ManagerStartMode {
     /// The manager resumes from the Raft log on disk. If there is none, it joins the existing Raft group, whose leader
     /// sends it the state.
     Resume,
-    /// A new single-manager group, with the state of a backup or of a group that lost its quorum.
+    /// The manager starts a new Raft group as its only member, with the state of a backup or of a Raft group that lost
+    /// its quorum.
     Recover(Box<RecoveryInitialState>),
 }
 
@@ -81,7 +82,7 @@ pub(super) struct RecoveryInitialState {
     pub(super) epoch: RaftId,
     /// The state that was backed up or recovered.
     pub(super) state: State,
-    /// The changes that leave this node as the only manager in that state.
+    /// The cluster state changes that make this node the only manager in the restored or recovered state.
     pub(super) changes: Vec<Change>,
 }
 
@@ -94,7 +95,7 @@ impl RecoveryInitialState {
 }
 
 impl ManagerDeps {
-    /// The settings of this node's Raft member.
+    /// Returns the Raft settings of this manager.
     pub(super) fn raft(
         &self,
         record: &MembershipRecord,
@@ -230,8 +231,8 @@ impl RunningManager {
         Ok(Self { raft, dispatcher, leases, scope: scope.clone(), loopback_detour })
     }
 
-    /// Makes this node's own agent connect to the loopback address instead of the node's new advertised address, as it
-    /// did for the old one.
+    /// Updates the address override after this node's advertised address has changed, so that the node's own agent still
+    /// reaches the local manager over the loopback address.
     pub(super) fn on_address_changed(&mut self, channels: &Channels, record: &MembershipRecord) {
         if let Some(inner) = &mut self.loopback_detour {
             *inner = channels.override_address(record.advertise, inner.real());

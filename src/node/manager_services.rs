@@ -16,9 +16,9 @@ use crate::raft;
 pub struct ManagerPeerConnections {
     /// The intervals and timeouts that all services share.
     pub timing: Timing,
-    /// The link that forwards agent leases to the leader.
+    /// The transport that forwards the agents' leases (heartbeats) to the leader.
     pub leases: Arc<dyn LeaseTransport>,
-    /// Opens the connections that carry task logs.
+    /// Opens connections to other managers for streaming task logs.
     pub dial: DialManager,
 }
 
@@ -33,11 +33,11 @@ impl std::fmt::Debug for ManagerPeerConnections {
 pub struct ManagerServices {
     /// The service for agents' sessions.
     pub dispatcher: Dispatcher,
-    /// The table that receives the leases of other managers' agents.
+    /// The table of leases (heartbeats) of the agents that are connected to other managers.
     pub leases: LeaseTable,
 }
 
-/// Starts the services; they end with the scope.
+/// Starts the manager's services for other nodes; they stop when the async task scope ends.
 #[must_use]
 pub fn start(
     env: &Env,

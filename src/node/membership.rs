@@ -36,7 +36,7 @@ use crate::transport::{
 /// The delay between attempts to start this node or its manager, or to change its role.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The handle to this node's membership. Clones share the same state.
+/// A handle to this node's cluster membership and its running components. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeHandle {
     pub(super) inner: Arc<Inner>,
@@ -90,7 +90,8 @@ impl RunningNode {
     }
 }
 
-/// Creates a node without a membership; [`NodeHandle::resume`] then starts the components that its record requires.
+/// Creates the handle of a node that is not in a cluster yet; [`NodeHandle::resume`] then starts the components that the
+/// stored membership record requires.
 pub(crate) fn start(settings: Settings, env: Env, scope: &Scope) -> NodeHandle {
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let local = LocalState {
@@ -139,7 +140,8 @@ impl NodeHandle {
         local
     }
 
-    /// Locks the running components, after daemon startup has determined whether the node is in a cluster.
+    /// Takes the mutex of the node's running components, after daemon startup has determined whether the node is in a
+    /// cluster.
     pub(super) async fn lock_running(&self) -> MutexGuard<'_, Option<RunningNode>> {
         let mut local = self.inner.local.subscribe();
         // Waiting cannot fail: the sender lives as long as this node.

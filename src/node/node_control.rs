@@ -318,7 +318,7 @@ fn refuse_existing_raft_data(raft_folders: &[PathBuf]) -> Result<(), ControlErro
     )))
 }
 
-/// Returns the error for a graceful leave of a node whose components are not running.
+/// Returns the error for `swarm leave` without `--force` on a node whose components are not running.
 fn cannot_leave_error(local: &LocalState) -> ControlError {
     match local.participation {
         LocalNodeState::Error => ControlError::Unavailable(format!(

@@ -117,7 +117,7 @@ impl MembershipRecord {
         }
     }
 
-    /// The name of the log folder before any recovery.
+    /// The name of the Raft log's directory before any recovery.
     pub(super) fn first_folder() -> String {
         "raft".to_owned()
     }
@@ -149,7 +149,7 @@ impl MembershipRecord {
         Ok(Some(record))
     }
 
-    /// Writes the record, and syncs it to the disk.
+    /// Writes the membership record (`node.json`), and syncs it to the disk.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -162,7 +162,7 @@ impl MembershipRecord {
         files::replace(&path, &content).map_err(failed)
     }
 
-    /// Removes the record.
+    /// Removes the membership record (`node.json`).
     ///
     /// # Errors
     /// When the file cannot be removed.

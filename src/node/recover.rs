@@ -39,7 +39,7 @@ const HAS_QUORUM: &str = "the managers have a quorum: nothing needs to be recove
                           `swarm node demote` and `swarm node rm`";
 
 impl NodeHandle {
-    /// Makes this host the only manager of the cluster in a backup.
+    /// Restores the cluster from a backup, with this host as its only manager.
     pub(super) async fn restore_backup(
         &self,
         request: RestoreRequest,
@@ -351,7 +351,8 @@ fn with_former_managers(
     cluster
 }
 
-/// Returns the cluster object with its accounts and identity providers suspended, unless they are to be kept.
+/// Returns the cluster object for a restore or recovery, with its user accounts and identity providers suspended unless
+/// they are to be kept.
 fn with_recovered_access(mut cluster: Cluster, choice: RecoveredAccess) -> Cluster {
     if let (Some(access), RecoveredAccess::Suspend) = (&mut cluster.spec.access, choice) {
         access.suspend();

@@ -22,7 +22,8 @@ const MIN_RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum interval between two checks of the remote API port. Checks are needed even without a state change, because
 /// credentials expire and a port in use may become free.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the port stays open after the last account has lost its access, so that its clients learn the reason.
+/// How long the remote API port stays open after the last account has lost its access, so that clients get an error that
+/// explains why.
 const CLOSE_DELAY: Duration = Duration::from_secs(5);
 /// How long the remote API's server certificate is used before a new one is issued. The certificate is valid for three
 /// times as long.

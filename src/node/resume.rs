@@ -16,7 +16,7 @@ use crate::raft;
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 impl NodeHandle {
-    /// Starts the node from its record. If that fails, keeps retrying in the background.
+    /// Starts the node from its stored membership record (`node.json`). If that fails, keeps retrying in the background.
     pub(crate) async fn resume(&self) {
         let mut slot = self.inner.running.lock().await;
         let resumed = match MembershipRecord::load(&self.inner.settings.state_dir) {

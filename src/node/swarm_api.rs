@@ -37,7 +37,8 @@ pub(crate) struct ContainerApiSockets {
     pub(crate) scope: Scope,
 }
 
-/// Returns the path of the daemon's socket to which a container socket is relayed.
+/// Returns the path of the daemon's own socket, to which the relay process forwards connections from an API socket that
+/// is mounted into containers.
 fn daemon_socket_path(socket: &Path) -> PathBuf {
     socket.with_extension("here")
 }
@@ -162,14 +163,14 @@ async fn forward_to_manager(
     }
 }
 
-/// Returns the API roles that services request.
+/// Returns the access roles that services request for the API socket in their containers.
 fn roles_of_services(store: &Store) -> Vec<AccessRole> {
     let view = store.view();
     let specs = view.services.values().filter_map(|service| view.current_spec(service));
     distinct(specs.filter_map(|spec| spec.api_role()))
 }
 
-/// Returns the API roles of this node's tasks.
+/// Returns the access roles that this node's tasks have for the API socket in their containers.
 fn roles_of_local_tasks(set: &AssignmentSet) -> Vec<AccessRole> {
     distinct(set.items.values().filter_map(|item| match item {
         AssignmentItem::SpecVersion(version) => version.spec.api_role(),

@@ -133,7 +133,7 @@ impl RunningWorker {
         self.agent.role()
     }
 
-    /// Watches the digest of the root certificates that this node should trust.
+    /// Returns a watch channel with the digest of the root CA certificates that this node should trust.
     pub(super) fn trust_wanted(&self) -> watch::Receiver<Option<[u8; 32]>> {
         self.agent.desired_trust()
     }
@@ -162,7 +162,8 @@ impl RunningWorker {
         self.agent.managers().borrow().clone()
     }
 
-    /// Watches the managers' addresses; `first` is the list until the agent has received one.
+    /// Returns a watch channel with the managers' addresses. It holds `first` until the agent has received a list from a
+    /// manager.
     pub(super) fn addresses(
         &self,
         first: &[SocketAddr],

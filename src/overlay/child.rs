@@ -51,7 +51,8 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Sends a command and returns the reply without its newline; `None` if no process is listening.
+/// Sends a command to a helper process over its control socket, and returns the reply without its newline; `None` if no
+/// process is listening.
 pub(super) async fn send_command(
     env: &Env,
     socket: &Path,
@@ -77,7 +78,8 @@ pub(super) fn control_socket() -> io::Result<UnixListener> {
     UnixListener::from_std(control_socket)
 }
 
-/// Waits for the next valid command, and returns it with the stream to reply on.
+/// Waits for the daemon's next valid command on a helper process's control socket, and returns it with the stream to
+/// reply on.
 pub(super) async fn receive_command<T: DeserializeOwned>(
     control_socket: &UnixListener,
 ) -> io::Result<(T, UnixStream)> {
@@ -92,7 +94,7 @@ pub(super) async fn receive_command<T: DeserializeOwned>(
     }
 }
 
-/// Replies to a command.
+/// Sends a helper process's reply to a command from the daemon.
 pub(super) async fn send_reply(mut stream: UnixStream, text: &str) {
     // A caller that did not wait for the reply sends its command again.
     let _gone = stream.write_all(format!("{text}\n").as_bytes()).await;

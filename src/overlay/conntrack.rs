@@ -67,8 +67,8 @@ fn concerns_connections(change: &EndpointChanges) -> bool {
     !(change.gone.is_empty() && change.draining.is_empty() && change.newly_served_ports.is_empty())
 }
 
-/// Deletes the connections that changes have made stale, and returns their number. Blocks while the kernel lists all
-/// tracked connections.
+/// Deletes the conntrack entries that changes of service endpoints have made stale, and returns their number. Blocks
+/// while the kernel lists all tracked connections.
 pub(super) fn delete_stale(delta: &EndpointChanges, local: &LocalAddresses) -> io::Result<usize> {
     let stale = flows(&local.nets, |flow| is_stale(flow, delta, local))?;
     for flow in &stale {
@@ -89,7 +89,7 @@ pub(super) fn delete_stale(delta: &EndpointChanges, local: &LocalAddresses) -> i
     Ok(stale.len())
 }
 
-/// Whether a tracked connection has a wrong destination after a change.
+/// Whether a conntrack entry points to a destination that is no longer valid after a change of service endpoints.
 fn is_stale(flow: &TrackedFlow, delta: &EndpointChanges, local: &LocalAddresses) -> bool {
     let TrackedFlow { protocol, original_dst: (original_dst, port), reply_src, .. } = flow;
     let Some(protocol) = protocol else { return false };

@@ -7,8 +7,8 @@ use super::{Handle, RejectedFlow, nfnetlink, policy, rules};
 use crate::domain::ServiceId;
 
 impl Handle {
-    /// The number of connections that this node has forwarded to each service since the counters
-    /// began. Blocks briefly.
+    /// Returns the number of connections that this node has load-balanced to each service since the nftables counters
+    /// were created. Blocks briefly.
     #[must_use]
     pub fn connections_by_service(&self) -> BTreeMap<ServiceId, u64> {
         let mut sums = BTreeMap::new();

@@ -183,7 +183,7 @@ impl DesiredNetworkState {
         next
     }
 
-    /// The part of a node's network that does not depend on endpoints.
+    /// Computes the part of a node's desired network state that does not depend on service endpoints.
     fn without_endpoints(
         set: &AssignmentSet,
         own: &OverlayPeer,
@@ -253,7 +253,7 @@ impl DesiredNetworkState {
         services
     }
 
-    /// Whether services publish the same host ports in another assignment set.
+    /// Whether the services in another assignment set publish the same host ports as in this desired network state.
     pub(super) fn has_same_published_ports(&self, set: &AssignmentSet) -> bool {
         let before = &self.source.endpoints;
         let mut changed = set.endpoints.differences(before).into_iter();
@@ -279,8 +279,8 @@ impl DesiredNetworkState {
         gone
     }
 
-    /// The ports that services publish in the next state, except those on which programs of the
-    /// host listen. A service in several networks is reached through one of them.
+    /// Returns the published ports of the next desired network state, except those on which other programs of the host
+    /// listen. A service in several networks is reached through one of them.
     fn next_published_ports(
         &self,
         next: &Self,
@@ -310,7 +310,7 @@ impl DesiredNetworkState {
         Arc::new(published)
     }
 
-    /// The changes of tasks since an earlier state for which tracked connections must be deleted.
+    /// Returns the endpoint changes since an earlier desired network state that require conntrack entries to be deleted.
     pub(super) fn delta_since(&self, before: &Self) -> EndpointChanges {
         let mut delta = EndpointChanges::default();
         for change in changed(&before.services, &self.services) {
@@ -343,7 +343,8 @@ impl DesiredNetworkState {
         self.services.get(key).is_some_and(is_served)
     }
 
-    /// Returns the ruleset fragments of the next state; unchanged ones are reused from this state.
+    /// Returns the nftables ruleset fragments of the next desired network state; unchanged fragments are reused from this
+    /// state.
     fn next_fragments(&self, next: &Self, changed: &[ServiceChange<'_>]) -> RulesetFragments {
         let mut fragments = self.fragments.clone();
         let mut put = |key: RulesetFragmentKey, fragment: Option<RulesetFragment>| match fragment {

@@ -39,7 +39,7 @@ pub enum Error {
          host exactly one other address, which the node then adopts automatically"
     )]
     AddressMissing {
-        /// The address.
+        /// The node's address, which no interface has.
         addr: IpAddr,
     },
     /// Another program uses the VXLAN network identifier.

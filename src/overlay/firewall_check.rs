@@ -29,7 +29,8 @@ struct FirewallCounters {
 }
 
 impl FirewallCounters {
-    /// Whether new connections arrived since an earlier count, and none of them passed.
+    /// Whether new connections to published ports have arrived since an earlier reading of the counters, and a firewall
+    /// dropped all of them.
     const fn are_dropped_since(self, before: Self) -> bool {
         self.before_filters > before.before_filters && self.after_filters == before.after_filters
     }
@@ -40,7 +41,7 @@ impl FirewallCounters {
 pub(super) struct FirewallCheck {
     filter: NetfilterSocket,
     before: FirewallCounters,
-    /// The counts at the last check.
+    /// The connection counters as read at the last firewall check.
     latest: FirewallCounters,
     /// A description of the blocking rules and the remedy; empty if nothing is blocked.
     text: String,
@@ -59,7 +60,7 @@ impl FirewallCheck {
         self.text.is_empty() && now.is_ok_and(|now| now.are_dropped_since(self.before))
     }
 
-    /// Checks again which rules drop connections.
+    /// Checks again which firewall rules of other programs drop connections to published ports.
     pub(super) async fn check(&mut self, env: &Env, desired: &DesiredNetworkState) {
         if desired.segments.is_empty() {
             *self = Self::default();
@@ -122,7 +123,7 @@ async fn engine_warning(env: &Env, desired: &DesiredNetworkState) -> Option<Stri
     })
 }
 
-/// Returns the VNIs of the networks for whose bridges the engine's table drops packets.
+/// Returns the VNIs of the overlay networks whose bridge traffic is dropped by the Docker Engine's nftables table.
 fn blocked_networks(table: &str) -> BTreeSet<u32> {
     let (mut found, mut bridge) = (BTreeSet::new(), None);
     for line in table.lines().map(str::trim) {
@@ -172,7 +173,7 @@ fn foreign_firewall_warning(found: &[String]) -> String {
 /// Another program's nftables chain that filters forwarded packets.
 #[derive(Debug, PartialEq, Eq)]
 struct FilterChain {
-    /// The family and name of its table.
+    /// The address family and name of the nftables table that contains the chain.
     table: String,
     name: String,
     /// Whether the chain's default policy is `drop`.

@@ -29,9 +29,10 @@ pub(super) async fn open_forward(
     restore(env, "iptables-restore", &changes).await
 }
 
-/// Like [`open_forward`], for IPv6 and the bridges of dual-stack networks. If INPUT is filtered and `ports` is not 0,
-/// also accepts IPv6 clients of published ports: they arrive at ephemeral ports that the host's own rules cannot name.
-/// Returns the number of changed rules; 0 on a host without `ip6tables`.
+/// Adds `ip6tables` rules that accept the traffic of the bridges of dual-stack networks, as [`open_forward`] does for
+/// IPv4. If INPUT is filtered and `ports` is not 0, also accepts IPv6 clients of published ports: they are redirected to
+/// ephemeral ports, which the host's own rules cannot list. Returns the number of changed rules; 0 on a host without
+/// `ip6tables`.
 pub(super) async fn open_ipv6(
     env: &Env,
     bridges: &BTreeSet<String>,

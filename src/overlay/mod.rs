@@ -102,8 +102,8 @@ pub struct NetworkApplyReport {
 /// How much of the actual state [`Handle::apply`] reads before comparing it with the desired network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NetworkReconcileScope {
-    /// Reads nothing and relies on the result of the last apply. This is used when no other program is expected to have
-    /// changed anything.
+    /// Reads nothing from the kernel and relies on the network state that was last applied. This is used when no other
+    /// program is expected to have changed anything.
     Memory,
     /// Reads the interfaces of containers. This is used when a container has started.
     Containers,
@@ -126,8 +126,8 @@ struct Inner {
     kernel: RouteSocket,
     underlay: WireGuardManager,
     port_proxy: PortProxy,
-    /// The result of the last apply. The lock ensures that only one apply runs at a time, since two would act on the same
-    /// reading of the kernel's state. It is a Tokio mutex because it is held across awaits.
+    /// The network state that was last applied. The lock ensures that only one reconciliation runs at a time, since two
+    /// would act on the same reading of the kernel's state. It is a Tokio mutex because it is held across awaits.
     state: tokio::sync::Mutex<AppliedState>,
     /// The MTUs of the host's interfaces by address, as last read from the kernel. Never locked for
     /// long.
@@ -147,11 +147,11 @@ struct Inner {
 struct AppliedState {
     desired: DesiredNetworkState,
     loaded: LoadedRuleset,
-    /// Whether all of `desired` was applied.
+    /// Whether the desired network state was applied to the kernel completely.
     is_fully_applied: bool,
     /// The published ports on which programs of the host listen.
     taken: BTreeSet<HostPort>,
-    /// The listening ports of the port proxy for IPv6 clients.
+    /// The host-side veth interfaces of containers on the overlay's bridges.
     proxied: PortProxyListenPorts,
     /// The interfaces of containers at the overlay's bridges.
     veth_ports: VethPorts,
@@ -241,7 +241,8 @@ impl Handle {
         })
     }
 
-    /// Prepares the host for the first network with IPv6 addresses, before the engine makes it.
+    /// Makes the host keep accepting router advertisements. Called before the Docker Engine creates the first network
+    /// with IPv6 addresses.
     pub fn expect_ipv6(&self) {
         router_advertisements::keep_accepting();
     }
@@ -280,7 +281,8 @@ impl Handle {
         self.inner.underlay.status()
     }
 
-    /// The VXLAN identifiers of the networks in which the last apply found unknown containers.
+    /// Returns the VXLAN identifiers of the networks in which the last reconciliation found containers with unknown IP
+    /// addresses.
     #[must_use]
     pub fn unresolved_vnis(&self) -> BTreeSet<u32> {
         self.inner

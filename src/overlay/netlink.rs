@@ -36,7 +36,7 @@ const EEXIST: i32 = 17;
 const ENODEV: i32 = 19;
 const EPERM: i32 = 1;
 
-/// A connection to the kernel's routing tables.
+/// A netlink (rtnetlink) socket for reading and changing the kernel's interfaces, neighbours and routes.
 #[derive(Clone, Debug)]
 pub(super) struct RouteSocket {
     pub(super) handle: rtnetlink::Handle,

@@ -78,7 +78,7 @@ const KIND: u16 = 0x3fff;
 pub(super) struct TrackedFlow {
     /// The address and port of the client, which sent the first packet.
     pub(super) client: (Ipv4Addr, u16),
-    /// The protocol, if services can publish ports of it.
+    /// The connection's transport protocol; `None` if it is not one that published ports support.
     pub(super) protocol: Option<Protocol>,
     /// The destination address and port that the client used.
     pub(super) original_dst: (Ipv4Addr, u16),
@@ -118,7 +118,7 @@ impl NetfilterSocket {
         }
     }
 
-    /// The packets that a counter of a table has counted.
+    /// Returns the packet count of a named counter in an nftables table.
     pub(super) fn counter(&mut self, table: &str, name: &str) -> io::Result<u64> {
         let text = |kind, name: &str| encode(kind, &[name.as_bytes(), &[0]].concat());
         let names = [text(OBJECT_TABLE, table), text(OBJECT_NAME, name)].concat();
@@ -132,8 +132,8 @@ impl NetfilterSocket {
         found.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Makes all changes of a batch of messages, or none. The last change of the batch must ask for
-    /// an acknowledgement.
+    /// Commits a batch of nftables netlink messages atomically. The last change of the batch must request an
+    /// acknowledgement.
     pub(super) fn commit(&mut self, batch: &[u8]) -> io::Result<()> {
         self.round_trip(batch, ACK, |_| {})
     }
@@ -194,8 +194,8 @@ pub(super) fn elements(table: &str, set: &str) -> io::Result<Vec<(Vec<u8>, u64)>
     Ok(found)
 }
 
-/// Returns the tracked connections that match a predicate. IPv6 connections are included only if the server is a task in
-/// one of `nets`.
+/// Returns the conntrack entries that match a predicate. IPv6 connections are included only if the server is a task in
+/// one of the dual-stack networks `nets`.
 pub(super) fn flows(
     nets: &[DualStackSubnets],
     is_wanted: impl Fn(&TrackedFlow) -> bool,

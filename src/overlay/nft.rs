@@ -101,8 +101,8 @@ impl LoadedRuleset {
         Ok(is_there)
     }
 
-    /// Accepts changes that the daemon itself has just made to other tables, so that they do not
-    /// cause a reload.
+    /// Updates the stored nftables ruleset generation after the daemon itself has changed other tables, so that those
+    /// changes do not cause a reload of the overlay's rules.
     pub(super) fn accept_own_changes(&mut self, before: Option<u32>) {
         if before.is_some() && self.generation == before {
             self.generation = self.current_generation();

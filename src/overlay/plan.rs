@@ -41,8 +41,8 @@ const NEIGHBOUR_TABLE_MINIMA: [(&str, u64); 3] = [
     ("net/ipv4/neigh/default/gc_thresh3", 65536),
 ];
 
-/// The next hop of replies to clients that came through another node. No host has this address; nftables replaces its
-/// hardware address with that of the other node (`rules::base`).
+/// The placeholder next hop for replies to clients whose connection entered the cluster at another node. No host has this
+/// IP address; nftables rewrites the destination MAC address to that of the entry node (`rules::base`).
 pub(super) const RETURN_NEXT_HOP: Ipv4Addr = Ipv4Addr::new(169, 254, 119, 115);
 /// The IPv6 counterpart of [`RETURN_NEXT_HOP`].
 pub(super) const RETURN_NEXT_HOP6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xa9fe, 0x7773);
@@ -92,7 +92,7 @@ pub(super) enum LinkKind {
         /// Whether the tunnel learns remote addresses from received packets.
         learning: bool,
     },
-    /// The WireGuard tunnel of encrypted networks, and whether the kernel or a process encrypts.
+    /// The WireGuard interface of encrypted networks, and whether WireGuard runs in the kernel or in a userspace process.
     Tunnel(WireGuardBackend),
     /// Any other kind of interface.
     #[default]
@@ -139,7 +139,7 @@ pub(super) fn bridge_name(vni: u32) -> String {
     format!("ov{vni}")
 }
 
-/// The name of the tunnel of a network.
+/// Returns the name of an overlay network's VXLAN interface.
 pub(super) fn vxlan_name(vni: u32) -> String {
     format!("vx{vni}")
 }
@@ -224,8 +224,8 @@ pub(super) fn plan(desired: &DesiredNetworkState, observed: &KernelState) -> Vec
     ops
 }
 
-/// Returns the steps from an already applied state to the next one if only tasks have changed; `None` if the kernel's
-/// state must be read.
+/// Returns the kernel operations that turn the applied network state into the next one, if only tasks have changed.
+/// Returns `None` if the kernel's state must be read for a full plan.
 pub(super) fn plan_incremental(
     before: &DesiredNetworkState,
     next: &DesiredNetworkState,
@@ -286,7 +286,8 @@ fn plan_sysctls(
     }
 }
 
-/// Whether a VXLAN interface matches a network, apart from properties that can be changed in place.
+/// Whether an existing VXLAN interface has the settings that an overlay network needs, ignoring settings that can be
+/// changed without recreating it.
 fn is_tunnel_of(link: &Link, segment: &DesiredOverlayNetwork) -> bool {
     link.kind
         == LinkKind::Vxlan {

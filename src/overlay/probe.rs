@@ -13,14 +13,15 @@ use nix::sys::socket::{
     socket, sockopt,
 };
 
-/// The packet mark of probes, which exempts them from connection tracking.
+/// The firewall mark of the TCP probe segments that make stale connections reset. It exempts them from connection
+/// tracking.
 pub(super) const PROBE_MARK: u32 = 0x7377_0003;
 
 const TCP: u8 = 6;
 const ACK: u8 = 0x10;
 
-/// Sends an out-of-window TCP segment to the client of each connection, so that the client responds and then gets a
-/// reset. The segment's source is the server address that the client connected to.
+/// Makes stale TCP connections reset: sends each client an out-of-window segment, so that the client responds and then
+/// gets a reset. The segment's source is the server address that the client connected to.
 pub(super) fn probe(connections: &[(SocketAddr, SocketAddr)]) -> io::Result<()> {
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
         let is_its = |(client, _): &&(SocketAddr, SocketAddr)| {

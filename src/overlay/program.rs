@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use crate::env::{Env, ProgramError, ProgramLimits, run_program};
 
-/// The timeout of a program, including the wait for the `iptables` lock.
+/// The timeout for running an external program such as `nft` or `iptables`, including the wait for the `iptables` lock.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The result of a program.
+/// The result of running an external program such as `nft` or `iptables`.
 pub(super) struct ProgramOutput {
     pub(super) success: bool,
     pub(super) stdout: String,
     pub(super) stderr: String,
 }
 
-/// Runs a program to its end.
+/// Runs an external program such as `nft` or `iptables`, and waits for it to exit.
 pub(super) async fn run(
     env: &Env,
     program: &str,

@@ -21,7 +21,7 @@ pub(super) type HostPort = (Option<IpAddr>, Protocol, u16);
 /// The ports that services publish on every node.
 #[derive(Debug, Default)]
 pub(super) struct PublishedPorts {
-    /// The destinations of the ports.
+    /// The destination of each published host port.
     pub(super) ports: BTreeMap<HostPort, PortDestination>,
     /// Ports on which other programs of this host listen, with the names of the services.
     pub(super) conflicts: BTreeSet<(HostPort, String)>,
@@ -54,12 +54,13 @@ pub(super) enum PortDestination {
 }
 
 impl PublishedPorts {
-    /// Creates an empty set for a host whose programs listen on the ports in `taken`.
+    /// Creates an empty set of published ports. `taken` holds the ports on which other programs of the host already
+    /// listen.
     pub(super) fn new(taken: &BTreeSet<HostPort>, proxied: &PortProxyListenPorts) -> Self {
         Self { taken: taken.clone(), proxied: proxied.clone(), ..Self::default() }
     }
 
-    /// Opens the ports of a service.
+    /// Adds the ports that a service publishes.
     pub(super) fn add(&mut self, key: ServiceKey, local_service: &OverlayService) {
         for port in ports(&local_service.source) {
             let target = (port.protocol, port.target_port);

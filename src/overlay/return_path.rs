@@ -76,7 +76,8 @@ impl RouteSocket {
     }
 }
 
-/// Builds the default route of a table, via the bridge with this index.
+/// Builds the netlink message for a routing table's default route, which goes via the bridge with the given interface
+/// index.
 pub(super) fn return_route_message(return_route: &ReturnRoute, index: u32) -> RouteMessage {
     if return_route.is_ipv6 {
         let route = RouteMessageBuilder::<Ipv6Addr>::new()

@@ -28,7 +28,7 @@ use crate::domain::{NetworkId, ServiceId, Table};
 
 /// The overlay's tables, as `nft` names them.
 pub(super) const TABLES: [&str; 2] = ["inet swarm", "bridge swarm"];
-/// The name of both tables.
+/// The name that the overlay's two nftables tables share (families `inet` and `bridge`).
 pub(super) const TABLE: &str = "swarm";
 
 /// Identifies a fragment of the nftables ruleset by the object that it describes.
@@ -58,8 +58,8 @@ pub(super) type RulesetFragments = Table<RulesetFragmentKey, RulesetFragment>;
 /// A part of the nftables ruleset: set elements, chains and counters that change together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RulesetFragment {
-    /// The elements by set or map (with its table) and key, with the verdict or value; sets have an
-    /// empty value.
+    /// The elements of nftables sets and maps, keyed by the set or map (with its table) and the element's key. The value
+    /// is a map element's verdict or value, and empty for a set element.
     elements: BTreeMap<(&'static str, String), String>,
     /// The chains of `inet swarm` by name, and those of `bridge swarm` by table and name.
     chains: BTreeMap<String, ChainRules>,
@@ -106,7 +106,7 @@ pub(super) fn complete(dns_port: u16, fragments: &RulesetFragments) -> String {
     removal() + &fixed(dns_port) + &transaction(&RulesetFragments::default(), fragments)
 }
 
-/// Returns the commands that turn one set of fragments into another; empty if both are equal.
+/// Returns the `nft` commands that turn one set of ruleset fragments into another; empty if both are equal.
 pub(super) fn transaction(old: &RulesetFragments, new: &RulesetFragments) -> String {
     steps(old, new).text()
 }
@@ -168,7 +168,7 @@ impl<'a> RulesetTransaction<'a> {
         self.counters.1.extend(of(before, after));
     }
 
-    /// Whether there is nothing to do.
+    /// Whether the nftables transaction contains no changes.
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

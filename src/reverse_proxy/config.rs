@@ -20,7 +20,7 @@ pub(super) struct ProxyConfig {
     /// The tasks of each service; `None` if the service is scaled to zero.
     tasks: BTreeMap<String, Option<Vec<TaskEndpoint>>>,
     certificates: Vec<CertificatePem>,
-    /// Whether the node waits for a manager to send the certificates that it has lost in a reboot.
+    /// Whether the node is waiting for a manager to resend the TLS certificates, which the node lost when it rebooted.
     pub(super) are_certificates_pending: bool,
     challenges: BTreeMap<String, String>,
     pages: BTreeMap<String, String>,
@@ -146,7 +146,7 @@ impl ProxyConfig {
         commands
     }
 
-    /// Whether a task receives new requests.
+    /// Whether the proxy configuration contains a task, so that the task receives new requests.
     pub(super) fn has_task(&self, id: &str) -> bool {
         self.tasks.values().flatten().flatten().any(|task| task.id == id)
     }

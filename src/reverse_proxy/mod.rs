@@ -45,7 +45,7 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Opens both sockets on free ports of all addresses.
+    /// Opens the HTTP and HTTPS listening sockets on ephemeral ports of all addresses.
     ///
     /// # Errors
     /// When a socket cannot be bound.
@@ -99,7 +99,7 @@ pub struct Sources {
     pub assignments: watch::Receiver<Arc<AssignmentSet>>,
     /// The health of this node's tasks. The proxy uses it directly, without waiting for the managers to receive it.
     pub local: watch::Receiver<Arc<BTreeMap<TaskId, bool>>>,
-    /// Whether the node waits for a manager to send the certificates that it has lost in a reboot.
+    /// Whether the node is waiting for a manager to resend the TLS certificates, which the node lost when it rebooted.
     pub are_certificates_pending: watch::Receiver<bool>,
     /// Whether nftables already redirects ports 80 and 443 to these listeners.
     pub is_open: watch::Receiver<bool>,
@@ -114,8 +114,9 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Returns the Raft log position of the latest assignments that the proxy has fully applied, which means that no task
-    /// that they removed still has requests in flight. The value is `None` while there are no routes.
+    /// Returns the Raft log position of the latest assignments that the proxy has fully applied. Assignments count as
+    /// fully applied once the tasks that they removed have no requests in flight. The value is `None` while there are no
+    /// routes.
     #[must_use]
     pub fn applied_position(&self) -> watch::Receiver<Option<Position>> {
         self.applied_position.clone()
@@ -134,7 +135,8 @@ impl Handle {
     }
 }
 
-/// Starts supervising the proxy until the scope ends. The proxy process outlives the scope.
+/// Starts supervising the reverse proxy process until the async task scope ends. The process itself keeps running after
+/// that.
 #[must_use]
 pub fn start(settings: Settings, env: Env, sources: Sources, scope: &Scope) -> Handle {
     let (applied_position, applied_position_receiver) = watch::channel(None);

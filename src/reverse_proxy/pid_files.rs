@@ -22,7 +22,7 @@ struct RecordedProcess {
     handover_signal: Signal,
 }
 
-/// Adds a new proxy process to the files.
+/// Adds a new proxy process to the PID files.
 pub(super) fn record(run_dir: &Path, pid: u32) -> io::Result<()> {
     let earlier = running(run_dir).into_iter().filter(|it| !it.has_pid(pid));
     let mut lines: Vec<_> =
@@ -67,7 +67,8 @@ fn running(run_dir: &Path) -> Vec<RecordedProcess> {
     processes
 }
 
-/// Parses the contents of both files. A process that is only in `newest` was started by an earlier release.
+/// Parses the two PID files: the list of all proxy processes, and the PID of the newest one. A process that is only in
+/// the `newest` file was started by an earlier release.
 fn parse(all: &str, newest: &str) -> Vec<RecordedProcess> {
     let process = |line: &str| {
         let (pid, signal) = line.split_once(' ')?;

@@ -203,8 +203,8 @@ impl ProxySupervisor {
         })
     }
 
-    /// Sends configuration changes to a proxy until it exits or no route is left. Once it receives the
-    /// connections, earlier proxy processes are told to drain.
+    /// Sends configuration changes to a proxy process until it exits or no route is left. Once this process receives the
+    /// client connections, earlier proxy processes are signalled to drain.
     async fn supervise(
         &mut self,
         mut proxy: ProxyProcess,

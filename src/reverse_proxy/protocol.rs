@@ -23,8 +23,8 @@ pub(super) enum ProxyCommand {
     },
     /// Replaces all TLS certificates. An exact name takes precedence over a wildcard, then the latest expiry wins.
     Certificates(Vec<CertificatePem>),
-    /// Sets whether the node has lost its certificates in a reboot and waits for a manager to send them again. Meanwhile,
-    /// clients of HTTPS routes wait, too.
+    /// Sets whether the node is waiting for a manager to resend the TLS certificates, which the node lost when it
+    /// rebooted. While it waits, clients of HTTPS routes are held.
     CertificatesPending(bool),
     /// Replaces the responses to ACME HTTP-01 challenges (`/.well-known/acme-challenge/TOKEN`), by token.
     Challenges(BTreeMap<String, String>),
@@ -88,7 +88,7 @@ pub(super) enum ProxyReport {
     /// The tasks that receive no new requests but still have requests in flight. Sent on every change, so that no task is
     /// stopped in the middle of a request. WebSockets and server-sent event streams do not count.
     Busy(Vec<String>),
-    /// The tasks of the pools in which no task passes the health check. Sent within a second of a change.
+    /// The IDs of the tasks in backend pools where every task fails the health check. Sent within a second of a change.
     Unhealthy(BTreeSet<String>),
     /// A line for the access log: a JSON object.
     Access(String),

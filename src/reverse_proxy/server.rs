@@ -116,7 +116,7 @@ fn take_inherited_sockets() -> anyhow::Result<InheritedSockets> {
     Ok(InheritedSockets { agent, listeners: [http, https] })
 }
 
-/// Serves until a signal has started the shutdown and that has finished.
+/// Serves clients until a signal has started the graceful shutdown and the shutdown has finished.
 fn serve_until_terminated(sockets: InheritedSockets) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -173,7 +173,8 @@ async fn serve_all(sockets: InheritedSockets, env: Env, shutdown: Shutdown) -> a
     tokio::join!(served, agent_connection.run(agent, closing.clone())).0
 }
 
-/// Starts the worker threads once `begin` is cancelled, and waits for them to exit.
+/// Starts the worker threads once the cancellation token `begin`, which serves as the start signal, is cancelled. Then
+/// waits for them to exit.
 async fn run_workers(
     [http, https]: [TcpListener; 2],
     env: &Env,

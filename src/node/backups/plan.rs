@@ -28,8 +28,8 @@ pub(super) enum BackupScheduleAction {
     Wait(Duration, Timestamp),
 }
 
-/// The recurring time intervals in each of which one manager writes one backup. Each manager's intervals have their own
-/// offset.
+/// The backup schedule of one manager: time is divided into equal intervals, and the manager writes one backup in each.
+/// The intervals of different managers are offset from each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BackupScheduleTimes {
     every: u64,

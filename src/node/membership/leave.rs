@@ -37,7 +37,8 @@ impl NodeHandle {
         leave_result(node, &left)
     }
 
-    /// Leaves the cluster although no component of the node is running. The record identifies the containers to remove.
+    /// Leaves the cluster although no component of the node is running. The membership record (`node.json`) identifies
+    /// the containers to remove.
     pub(in crate::node) async fn leave_cluster_while_stopped(&self) -> Result<(), ControlError> {
         let Inner { env, settings, scope, keyring, .. } = &*self.inner;
         let record = MembershipRecord::load(&settings.state_dir).ok().flatten().map(|it| it.node);

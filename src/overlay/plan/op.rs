@@ -56,7 +56,7 @@ pub(in crate::overlay) enum LinkOp {
     DeleteTunnelRule { rule: WireGuardRoutingRule },
 }
 
-/// Describes a step for error messages.
+/// Describes this kernel network operation for error messages.
 pub(in crate::overlay) fn describe(op: &LinkOp) -> String {
     match op {
         LinkOp::DeleteLink { name } => format!("remove interface {name}"),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::super::desired::DesiredOverlayNetwork;
 use super::{FIRST_ROUTING_TABLE, KernelState, LinkOp};
 
-/// A routing rule: packets with a network's mark use the routing table of that network.
+/// A policy routing rule (`ip rule`): packets with an overlay network's firewall mark use the routing table of that
+/// network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::overlay) struct RoutingRule {
     /// The number of the routing table.

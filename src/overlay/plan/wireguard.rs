@@ -53,9 +53,9 @@ pub(in crate::overlay) struct DesiredWireGuardTunnel {
     pub(in crate::overlay) outer: IpAddr,
     /// The node's address inside the tunnel, if it differs from `outer`.
     pub(in crate::overlay) inside: Option<IpAddr>,
-    /// The peers by public key. A node that is rotating its key has two entries.
+    /// The WireGuard peers by public key. A node that is rotating its key has two entries.
     pub(in crate::overlay) peers: BTreeMap<TunnelKey, DesiredWireGuardPeer>,
-    /// This node's next key, as the managers have announced it to the other nodes.
+    /// The WireGuard public key that this node is rotating to, as the managers have announced it to the other nodes.
     pub(in crate::overlay) announced: Option<TunnelKey>,
     /// The configuration of this node's relay, if it acts as one.
     pub(in crate::overlay) relay: Option<NatRelayConfig>,
@@ -69,9 +69,9 @@ pub(in crate::overlay) struct DesiredWireGuardPeer {
     pub(in crate::overlay) addr: Option<IpAddr>,
     /// The peer's candidate endpoints, the best first.
     pub(in crate::overlay) endpoints: Vec<SocketAddr>,
-    /// The node of the relay, if the last endpoint is a relay.
+    /// The ID of the node that relays traffic to this peer, if the peer's last candidate endpoint is a NAT relay.
     pub(in crate::overlay) relay: Option<NodeId>,
-    /// Whether this is the peer's next key, which it does not use yet.
+    /// Whether this entry is for the key that the peer is rotating to, which the peer does not use yet.
     pub(in crate::overlay) is_next: bool,
     /// Whether keepalives are needed, because one of the two nodes accepts no inbound connections.
     pub(in crate::overlay) keeps_open: bool,
@@ -97,7 +97,7 @@ pub fn encryption_overhead(local: IpAddr) -> u32 {
     (if local.is_ipv4() { 60 } else { 80 }) + if is_tunnel_address(local) { 20 } else { 0 }
 }
 
-/// The tunnel that a node's networks need, if one of them is encrypted or a node is behind NAT.
+/// Returns the WireGuard tunnel that a node needs, if one of its networks is encrypted or a node is behind NAT.
 pub(in crate::overlay) fn tunnel(
     set: &AssignmentSet,
     own: &OverlayPeer,

@@ -18,12 +18,13 @@ type AddressRange = (Ipv4Addr, Ipv4Addr);
 pub(super) struct PortPolicy {
     /// Whether ports that are not in `ports` are allowed.
     allows_by_default: bool,
-    /// The ports that get the opposite verdict.
+    /// The exceptions: ports that are denied if the default is to allow, and allowed if the default is to deny.
     ports: BTreeSet<RulePort>,
 }
 
 impl PortPolicy {
-    /// Builds the policy by evaluating `permits` for the given ports and for all others.
+    /// Builds a port policy by calling the predicate `permits` for each given port, and for all other ports to get the
+    /// default verdict.
     pub(super) fn new(
         permits: impl Fn(Option<RulePort>) -> bool,
         ports: impl Iterator<Item = RulePort>,
@@ -52,7 +53,7 @@ impl PortPolicy {
 pub(super) struct AddressFilter {
     /// The nftables expression of the address that is matched, such as `ip saddr`.
     field: &'static str,
-    /// The ranges whose policy differs from the default in `rest`.
+    /// The address ranges whose port policy differs from the filter's default policy.
     spans: BTreeMap<AddressRange, PortPolicy>,
     rest: PortPolicy,
 }
@@ -97,7 +98,7 @@ impl AddressFilter {
         filter
     }
 
-    /// Returns a filter that gives every packet, whatever its port, the verdict that this filter gives for `port`.
+    /// Returns an address filter that ignores ports: each address gets the verdict that this filter gives it for `port`.
     pub(super) fn for_port(&self, port: RulePort) -> Self {
         let mut filter = Self::new(self.field, self.rest.for_port(port));
         self.spans.iter().for_each(|(span, it)| filter.add(*span, it.for_port(port)));
@@ -113,8 +114,8 @@ impl AddressFilter {
         self.render(self.field, &|it| Some(span(it)))
     }
 
-    /// Renders the same rules for the IPv6 addresses of callers in a dual-stack network. The filter must consist of
-    /// single addresses.
+    /// Renders the filter's nftables rules for the IPv6 addresses of the client tasks in a dual-stack network. The filter
+    /// must consist of single addresses, not ranges.
     pub(super) fn text_by_ipv6(&self, net: DualStackSubnets) -> String {
         self.render("ip6 saddr", &|(addr, _)| net.ipv6_of(addr).map(|addr| addr.to_string()))
     }

@@ -338,7 +338,7 @@ impl NetworkPolicyInputs {
     }
 }
 
-/// Updates the policy's ruleset fragments for the next state.
+/// Updates the network policy's nftables ruleset fragments for the next desired network state.
 pub(super) fn update_fragments(
     fragments: &mut RulesetFragments,
     (before, next): (&DesiredNetworkState, &DesiredNetworkState),

@@ -22,7 +22,7 @@ use super::source_address_for;
 const FLOW_IDLE_TIMEOUTS: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(120)];
 /// The delay after a receive error, which prevents a busy loop.
 const RECEIVE_ERROR_DELAY: Duration = Duration::from_millis(100);
-/// The longest datagram.
+/// The maximum size of a UDP datagram, in bytes.
 const MAX_DATAGRAM_BYTES: usize = 65_536;
 
 /// Identifies a UDP flow: the client's address, and the address of this host that it sends to.

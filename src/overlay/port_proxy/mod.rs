@@ -31,7 +31,7 @@ const UPSTREAM_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 63, 255, 254);
 /// The name of the control socket, in the run directory.
 const SOCKET: &str = "port-proxy.sock";
 
-/// A published port.
+/// The protocol and number of a published port that the IPv6 port proxy serves.
 pub(super) type ProxiedPort = (Protocol, u16);
 /// The ports on which the IPv6 port proxy process listens, by published port.
 pub(super) type PortProxyListenPorts = BTreeMap<ProxiedPort, u16>;
@@ -134,8 +134,8 @@ fn executable_id() -> String {
     file.map(|it| format!("{}:{}:{}", it.dev(), it.ino(), it.mtime())).unwrap_or_default()
 }
 
-/// Returns the loopback source address that represents an IPv6 client. It is the same for all of the client's connections
-/// and on all nodes, since a service may balance by source address.
+/// Returns the IPv4 loopback address from which the port proxy connects on behalf of an IPv6 client. It is the same for
+/// all of the client's connections and on all nodes, since a service may balance by source address.
 fn source_address_for(client: Ipv6Addr) -> Ipv4Addr {
     // FNV-1a
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);

@@ -41,7 +41,7 @@ pub(super) struct SharedState {
 
 /// The listener for one published port.
 struct PortListener {
-    /// The local port that it is bound to.
+    /// The local port that the listener is bound to.
     port: u16,
     scope: Scope,
 }

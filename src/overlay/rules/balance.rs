@@ -31,8 +31,8 @@ pub(in crate::overlay) struct LoadBalancedService {
     pub(in crate::overlay) targets: BTreeSet<(Protocol, u16)>,
     /// The ports of the virtual IP that map to different container ports.
     pub(in crate::overlay) port_mappings: VipPortMappings,
-    /// The serving tasks, with port 0 because they are reached on the requested port; and external endpoints, with their
-    /// own ports.
+    /// The load balancing backends: ready tasks and external endpoints. A task has port 0, which means that the
+    /// connection keeps its destination port; an external endpoint has its own port.
     pub(in crate::overlay) backends: BTreeSet<SocketAddrV4>,
     /// Both subnets of the network, if its tasks have IPv6 addresses, too.
     pub(in crate::overlay) dual: Option<DualStackSubnets>,
@@ -48,8 +48,8 @@ impl LoadBalancedService {
         format!("port_{vni}_{id}_{}_{}", target.0.as_str(), target.1)
     }
 
-    /// Returns the rule that balances connections across the backends, on the requested port or on another one; `None` if
-    /// there are no backends.
+    /// Returns the nftables rule that balances connections across the service's backends, keeping or replacing their
+    /// destination port; `None` if there are no backends.
     fn rule(&self, protocol: Option<Protocol>, port: Option<u16>) -> Option<LoadBalancingRule> {
         let backends = match self.balance {
             BalanceAlgorithm::RoundRobin => self.backends.iter().copied().collect(),
@@ -102,7 +102,7 @@ impl LoadBalancingRule {
         self.backends.first().is_some_and(SocketAddr::is_ipv6)
     }
 
-    /// Returns the same rule for the IPv6 addresses of the backends; `None` if they have none.
+    /// Returns this load balancing rule with the backends' IPv6 addresses; `None` if they have none.
     fn by_ipv6(&self, net: DualStackSubnets) -> Option<Self> {
         let other = |backend: &SocketAddr| match backend {
             SocketAddr::V4(backend) => {
@@ -150,8 +150,8 @@ pub(in crate::overlay) fn counted(counter: &str) -> Option<ServiceId> {
     counter.strip_prefix(COUNTER_PREFIX)?.split_once('_')?.1.parse().ok()
 }
 
-/// Builds the ruleset fragment of a service. Its virtual IP forwards every port to the backends, unchanged or as a label
-/// maps it; a published port forwards to its target port.
+/// Builds the nftables ruleset fragment of a service. Connections to any port of its virtual IP go to the backends, on
+/// the same port unless a service label maps it to another. Connections to a published port go to its target port.
 pub(in crate::overlay) fn service(service: &LoadBalancedService) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     fragment.counters.insert(service.counter());

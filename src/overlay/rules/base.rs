@@ -376,7 +376,7 @@ pub(in crate::overlay) fn network(segment: &DesiredOverlayNetwork) -> RulesetFra
     fragment
 }
 
-/// A node's gateway address as the mark of connections that came through that node.
+/// Formats a node's gateway address as the firewall mark of the connections that entered the cluster at that node.
 fn mark(gateway: Ipv4Addr) -> String {
     format!("{:#010x}", u32::from(gateway))
 }

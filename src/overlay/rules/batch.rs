@@ -93,7 +93,8 @@ struct RuleMap<'n> {
 struct RulesetBatch(Vec<((u16, u16), Vec<u8>)>);
 
 impl RulesetBatch {
-    /// Adds or deletes elements of the sets of removed tasks; `None` for any other set.
+    /// Appends the netlink messages that add or delete elements of the nftables sets of removed tasks' addresses. Returns
+    /// `None` for any other set.
     fn elements<'k>(
         &mut self,
         kind: (u16, u16),
@@ -126,7 +127,7 @@ impl RulesetBatch {
         }
     }
 
-    /// Adds the map from indexes to backends that a rule uses.
+    /// Appends the netlink messages that create a load balancing rule's anonymous nftables map from indexes to backends.
     fn map(&mut self, map: RuleMap<'_>, rule: &LoadBalancingRule) {
         let (kind, length) = if rule.is_ipv6() { (ADDRESS6, 16) } else { (ADDRESS, 4) };
         let (kind, length) =

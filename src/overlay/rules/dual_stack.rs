@@ -10,7 +10,7 @@ use super::super::plan::{Mac, bridge_name};
 use super::super::veth::VethPorts;
 use super::{ChainRules, RulesetFragment};
 
-/// The fixed part of the table `inet swarm`.
+/// The static IPv6 sets and chains of the nftables table `inet swarm`, for dual-stack networks.
 ///
 /// `output6` drops redirects, so that traffic between tasks keeps passing the host; for IPv4, a sysctl does that.
 /// `input6` rejects at once, so that clients fall back to IPv4.
@@ -78,7 +78,7 @@ pub(super) const GUARD: &str = "		iifname @ends6 ether type ip6 drop
 		ip6 daddr @subnets6 drop
 ";
 
-/// Adds the IPv6 addresses of a task to the node's fragment.
+/// Adds the IPv6 addresses of a task to the node-wide nftables ruleset fragment.
 pub(super) fn task(
     fragment: &mut RulesetFragment,
     desired: &DesiredNetworkState,
@@ -100,7 +100,8 @@ fn counterparts(desired: &DesiredNetworkState, task: &[(u32, Ipv4Addr)]) -> Vec<
     task.iter().filter_map(of).collect()
 }
 
-/// Adds a network's IPv6 elements to its fragment, and returns the rules for packets from its bridge.
+/// Adds a network's IPv6 set elements to its nftables ruleset fragment, and returns the rules for packets from its
+/// bridge.
 pub(super) fn network(
     fragment: &mut RulesetFragment,
     segment: &DesiredOverlayNetwork,

@@ -11,7 +11,8 @@ use super::{ChainRules, RulesetFragment};
 /// chain sees the redirected port rather than the published one.
 pub(in crate::overlay) const IPV6_CLIENT_MARK: &str = "0x73770003";
 
-/// The fixed part of the table `inet swarm`. `proxies` holds the listening ports, which must not be reached directly.
+/// The static part of the nftables table `inet swarm` for IPv6 clients of published ports. The set `proxies` holds the
+/// internal ports that those clients are redirected to, which must not be reached directly.
 pub(super) const FIXED: &str = "	set proxies { type inet_proto . inet_service; }
 	map ports6 { type inet_proto . inet_service : verdict; }
 	map ports6_at { type ipv6_addr . inet_proto . inet_service : verdict; }
@@ -21,8 +22,8 @@ pub(super) const FIXED: &str = "	set proxies { type inet_proto . inet_service; }
 	}
 ";
 
-/// Adds a node's published ports to its fragment. `is_direct` selects the ports of dual-stack services, to whose tasks
-/// external clients are forwarded directly.
+/// Adds the IPv6 rules for a node's published ports to the node-wide nftables ruleset fragment. `is_direct` selects the
+/// ports of dual-stack services, to whose tasks external clients are forwarded directly.
 pub(super) fn open(
     fragment: &mut RulesetFragment,
     published: &PublishedPorts,

@@ -51,7 +51,7 @@ struct TunnelDevice {
     peers: ArcSwap<TunnelPeers>,
 }
 
-/// Runs the process until its interface is gone.
+/// Runs the userspace WireGuard process until its TUN interface is removed.
 #[must_use]
 pub fn run() -> ExitCode {
     let runtime =

@@ -29,7 +29,7 @@ const EOPNOTSUPP: i32 = 95;
 /// The maximum number of WireGuard peers in one netlink message.
 const PEERS_PER_MESSAGE: usize = 200;
 
-/// Creates the interface. Returns whether the kernel supports WireGuard.
+/// Creates the kernel WireGuard interface. Returns whether the kernel supports WireGuard.
 pub(super) async fn open(socket: &RouteSocket) -> Result<bool, Error> {
     let link = LinkWireguard::new(WIREGUARD_INTERFACE).link_group(LINK_GROUP);
     match socket.handle.link().add(link.build()).execute().await {
@@ -61,15 +61,15 @@ struct KernelPeer {
 struct WireGuardConfigChange {
     secret: Option<[u8; 32]>,
     port: Option<u16>,
-    /// Nodes to remove, before others are added.
+    /// The public keys of the WireGuard peers to remove, before other peers are added.
     removed: Vec<TunnelKey>,
     added: Vec<(TunnelKey, PeerConfig)>,
 }
 
 impl KernelWireGuardState {
-    /// Computes the changes. A peer that should be tried at another endpoint is removed and added again, because only
-    /// that starts a new handshake at once. All other peers keep their sessions, so that a peer with a new key is
-    /// accepted as soon as its address is assigned to that key.
+    /// Computes the changes from the kernel's WireGuard configuration to the desired one. A peer that should be tried at
+    /// another endpoint is removed and added again, because only that starts a new handshake at once. All other peers
+    /// keep their sessions, so that a peer with a new key is accepted as soon as its address is assigned to that key.
     fn change(&self, wanted: &TunnelConfig) -> WireGuardConfigChange {
         let peers = self.with_one_key_each(&wanted.peers);
         let is_as = |known: &KernelPeer, peer_config: &PeerConfig| {
@@ -92,8 +92,9 @@ impl KernelWireGuardState {
         }
     }
 
-    /// Assigns each address to a single key, as the kernel requires. A node's next key gets the address as soon as a
-    /// packet arrives with it: the managers report the change later, or not at all while they are unavailable.
+    /// Assigns each peer's tunnel address (allowed IP) to a single WireGuard key, as the kernel requires. During a key
+    /// rotation, the address moves to the peer's new key as soon as a packet arrives with that key, because the managers
+    /// report the rotation later, or not at all while they are unavailable.
     fn with_one_key_each(
         &self,
         wanted: &BTreeMap<TunnelKey, PeerConfig>,

@@ -50,9 +50,10 @@ impl TunnelSecret {
 pub(super) struct TunnelKeys {
     pub(super) current: TunnelSecret,
     pub(super) next: Option<TunnelSecret>,
-    /// The time since which the managers have been announcing the next key.
+    /// The time since which the managers have been announcing this node's next WireGuard key to the other nodes.
     announced_at: Option<Duration>,
-    /// The wall-clock time minus the monotonic time at the last check, in nanoseconds.
+    /// The wall-clock time minus the monotonic time at the last check, in nanoseconds. It is used to detect that the wall
+    /// clock was set back.
     start: u64,
 }
 

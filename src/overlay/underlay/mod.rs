@@ -38,7 +38,7 @@ pub use relay::run as run_relay;
 
 /// The file with the node's private key, in the run directory, which is cleared on reboot.
 const KEY_FILE: &str = "tunnel.key";
-/// The control socket of the userspace WireGuard process, in the same directory.
+/// The file name of the userspace WireGuard process's control socket, in the run directory.
 const SOCKET: &str = "tunnel.sock";
 
 /// How long to wait for the userspace WireGuard process to exit.
@@ -50,7 +50,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 const KEY_ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const KEY_ROTATION_POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The dependencies of an operation on the tunnel.
+/// The netlink socket, the environment and the async task scope that an operation on the WireGuard tunnel needs.
 type TunnelDeps<'a> = (&'a RouteSocket, &'a Env, &'a Scope);
 /// The endpoint and the received traffic of each WireGuard peer, by public key.
 type PeerStatsByKey = BTreeMap<TunnelKey, PeerStats>;
@@ -111,7 +111,7 @@ struct PeerConfig {
     /// The only source address that the peer may use.
     addr: Option<IpAddr>,
     keeps_open: bool,
-    /// Whether this is the peer's next key, which it does not use yet.
+    /// Whether this entry is for the key that the peer is rotating to, which the peer does not use yet.
     is_next: bool,
     /// The endpoint to send to from now on; `None` to keep the address that the peer sends from.
     go: Option<SocketAddr>,
@@ -153,7 +153,8 @@ impl WireGuardManager {
         self.has_changed.swap(false, Ordering::Relaxed)
     }
 
-    /// Reconciles the tunnel with a plan, if the node needs one. After an error, no encrypted traffic passes.
+    /// Reconciles the WireGuard tunnel with its desired state, if the node needs a tunnel. After an error, no encrypted
+    /// traffic passes.
     pub(super) async fn reconcile(
         &self,
         deps: TunnelDeps<'_>,

@@ -186,7 +186,8 @@ impl TunnelPeers {
         self.by_key.get(&key)
     }
 
-    /// Returns the peer with a tunnel address; of several, the one whose key was used last.
+    /// Returns the WireGuard peer that has the given tunnel address. If several have it during a key rotation, returns
+    /// the one whose key was used last.
     pub(super) fn at(&self, addr: IpAddr) -> Option<&Arc<TunnelPeer>> {
         match self.by_addr.get(&addr)?.as_slice() {
             [peer] => Some(peer),

@@ -9,7 +9,7 @@ use crate::overlay::child;
 
 const ACT: &str = "start the userspace WireGuard process";
 
-/// Starts the process with a control socket.
+/// Starts the userspace WireGuard process with a control socket.
 pub(super) fn open(socket: &Path, scope: &Scope) -> Result<(), Error> {
     if !Path::new("/dev/net/tun").exists() {
         let text =

@@ -29,7 +29,7 @@ use crate::env::{Env, Scope};
 
 /// The file with the relay's private key, in the run directory, which is cleared on reboot.
 const KEY_FILE: &str = "relay.key";
-/// The relay's control socket, in the same directory.
+/// The file name of the NAT relay's control socket, in the run directory.
 const SOCKET: &str = "relay.sock";
 
 /// The public endpoints from which nodes have registered at a relay, by key.
@@ -43,7 +43,8 @@ pub(super) struct TunnelRelay {
     secret: TunnelSecret,
 }
 
-/// The configuration that the daemon sends to the relay process. Without a plan, the process exits.
+/// The command that the daemon sends to the NAT relay process: its private key and its configuration. A command without a
+/// configuration makes the process exit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct RelayCommand {
     secret: TunnelSecret,
@@ -101,7 +102,7 @@ impl TunnelRelay {
     }
 }
 
-/// Runs the process until no node needs it.
+/// Runs the NAT relay process until no node needs it.
 #[must_use]
 pub fn run() -> ExitCode {
     crate::env::process::tune_for_proxy();

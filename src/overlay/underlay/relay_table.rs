@@ -41,7 +41,7 @@ pub(super) struct RelayTable {
     numbers: u32,
     /// The destination and the last activity of each session, by sender and receiver index.
     sessions: BTreeMap<(SocketAddr, u32), (SocketAddr, Duration)>,
-    /// The current second, and the number of handshake initiations in it.
+    /// The state of the handshake rate limit: the current second, and the number of handshake initiations in that second.
     handshake_count: (u64, u32),
 }
 
@@ -49,7 +49,7 @@ struct RelayedNode {
     mac_verifier: RateLimiter,
     /// The node's public endpoint; `None` behind NAT.
     fixed: Option<SocketAddr>,
-    /// The node's own session with the relay.
+    /// The node's WireGuard session with the relay itself, once the node has registered.
     registered: Option<Box<Tunn>>,
     number: u32,
     seen: Option<SocketAddr>,
@@ -62,7 +62,7 @@ impl RelayTable {
         Self { own, nodes, numbers: 0, sessions, handshake_count: (0, 0) }
     }
 
-    /// Replaces the set of nodes.
+    /// Replaces the set of nodes that the relay forwards packets for.
     pub(super) fn set_nodes(&mut self, nodes: &BTreeMap<TunnelKey, Option<SocketAddr>>) {
         self.nodes.retain(|key, _| nodes.contains_key(key));
         for (key, fixed) in nodes {

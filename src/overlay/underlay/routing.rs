@@ -92,7 +92,7 @@ impl RouteSocket {
     }
 }
 
-/// Builds the query for the route of one packet to the port.
+/// Builds the netlink route lookup for a sample UDP packet to the port of a WireGuard routing rule.
 fn route_query(tunnel_rule: WireGuardRoutingRule) -> RouteMessage {
     if tunnel_rule.is_ipv4 {
         let request = RouteMessageBuilder::<Ipv4Addr>::new();

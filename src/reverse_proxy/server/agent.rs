@@ -133,7 +133,8 @@ impl AgentConnection {
         vec![ProxyReport::Busy(busy)]
     }
 
-    /// Reports the tasks of the pools without a healthy task, if they differ from those that were last reported.
+    /// Reports to the agent the tasks in backend pools that have no healthy task, if the list has changed since the last
+    /// report.
     fn report_unhealthy_tasks(&self, reported: &mut BTreeSet<String>) -> Option<ProxyReport> {
         let tasks = self.state.tasks_of_unhealthy_pools();
         (tasks != *reported).then(|| {

@@ -69,7 +69,8 @@ impl CertificateResolver {
         errors
     }
 
-    /// Whether the node waits for its certificates, so that it is unknown which hosts have one.
+    /// Whether the node is still waiting for a manager to resend its TLS certificates after a reboot. Until then, it is
+    /// unknown which hosts have a certificate.
     pub(super) fn are_pending(&self) -> bool {
         self.are_pending.load(Ordering::Acquire)
     }

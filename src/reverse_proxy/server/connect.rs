@@ -68,7 +68,7 @@ pub(super) struct Http1Connection {
     pub(super) responded_at: Instant,
 }
 
-/// The protocols of a connection to a task.
+/// The protocol options for opening a connection to a backend task.
 #[derive(Debug)]
 pub(super) struct ConnectOptions {
     pub(super) scheme: BackendScheme,
@@ -77,7 +77,7 @@ pub(super) struct ConnectOptions {
     pub(super) proxy_header: Option<Vec<u8>>,
 }
 
-/// The idle HTTP/1.1 connections that a request may use.
+/// Specifies which idle HTTP/1.1 connections in the pool a request may reuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reuse {
     /// Any idle connection: the request is retried if the task has just closed it.

@@ -64,9 +64,9 @@ impl ConnectionBalancer {
         (Self(loads), handoff_receiver)
     }
 
-    /// Passes a new connection to the worker thread with the fewest connections. The connection is returned for the
-    /// accepting thread to serve if that thread has at most one eighth more connections, or if the other thread's queue
-    /// is full or closed.
+    /// Passes a new connection to the worker thread with the fewest connections. Returns the connection instead, for the
+    /// accepting thread to serve, in two cases: the accepting thread has at most one eighth more connections than the
+    /// least loaded thread, or that thread's queue is full or closed.
     pub(super) fn hand_off(
         &self,
         thread: usize,

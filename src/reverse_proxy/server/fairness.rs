@@ -26,7 +26,7 @@ struct CachePaddedWorkerState(Mutex<WorkerRunState>);
 
 #[derive(Debug, Default)]
 struct WorkerRunState {
-    /// The time at which the thread last ran out of work; `core` is where it ran then.
+    /// The time at which the worker thread last ran out of work. The `core` field holds the CPU core that it ran on then.
     parked_at: Instant,
     core: Option<usize>,
     /// The time at which the thread last stopped being idle.

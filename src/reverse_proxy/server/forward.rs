@@ -29,7 +29,7 @@ use crate::env::Instant;
 
 /// How long a request waits for an available task.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum number of queued requests per pool.
+/// The maximum number of queued requests per backend pool.
 const MAX_QUEUED_REQUESTS: usize = 1000;
 /// The delay before reconnecting to tasks that refused the connection: they may still be starting.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -26,7 +26,7 @@ pub(super) struct RouteIndex {
     by_host: BTreeMap<String, Vec<usize>>,
     /// The routes that can match any host.
     any_host: Vec<usize>,
-    /// The pools that requests are forwarded to, by name.
+    /// The backend pools that requests are forwarded to, by name.
     pub(super) pools: BTreeMap<String, RouteBackendPool>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct CompiledRoute {
     rule: RuleMatcher,
     /// The middleware chain for requests and responses.
     pub(super) middlewares: Vec<CompiledMiddleware>,
-    /// The name of the pool that serves the route.
+    /// The name of the backend pool that serves the route.
     pub(super) pool: String,
     /// The route's request metrics.
     pub(super) metrics: Arc<RouteMetrics>,

@@ -52,7 +52,8 @@ pub(super) enum CompiledMiddleware {
     ErrorPages(ErrorPages),
 }
 
-/// The middleware that replaces responses with certain status codes by pages from another pool.
+/// The middleware that replaces responses with certain status codes by error pages that it fetches from another backend
+/// pool.
 #[derive(Debug)]
 pub(super) struct ErrorPages {
     statuses: Vec<(u16, u16)>,

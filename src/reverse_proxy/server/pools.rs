@@ -53,7 +53,7 @@ pub(super) struct Backend {
     released: Arc<Notify>,
 }
 
-/// The current backends of a pool.
+/// The backend tasks that a route's requests are load-balanced across, with the pool's configuration.
 #[derive(Debug)]
 pub(super) struct BackendPool {
     /// The pool's configuration.
@@ -72,7 +72,7 @@ pub(super) struct BackendSelectionInput<'a> {
     /// The task id from the client's sticky session cookie.
     pub(super) sticky: Option<&'a str>,
     pub(super) client: IpAddr,
-    /// A random number.
+    /// A random number for the random choice among the backends.
     pub(super) random: u64,
     pub(super) now: Instant,
 }

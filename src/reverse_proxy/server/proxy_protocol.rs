@@ -35,7 +35,8 @@ pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Op
     std::str::from_utf8(&line).ok().and_then(client_of_v1).ok_or_else(invalid_header)
 }
 
-/// Builds the header for a task from the client's address and port and the address and port that it connected to.
+/// Builds the PROXY protocol header to send to a task. It holds the client's address and port, and the address and port
+/// that the client connected to.
 pub(super) fn write(
     version: ProxyProtocolVersion,
     from: (IpAddr, u16),

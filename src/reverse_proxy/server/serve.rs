@@ -31,7 +31,7 @@ use super::worker::{Worker, spawn};
 
 /// The path prefix of ACME HTTP-01 challenges.
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
-/// The timeout for fetching an error page from another pool.
+/// The timeout for fetching a custom error page from the backend pool that serves it.
 const ERROR_PAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request from a client. It is inspected and modified in place, because every move would enlarge the response future.

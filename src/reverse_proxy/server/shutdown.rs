@@ -11,10 +11,10 @@ use tokio_util::sync::CancellationToken;
 use super::worker::SharedState;
 use crate::env::Clock;
 
-/// How long requests in flight may take after a stop.
+/// How long requests in flight may take to finish after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the configuration stays in use after the shutdown has started. It is no longer updated, and the address of a
-/// task that has ended is given to another task after a minute.
+/// How long a draining proxy process keeps using its routing configuration. The limit is needed because the configuration
+/// is no longer updated, and the IP address of a task that has ended is given to another task after a minute.
 const STALE_CONFIG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of the process's shutdown.
@@ -27,12 +27,13 @@ pub(super) struct Shutdown {
 }
 
 impl Shutdown {
-    /// Starts a shutdown without a time limit.
+    /// Starts a graceful shutdown without a time limit, because a newer proxy process takes over (SIGUSR1).
     pub(super) fn hand_over(&self) {
         self.started.cancel();
     }
 
-    /// Starts a shutdown with a time limit, or sets that limit after a handover.
+    /// Starts a graceful shutdown with a time limit (SIGTERM). If the process is already draining for a newer one, adds
+    /// the time limit.
     pub(super) fn stop(&self) {
         self.started.cancel();
         self.stopping.cancel();
@@ -50,7 +51,8 @@ impl Shutdown {
         }
     }
 
-    /// Discards the configuration when it has become stale, and completes when the process must end despite its requests.
+    /// Discards the routing configuration once it has become stale during a shutdown. Completes when the process must
+    /// exit even though requests are still in flight.
     pub(super) async fn enforce_timeouts(&self, shared: &SharedState, clock: &dyn Clock) {
         let discard_config = async {
             self.started.cancelled().await;

@@ -110,7 +110,7 @@ impl ProxyState {
         self.snapshot.clone()
     }
 
-    /// Returns the IDs of the tasks of the pools in which no task passes the health check.
+    /// Returns the IDs of the tasks in backend pools where every task fails the health check.
     pub(super) fn tasks_of_unhealthy_pools(&self) -> BTreeSet<String> {
         let pools = self.snapshot.backend_pools.values().map(|pool| &pool.members);
         let unhealthy =

@@ -23,7 +23,7 @@ use crate::reverse_proxy::protocol::ProxyReport;
 const RETRY_COST: i64 = 5;
 /// The maximum number of tokens in the retry budget.
 const MAX_RETRY_BUDGET: i64 = 500;
-/// How long a client waits for certificates that the node has lost in a reboot.
+/// How long a client is held while the node waits for a manager to resend the TLS certificates after a reboot.
 const CERTIFICATE_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state that all worker threads share.

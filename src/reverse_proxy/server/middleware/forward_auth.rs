@@ -30,7 +30,7 @@ const MAX_AUTH_BODY_BYTES: usize = 1 << 20;
 /// The client for a route's auth service.
 #[derive(Debug)]
 pub(in super::super) struct ForwardAuthClient {
-    /// The pool of the auth service's tasks; `None` if the service is reached through a route.
+    /// The name of the backend pool with the auth service's tasks; `None` if the auth service is reached through a route.
     pool: Option<String>,
     host: HeaderValue,
     address: Uri,
