@@ -14,7 +14,7 @@ use super::worker::TaskAssignment;
 use crate::domain::{Position, TaskId, TaskState, TaskStatus};
 use crate::runtime::{Error, NameServerChange};
 
-/// How long an address stays reserved for a container that does not exist yet.
+/// How long an IP address in an attachable network stays reserved for a standalone container that does not exist yet.
 const RESERVATION_TTL: Duration = Duration::from_secs(60);
 /// How often to check whether the container exists, in addition to the engine's events: `INITIAL_POLL_INTERVAL` until the
 /// container was seen, `POLL_INTERVAL` afterwards.
@@ -86,7 +86,7 @@ impl NetworkAttachmentTaskRunner {
         shared.forget(self.task);
     }
 
-    /// Points a container at this node's DNS server in the task's network, or reverts that.
+    /// Adds this node's DNS server for the attached network to a standalone container's DNS configuration, or removes it.
     async fn set_name_server(&self, container: &str, server: NameServerChange) {
         match self.context.runtime.set_name_server(container, server).await {
             Ok(()) | Err(Error::Missing) => {}

@@ -24,7 +24,8 @@ pub(super) enum AuxiliaryContainerAction {
     FailTask(usize),
 }
 
-/// Returns the next action, before the task's main container starts or while it runs.
+/// Decides which of a task's pause, init and sidecar containers to start, restart or wait for, before the main container
+/// starts or while it runs.
 pub(super) fn next_action(
     auxiliaries: &[Companion],
     found: &[AuxiliaryContainer],
@@ -81,7 +82,7 @@ pub(super) fn name(auxiliaries: &[Companion], index: usize) -> &str {
     companion.map_or(PAUSE_CONTAINER, |it| it.name.as_str())
 }
 
-/// Describes for users why the auxiliary container with an index is not running properly.
+/// Describes for users why a task's pause, init or sidecar container, given by its index, is not running properly.
 pub(super) fn failure_reason(
     auxiliaries: &[Companion],
     found: &[AuxiliaryContainer],

@@ -9,12 +9,12 @@ use crate::domain::{NodeId, Position, TaskId, TaskStatus};
 use crate::wire::node::{ManagerAddr, Managers, TaskReport};
 use crate::wire::types;
 
-/// Encodes an assignment diff.
+/// Encodes a change to this node's task assignments as Protobuf bytes.
 pub(super) fn encode_diff(diff: &AssignmentDiff) -> Vec<u8> {
     types::AssignmentDiff::from(diff).encode_to_vec()
 }
 
-/// Decodes an assignment diff; `None` if the bytes are invalid.
+/// Decodes a change to this node's task assignments from Protobuf bytes; `None` if the bytes are invalid.
 pub(super) fn decode_diff(bytes: &[u8]) -> Option<AssignmentDiff> {
     AssignmentDiff::try_from(types::AssignmentDiff::decode(bytes).ok()?).ok()
 }
@@ -53,7 +53,7 @@ pub(super) fn decode_managers(bytes: &[u8]) -> Option<Vec<(NodeId, SocketAddr)>>
     Some(managers(&Managers::decode(bytes).ok()?))
 }
 
-/// The managers in a message; entries with an invalid ID or address are left out.
+/// Converts a Protobuf list of managers to node IDs and addresses; entries with an invalid ID or address are left out.
 pub(super) fn managers(message: &Managers) -> Vec<(NodeId, SocketAddr)> {
     message
         .managers

@@ -146,8 +146,8 @@ impl Connector {
         }
     }
 
-    /// Runs a session, and the sessions to which the agent migrates from it. Returns the last manager and why its session
-    /// ended.
+    /// Runs the agent's session with a manager, and any later sessions if the agent switches to another manager. Returns
+    /// the last manager and why its session ended.
     async fn run_sessions<'a>(
         &'a self,
         mut session: ManagerSession<'a>,
@@ -199,10 +199,10 @@ impl Connector {
     }
 }
 
-/// The managers in an order that differs from node to node and from round to round. The manager on this node (`own`)
-/// comes late: it is in the agent's own process, and when that process dies, no other process sees the session close, so
-/// the host would count as unreachable (docs/decisions.md#own-manager-last). The manager that was `lost` comes last: if
-/// its host is gone, another attempt would use up the rest of the lease.
+/// Orders the managers for connection attempts, differently for each node and each round. The manager on this node
+/// (`own`) is tried late: it shares the agent's process, so if that process dies, no other process sees the session close
+/// and the host would count as unreachable (docs/decisions.md#own-manager-last). The manager whose session was just lost
+/// (`lost`) is tried last: if its host is down, another attempt would use up the rest of the node's lease.
 ///
 /// A lost manager on this node is tried even if it is not in the list: after an address change, it may have sent the
 /// manager list before it had its own new address.

@@ -19,8 +19,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
 /// Retry interval while the engine does not respond.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Keeps the description up to date for as long as the agent runs. The engine is queried only when its connection changes
-/// and every `REFRESH_INTERVAL`, not on network changes: a query costs the engine as much as starting a process or two.
+/// Keeps this node's description, which the agent reports to the managers, up to date. The engine is queried only when
+/// its connection changes and every `REFRESH_INTERVAL`, not on network changes: a query costs the engine as much as
+/// starting a process or two.
 pub(super) async fn run(
     env: Env,
     shared: Arc<SharedState>,
@@ -91,8 +92,8 @@ pub(super) async fn run(
     }
 }
 
-/// Publishes the description if it has changed. A problem of the engine takes precedence over
-/// `problem`.
+/// Publishes this node's description if it has changed. If the description already reports a problem of the container
+/// engine, that takes precedence over the `problem` argument.
 fn publish(shared: &SharedState, description: &Description, problem: &str) {
     let mut description = description.clone();
     if description.degraded.is_empty() {

@@ -18,7 +18,8 @@ use crate::env::{Env, Instant};
 
 /// Name of the file in the run directory that stores the time of the last acknowledged heartbeat.
 const HEARTBEAT_FILE: &str = "heard";
-/// Minimum interval between writes of that file. A stale time only makes a restarted agent stop its tasks sooner.
+/// Minimum interval between writes of the file with the last acknowledged heartbeat time. A stale time only makes a
+/// restarted agent stop its tasks sooner.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The node's connectivity to the leader, which decides whether at-most-once tasks may run.
@@ -30,7 +31,8 @@ pub(super) struct LeaderContact {
     pub(super) fence_count: u64,
 }
 
-/// Whether the assignments have a task that runs at most once.
+/// Whether this node is assigned an at-most-once task: one that must never run at the same time as its replacement, even
+/// during a network partition.
 pub(super) fn has_at_most_once_task(set: &AssignmentSet) -> bool {
     set.tasks().any(|task| set.spec(task.service, task.spec).is_some_and(|it| it.spec.is_once()))
 }
@@ -48,9 +50,9 @@ pub(super) struct FencingMonitor {
     /// How long at-most-once tasks keep running after the last acknowledged heartbeat.
     timeout: Duration,
     heartbeat_file: PathBuf,
-    /// The deadline until which running tasks may continue.
+    /// The time at which this node stops its at-most-once tasks, unless the leader acknowledges another heartbeat first.
     deadline: Instant,
-    /// The heartbeat time that this agent last wrote to the file.
+    /// The time of the last acknowledged heartbeat that this agent has written to disk.
     persisted: Option<Instant>,
 }
 
@@ -75,7 +77,8 @@ impl FencingMonitor {
         });
     }
 
-    /// Runs as long as the agent.
+    /// Monitors the node's connectivity to the leader for as long as the agent runs, and signals at-most-once tasks to
+    /// stop during a partition.
     pub(super) async fn run(mut self) {
         let mut heard = self.shared.acked_heartbeat.subscribe();
         let mut is_cut = self.shared.contact.borrow().fence_count > 0;
@@ -108,7 +111,8 @@ impl FencingMonitor {
         }
     }
 
-    /// Writes the send time of the last acknowledged heartbeat to the file.
+    /// Persists the send time of the last acknowledged heartbeat, so that a restarted agent can continue the fencing
+    /// timeout.
     fn write(&mut self, sent: Instant) {
         if self.persisted.is_some_and(|persisted| sent.since(persisted) < PERSIST_INTERVAL) {
             return;

@@ -25,7 +25,7 @@ use crate::runtime::{ContainerPlan, NetworkPlan, RootUserMapping};
 /// Docker's file mode for a secret or config without a mode.
 const DEFAULT_MODE: u32 = 0o444;
 
-/// The directory with the files of all tasks.
+/// The directory with the files that are mounted into tasks' containers: secrets, configs and `resolv.conf`.
 #[derive(Clone, Debug)]
 pub(super) struct TaskFiles {
     base: PathBuf,
@@ -42,7 +42,7 @@ impl TaskFiles {
         self.base.join(task.to_string())
     }
 
-    /// The directory with the files of all tasks.
+    /// The directory with the secret, config and `resolv.conf` files of all tasks.
     pub(super) fn base(&self) -> &Path {
         &self.base
     }
@@ -63,7 +63,7 @@ impl TaskFiles {
         parts.into_iter().try_for_each(|part| write_container_files(inputs, &part, root))
     }
 
-    /// The tasks that have files.
+    /// The tasks that have a directory of secret, config and `resolv.conf` files on this node.
     pub(super) fn tasks(&self) -> BTreeSet<TaskId> {
         let Ok(entries) = fs::read_dir(&self.base) else { return BTreeSet::new() };
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
@@ -142,7 +142,7 @@ struct FileOwnership {
     mode: u32,
 }
 
-/// The owner in the spec, converted to the host's UIDs and GIDs.
+/// The owner that the spec sets for a secret or config file, converted to the host's UID and GID.
 fn owner(file: Option<&FileTarget>, root: RootUserMapping) -> io::Result<FileOwnership> {
     let number = |text: &str, what: &str| match text {
         "" => Ok(0),

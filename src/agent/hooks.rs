@@ -20,7 +20,8 @@ pub(super) struct LifecycleHookContainer<'a> {
     pub(super) addr: Option<IpAddr>,
 }
 
-/// Runs hooks in order until one fails, all within `limit`. The inner result has the reason of a failure.
+/// Runs lifecycle hooks in order until one fails, with `limit` as their total timeout. The inner `Result` says why a hook
+/// failed.
 pub(super) async fn run(
     env: &Env,
     runtime: &dyn Runtime,

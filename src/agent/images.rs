@@ -27,7 +27,8 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum interval between two image checks, in case an event was lost.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Keeps the images in the shared state up to date. The engine is queried only if the node has such tasks.
+/// Keeps the agent's record of its tasks' images (image IDs and `VOLUME` paths) up to date. The engine is queried only if
+/// a task needs that information.
 pub(super) async fn run(env: Env, shared: Arc<SharedState>, runtime: Arc<dyn Runtime>) {
     let mut events = Arc::clone(&runtime).watch_images();
     let (mut sets, mut started) = (shared.assignments.subscribe(), shared.started.subscribe());

@@ -37,7 +37,7 @@ const PURPOSE_AUTH: &[u8] = b"registry credentials in the agent's ledger";
 const KIND_DIFF: u8 = 1;
 const KIND_STATUS: u8 = 2;
 const KIND_MANAGERS: u8 = 3;
-/// Kind of the first record, which names the node that the journal belongs to.
+/// Type tag of the journal's first record, which has the ID of the node that the journal belongs to.
 const KIND_NODE: u8 = 4;
 
 /// An I/O error of the assignment journal.
@@ -51,7 +51,7 @@ pub struct JournalError {
 /// Content of the assignment journal.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct JournalContent {
-    /// The assignments.
+    /// The tasks and related objects that the managers have assigned to this node.
     pub(super) set: AssignmentSet,
     /// The last status of each assigned task.
     pub(super) statuses: BTreeMap<TaskId, TaskStatus>,
@@ -70,7 +70,7 @@ pub(super) enum JournalEntry {
     Managers(Vec<(NodeId, SocketAddr)>),
 }
 
-/// The open assignment journal.
+/// The on-disk log of this node's assignments and task statuses, from which a restarted agent recovers without a manager.
 #[derive(Debug)]
 pub(super) struct AssignmentJournal {
     path: PathBuf,
@@ -83,7 +83,7 @@ pub(super) struct AssignmentJournal {
     len: u64,
     compact_at: u64,
     damaged: bool,
-    /// Whether the file had a certificate of the reverse proxy that could not be decrypted.
+    /// Whether the journal file contained a TLS certificate of the reverse proxy that could not be decrypted.
     has_lost_certificates: bool,
 }
 
@@ -140,7 +140,8 @@ impl AssignmentJournal {
         &self.content
     }
 
-    /// Whether the journal had certificates of the reverse proxy whose key is gone, as after a reboot.
+    /// Whether the journal contained TLS certificates of the reverse proxy that cannot be decrypted, because the
+    /// encryption key was lost, as after a reboot.
     pub(super) const fn has_lost_certificates(&self) -> bool {
         self.has_lost_certificates
     }
@@ -156,7 +157,8 @@ impl AssignmentJournal {
         written.map_err(|source| JournalError { path: self.path.clone(), source })
     }
 
-    /// Checks that each diff follows the known assignments: otherwise replaying the journal would silently skip it.
+    /// Checks that each assignment diff starts at the Raft log position of the assignments before it; otherwise replaying
+    /// the journal would silently skip the diff.
     fn check(&self, entries: &[JournalEntry]) -> io::Result<()> {
         // Tests that inject this bug must find it by its effects, not by this check.
         if self.env.faults.has(InjectedBug::StaleAssignments) {
@@ -224,7 +226,7 @@ impl AssignmentJournal {
         at
     }
 
-    /// Replaces the file by one that holds only the present content.
+    /// Compacts the journal: replaces its file with one that holds only the current state.
     fn rewrite(&mut self) -> io::Result<()> {
         let mut bytes = MAGIC.to_vec();
         put_record(KIND_NODE, &self.node.to_bytes(), &mut bytes);
@@ -287,8 +289,8 @@ impl AssignmentJournal {
         AssignmentDiff { put: diff.put.iter().map(seal).collect(), ..diff.clone() }
     }
 
-    /// Decrypts secrets and credentials. Secrets, and specs with credentials, whose key is gone are
-    /// left out; a manager sends them again.
+    /// Decrypts the secrets and registry credentials in a journal record. If the encryption key was lost, the affected
+    /// secrets and service specs are left out, and a manager sends them again.
     fn decrypt(&mut self, diff: AssignmentDiff) -> AssignmentDiff {
         let open = |item: AssignmentItem| match item {
             AssignmentItem::Secret(secret) => {
@@ -316,7 +318,8 @@ impl AssignmentJournal {
     }
 }
 
-/// A copy of a spec version with its registry credentials changed, if it has any.
+/// Returns a copy of a service spec with its registry credentials transformed (encrypted or decrypted), if the spec has
+/// any.
 fn with_auth(
     version: &Arc<SpecVersion>,
     change: impl FnOnce(&RegistryAuth) -> Option<RegistryAuth>,
@@ -385,7 +388,7 @@ fn read_record(bytes: &[u8], at: usize) -> Option<(u8, &[u8], usize)> {
     (crc32fast::hash(body) == crc).then(|| (body[0], &body[1..], start + length))
 }
 
-/// Reads the key from the file system in memory, or creates it on the first start after a boot.
+/// Reads the journal's encryption key from tmpfs, or creates the key on the first start after a boot.
 fn load_or_create_key(path: &Path, entropy: &(dyn Entropy + 'static)) -> io::Result<EncryptionKey> {
     if let Some(bytes) = files::read(path)?
         && let Ok(bytes) = <[u8; 32]>::try_from(bytes.as_slice())

@@ -87,7 +87,8 @@ impl Handle {
         TaskStopOrdering::of(&self.shared.assignments.borrow(), |_| true)
     }
 
-    /// Removes containers and networks. Returns why containers remain.
+    /// Removes the cluster's containers and networks from this node. If some containers could not be removed, returns the
+    /// reason.
     async fn remove_containers_and_networks(
         &self,
         order: Option<&TaskStopOrdering>,
@@ -212,7 +213,8 @@ async fn run_pre_stop_hooks(
     }
 }
 
-/// Removes all containers. Without a stop order, each gets only `FORCED_GRACE_PERIOD`.
+/// Stops and removes the containers of all tasks. If no dependency order is given, each container gets only
+/// `FORCED_GRACE_PERIOD` to stop.
 async fn remove_containers(
     env: &Env,
     runtime: &dyn Runtime,

@@ -116,8 +116,8 @@ impl LogSubscriptions {
     }
 }
 
-/// Opens a stream to the manager. The reader waits for the end of each task, so the attempts
-/// continue while the session lasts and the subscription is not cancelled.
+/// Opens a stream for sending logs to the manager. Retries until the session ends or the log subscription is cancelled,
+/// because the client that reads the logs waits for an end marker from every task.
 async fn connect(env: &Env, link: &dyn ManagerLink, addr: SocketAddr) -> mpsc::Sender<LogMessage> {
     let mut back_off = BACK_OFF;
     loop {

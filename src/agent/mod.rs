@@ -114,7 +114,7 @@ pub struct Settings {
 /// The agent's dependencies: the host environment, the container engine, the manager connections and the overlay network.
 #[derive(Clone, Debug)]
 pub struct AgentDeps {
-    /// Clock, disk, random numbers and machine.
+    /// Access to the host's clock, disk, random numbers and machine information, which tests can simulate.
     pub env: Env,
     /// The container engine.
     pub runtime: Arc<dyn Runtime>,
@@ -148,8 +148,8 @@ pub struct Handle {
     settings: Arc<Settings>,
     deps: AgentDeps,
     scope: Scope,
-    /// Child of `scope` for the async tasks that manage this node's containers, networks and volumes. The session with
-    /// the manager runs outside of it.
+    /// Cancellation scope of the async tasks that manage this node's containers, networks and volumes; a child of the
+    /// agent's overall scope. The session with the manager runs outside of it.
     work: Scope,
 }
 
@@ -332,8 +332,8 @@ impl Handle {
         self.shared.assignments.subscribe()
     }
 
-    /// Watches whether the node waits for a manager to send the reverse proxy's certificates, which a reboot has made
-    /// unreadable.
+    /// Watches whether this node is waiting for a manager to resend the reverse proxy's TLS certificates. The stored
+    /// copies cannot be decrypted after a reboot.
     #[must_use]
     pub fn are_certificates_pending(&self) -> watch::Receiver<bool> {
         self.shared.are_certificates_pending.subscribe()
@@ -388,7 +388,7 @@ impl Handle {
         self.shared.trusted.send_replace(Some(digest));
     }
 
-    /// The manager of the session; `None` while there is no session.
+    /// The manager to which the agent is connected; `None` while it has no session.
     #[must_use]
     pub fn connected(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.shared.connected.subscribe()
@@ -424,8 +424,8 @@ impl Handle {
         self.deps.runtime.data_root().await.ok().flatten()
     }
 
-    /// Sets the Raft log position up to which the node's reverse proxy has applied the assignments; `None` if there is no
-    /// reverse proxy. The node's heartbeats confirm no later position to the managers.
+    /// Records the Raft log position up to which this node's reverse proxy has applied routing changes; `None` if there
+    /// is no reverse proxy. Heartbeats never report a later position as applied.
     pub fn set_proxy_position(&self, at: Option<Position>) {
         self.shared.proxy_position.send_if_modified(|known| std::mem::replace(known, at) != at);
     }
@@ -446,7 +446,7 @@ impl Handle {
         self.shared.traffic.send_replace(traffic);
     }
 
-    /// Completes once assignments have been applied to the kernel's network configuration.
+    /// Completes once the node's overlay networking has been configured in the kernel from the managers' assignments.
     pub async fn wait_for_network(&self) {
         let mut networks = self.shared.networks.subscribe();
         let stands = networks.wait_for(|it| it.applied != Position::default());

@@ -23,7 +23,7 @@ use crate::runtime::{NetworkPlan, Runtime};
 
 /// Interval of full resyncs, which find changes that other programs made to the kernel's network configuration.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
-/// Interval of checks whether the cluster's rules still exist, since reloading a firewall removes
+/// Interval between checks that the cluster's nftables rules still exist, since reloading the host's firewall removes
 /// them.
 const RULE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Backoff before the network reconciliation is retried after a failure.
@@ -37,8 +37,8 @@ const ENGINE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The agent's interface to the overlay network between nodes.
 #[async_trait]
 pub trait OverlayDriver: Send + Sync + Debug {
-    /// Reconciles tunnels and firewall rules with `set`, leaving out the tasks that are `false` in `local`. The bridges
-    /// exist already.
+    /// Reconciles tunnels and firewall rules with the assignments in `set`. Tasks that `local` marks as unable to serve
+    /// requests are left out. The bridges must exist already.
     ///
     /// # Errors
     /// A message for users; all changes that were possible have been applied.
@@ -57,7 +57,8 @@ pub trait OverlayDriver: Send + Sync + Debug {
         false
     }
 
-    /// The VXLAN identifiers of the networks in which the last apply found unknown containers.
+    /// The VXLAN identifiers of the networks in which the last reconciliation found containers whose IP addresses the
+    /// driver does not know.
     fn networks_with_unknown_containers(&self) -> BTreeSet<u32> {
         BTreeSet::new()
     }
@@ -296,8 +297,8 @@ impl NetworkReconciler {
         }
     }
 
-    /// Waits until this node's tasks are known. If the journal was lost, their networks stay until a manager has sent the
-    /// assignments.
+    /// Waits until the agent knows which tasks are assigned to this node. If the assignment journal was lost, existing
+    /// networks are kept until a manager has sent the assignments.
     async fn wait_for_assignments(&self) -> bool {
         if self.shared.assignments.borrow().position != Position::default() {
             return true;
@@ -390,8 +391,8 @@ impl NetworkReconciler {
         self.overlay_driver.apply(set, &local, view).await
     }
 
-    /// Queries the engine for the containers that the overlay driver has no addresses of. Returns whether the engine has
-    /// any.
+    /// Queries the engine for the IP addresses of containers that the overlay driver does not know yet. Returns whether
+    /// any were found.
     async fn discover_containers(&self, wanted: &NetworkPlans) -> bool {
         let strangers = self.overlay_driver.networks_with_unknown_containers();
         let mut is_news = false;
@@ -411,7 +412,7 @@ impl NetworkReconciler {
         is_news
     }
 
-    /// Makes the engine create the bridges that are not known to exist.
+    /// Makes the engine create the bridge networks that this node's tasks need, except those that are known to exist.
     async fn ensure_bridges(
         &self,
         wanted: &NetworkPlans,

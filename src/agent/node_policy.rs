@@ -20,7 +20,7 @@ use crate::runtime::{ContainerPlan, Error, Runtime};
 #[derive(Clone, Debug)]
 pub struct NodePolicy {
     policy: SpecPolicy,
-    /// The daemon's own directories, as configured in the settings.
+    /// The daemon's own directories, which hold its keys and which containers must not mount.
     private: Vec<String>,
     /// Path of the daemon's API socket. It is in a private directory, but the policy can permit containers to mount it.
     socket: String,
@@ -33,7 +33,7 @@ pub(super) struct HostPathVolume {
     path: String,
     /// The access that the task's mount requests.
     access: MountAccess,
-    /// The host paths that the author of the mount was allowed to give to the service.
+    /// The host paths that the user who added this mount to the service was authorized to mount.
     limit: Option<VolumeLimit>,
 }
 
@@ -178,8 +178,8 @@ impl NodePolicy {
     }
 }
 
-/// Refuses a bind source if expanding its templates gives a more sensitive path than the unexpanded text in the spec,
-/// which is all that the managers have checked. Invalid paths are left to `NodePolicy::check_bind_source`.
+/// Refuses a bind mount whose source template expands to a more sensitive host path than its literal text. The managers
+/// have checked only that literal text. Invalid paths are left to `NodePolicy::check_bind_source`.
 fn check_expanded_path(source: &BindSource) -> Result<(), String> {
     let BindSource { path, written, .. } = source;
     match normalise(path) {

@@ -56,7 +56,7 @@ const FILE_RETENTION: Duration = Duration::from_secs(2);
 /// Docker's error text for a container that a user removed.
 const DESTROYED: &str = "dockerexec: container destroyed";
 
-/// Resources that all runners share.
+/// Resources that all task runners on this node share. A task runner manages the containers of one task.
 #[derive(Debug)]
 pub(super) struct RunnerContext {
     pub(super) env: Env,
@@ -98,7 +98,8 @@ pub(super) struct Runner {
     /// The stop grace period, if the container needed all of it to stop.
     exhausted_grace: Option<Duration>,
     due_at: Option<Instant>,
-    /// Whether the engine refused to prepare the task during its restart delay.
+    /// Whether the engine returned an error for pulling the task's image or creating its container while the task waited
+    /// out its restart delay.
     refused: bool,
     /// When the container was found to have exited while the engine was unreachable.
     ended_by: Option<Instant>,

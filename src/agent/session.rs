@@ -79,10 +79,12 @@ pub(super) struct ManagerSession<'a> {
     trusted: Option<[u8; 32]>,
     /// The task statuses that were sent in the Hello message.
     hello_statuses: BTreeMap<TaskId, TaskStatus>,
-    /// Number of reports sent, and of those that the managers have committed.
+    /// Number of task status reports sent in this session. The next field counts the reports that the managers have
+    /// committed.
     sent: u64,
     committed: u64,
-    /// Whether a task of this node waits to be stopped; sent with each heartbeat.
+    /// Whether a task on this node is waiting to be removed from load balancing before it stops; sent with each
+    /// heartbeat.
     drains: bool,
     /// Whether the manager acknowledges the heartbeats that have reached the leader.
     acks_heartbeats: bool,
@@ -93,7 +95,7 @@ pub(super) struct ManagerSession<'a> {
 }
 
 impl<'a> ManagerSession<'a> {
-    /// Opens a session and waits for the manager's Welcome.
+    /// Opens a session with a manager, and waits for its Welcome message, which accepts the session.
     pub(super) async fn open(
         connector: &'a Connector,
         addr: SocketAddr,
@@ -136,7 +138,8 @@ impl<'a> ManagerSession<'a> {
         self.addr
     }
 
-    /// Runs until the session ends, or returns a new session with a manager in another process.
+    /// Handles the session's messages until it ends. If the agent switches to a manager in another process, returns the
+    /// new session.
     pub(super) async fn run(
         mut self,
         migration: &mut SessionMigration,
@@ -257,8 +260,8 @@ impl<'a> ManagerSession<'a> {
         self.send(ToManager::Hello(hello)).await
     }
 
-    /// Whether a test has injected the bug that the node ignores the Raft log position of its assignments, and so accepts
-    /// stale ones.
+    /// Whether fault injection is enabled that makes this node accept outdated assignments, by ignoring their Raft log
+    /// position. Only tests use it.
     fn accepts_stale_assignments(&self) -> bool {
         self.connector.env.faults.has(InjectedBug::StaleAssignments)
     }
@@ -309,7 +312,8 @@ impl<'a> ManagerSession<'a> {
         Ok(())
     }
 
-    /// Sends waiting statuses, a changed description and a changed trust digest, if there are any.
+    /// Sends the manager any unsent task statuses, and the node's description and the digest of its trusted root CAs if
+    /// they have changed.
     async fn report(
         &mut self,
         shared: &SharedState,
@@ -397,7 +401,7 @@ impl<'a> ManagerSession<'a> {
                 let digest = <[u8; 32]>::try_from(&*trust.digest);
                 let wrong = |_| {
                     SessionEndReason::InvalidMessage(
-                        "the trust digest is not 32 bytes long".to_owned(),
+                        "the digest of the root CA certificates is not 32 bytes long".to_owned(),
                     )
                 };
                 shared.desired_trust.send_replace(Some(digest.map_err(wrong)?));
@@ -416,9 +420,9 @@ impl<'a> ManagerSession<'a> {
         Ok(())
     }
 
-    /// Writes assignments to the journal first, and then publishes them to the rest of the agent. Only endpoints do not
-    /// wait for the disk: clients must not be routed to tasks that have ended, and after a restart the managers send what
-    /// the journal lacks.
+    /// Writes new assignments to the journal, and then publishes them to the rest of the agent. Changes to service
+    /// endpoints are published before the write, so that clients are not routed to tasks that have ended. After a
+    /// restart, the managers resend whatever the journal lacks.
     async fn assign(&mut self, diff: types::AssignmentDiff) -> Result<(), SessionEndReason> {
         let shared = &self.connector.shared;
         let diff = AssignmentDiff::try_from(diff)

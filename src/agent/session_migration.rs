@@ -24,8 +24,8 @@ pub(super) struct SessionMigration {
 }
 
 impl SessionMigration {
-    /// Creates the schedule. The first attempt starts about `first` after the agent learns of another manager, since a
-    /// new manager must first catch up with the Raft log.
+    /// Creates the schedule for moving the agent's session to another node's manager. The first attempt is delayed by
+    /// about `first` after that manager appears, since a new manager must catch up with the Raft log.
     pub(super) const fn new(first: Duration) -> Self {
         Self { back_off: ExponentialBackoff::new(first, MAX_BACKOFF) }
     }
@@ -38,8 +38,8 @@ impl SessionMigration {
         }
     }
 
-    /// Waits for a session with a manager in another process. Never completes if the present
-    /// session is with another process already.
+    /// Waits until a session with another node's manager is open. Never completes if the agent's current session is
+    /// already with a manager outside its own process.
     pub(super) async fn connect_to_remote_manager<'a>(
         &mut self,
         connector: &'a Connector,

@@ -79,7 +79,8 @@ pub(super) struct SharedState {
     pub(super) assignments: watch::Sender<Arc<AssignmentSet>>,
     /// Whether a manager has sent the assignments since this process started.
     pub(super) confirmed: watch::Sender<bool>,
-    /// Whether the journal has lost certificates of the reverse proxy, and no manager has sent the assignments since.
+    /// Whether the reverse proxy's TLS certificates in the journal could not be decrypted, as after a reboot, and no
+    /// manager has resent them yet.
     pub(super) are_certificates_pending: watch::Sender<bool>,
     pub(super) networks: watch::Sender<NetworkStatus>,
     pub(super) local: watch::Sender<Arc<BTreeMap<TaskId, bool>>>,
@@ -99,16 +100,16 @@ pub(super) struct SharedState {
     pub(super) acked_heartbeat: watch::Sender<Instant>,
     /// Whether at-most-once tasks may run on this node; written by `fencing`.
     pub(super) contact: watch::Sender<LeaderContact>,
-    /// Number of tasks that are draining: before they are stopped, they wait until `settled` shows that all nodes have
-    /// removed them from load balancing. Written by the task runners.
+    /// Number of tasks that are waiting to stop until all nodes have removed them from load balancing. Written by the
+    /// task runners.
     pub(super) draining: watch::Sender<usize>,
     pub(super) removed: watch::Sender<bool>,
-    /// The Raft log position of the assignments up to which the reverse proxy has stopped sending requests to tasks that
-    /// were removed from load balancing; `None` without a reverse proxy. Written through the agent's `Handle`.
+    /// The Raft log position that the reverse proxy has applied: it sends no more requests to tasks that were removed
+    /// from load balancing up to this position. `None` without a reverse proxy. Written through the agent's `Handle`.
     pub(super) proxy_position: watch::Sender<Option<Position>>,
     /// The status of the reverse proxy; written through the agent's `Handle`.
     pub(super) proxy_status: watch::Sender<ProxyStatus>,
-    /// The failures that the checks in `connectivity` currently find.
+    /// The current failures of this node's connectivity checks: unreachable nodes and reverse proxy backends.
     pub(super) connectivity: watch::Sender<ConnectivityFailures>,
     /// Request counters of the reverse proxy; written through the agent's `Handle`.
     pub(super) traffic: watch::Sender<Arc<ProxyTraffic>>,
@@ -134,7 +135,8 @@ pub(super) struct SharedState {
     pub(super) started: watch::Sender<u64>,
     /// Number of volumes that were copied, restored or removed so far.
     pub(super) volume_changes: watch::Sender<u64>,
-    /// Number of times that a task has created a volume, or has found one unusable.
+    /// Counter that triggers a new listing of the volumes; incremented when a task creates a volume or finds one
+    /// unusable.
     pub(super) volume_checks: watch::Sender<u64>,
     /// The volumes that are currently locked, because a copy, backup or restore is in progress.
     pub(super) locked_volumes: watch::Sender<BTreeSet<String>>,
@@ -144,7 +146,7 @@ pub(super) struct SharedState {
     pub(super) usage: watch::Sender<Arc<BTreeMap<String, Usage>>>,
     /// Why the journal cannot be written; empty if it can be written.
     pub(super) journal_error: watch::Sender<String>,
-    /// Notified when a status waits to be sent.
+    /// Wakes the session with the manager when a task status is waiting to be sent.
     pub(super) to_send: Notify,
     statuses: Mutex<TaskStatuses>,
     entries: mpsc::Sender<PendingJournalEntry>,
@@ -299,13 +301,13 @@ impl SharedState {
             .collect()
     }
 
-    /// All statuses, for the Hello message of a session.
+    /// The statuses of all tasks on this node, for the Hello message that opens a session with a manager.
     pub(super) fn statuses(&self) -> BTreeMap<TaskId, TaskStatus> {
         self.lock().latest.clone()
     }
 
-    /// Marks every status as unsent that differs from the one in the Hello message of the new session. Statuses that
-    /// another session sent meanwhile are sent again.
+    /// Queues for sending every task status that has changed since the Hello message that opened the new session. This
+    /// includes statuses that were sent through the previous session meanwhile.
     pub(super) fn requeue_changed_since_hello(
         &self,
         requeue_changed_since_hello: &BTreeMap<TaskId, TaskStatus>,

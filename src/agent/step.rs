@@ -10,8 +10,8 @@ use super::probe::ProbeStage;
 use crate::domain::TaskState;
 use crate::runtime::{ContainerHealth, ContainerPhase, PauseState};
 
-/// The desired state that the managers have set for a task, as the agent acts on it. The variants are ordered, and a
-/// task's goal never changes to an earlier one.
+/// The desired state that the managers have set for a task, as the agent acts on it. The variants are in lifecycle order,
+/// and a task never goes back to an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DesiredTaskState {
     /// Create the container, but start it only when the managers permit it: the task that it replaces is still stopping.
@@ -52,7 +52,7 @@ pub(super) enum ObservedContainer {
 /// The reason why the container cannot be created or started yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MissingPrerequisite {
-    /// The spec, a secret or a config has not arrived.
+    /// The service spec, a secret or a config has not arrived from the managers yet.
     Inputs,
     /// A network of the task is not ready on this node.
     Network,
@@ -107,7 +107,7 @@ pub(super) enum TaskStartCondition {
 pub(super) enum TaskTrafficState {
     /// The task never served requests, or has been drained.
     None,
-    /// The task received requests until the task's desired state changed.
+    /// The task was serving requests when its desired state changed, so other nodes may still send it some.
     Possible,
 }
 
@@ -138,7 +138,7 @@ pub(super) enum Operation {
     StopAuxiliaries,
     /// An auxiliary container has failed the task: stop all containers, and report the failure.
     Fail(usize),
-    /// The task runs or may not start yet: wait for an event.
+    /// Wait for an event, because the task is running normally or may not start yet.
     AwaitEvent,
     /// Pause or unpause the container.
     SetPaused(PauseState),
@@ -167,7 +167,7 @@ pub(super) enum Operation {
     Remove,
     /// Nothing to do until the task's desired state changes.
     Idle,
-    /// Nothing is left of the task: end its runner.
+    /// The task's containers and files are all removed: end the async task that manages it.
     Forget,
 }
 

@@ -18,7 +18,7 @@ const STOP_OVERHEAD: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 struct StoppingTask {
     service: String,
-    /// The services that the task depends on until it has stopped.
+    /// The services that this task depends on, whose tasks must keep running until this task has stopped.
     dependencies: Vec<String>,
     grace: Duration,
     /// How long all containers of the task may take to stop.
@@ -107,7 +107,7 @@ impl TaskStopOrdering {
         longest
     }
 
-    /// Waits until `ended` contains all dependents of a task.
+    /// Waits until all tasks that depend on the given task have stopped.
     pub(super) async fn wait_for_dependents(
         &self,
         task: TaskId,

@@ -117,8 +117,8 @@ struct LastUsageReading {
 }
 
 impl LastUsageReading {
-    /// Records a usage reading, and computes its average rates since the previous reading. Returns the usage between the
-    /// two readings.
+    /// Records a resource usage reading, and computes the average rates since the previous reading. Returns the resources
+    /// consumed between the two readings.
     fn update(&mut self, usage: Usage, now: Instant) -> Usage {
         let before = self.usage;
         *self = Self { at: now, usage: usage.since(&before, now.since(self.at)) };
@@ -173,7 +173,7 @@ impl UsageCollector {
         meter
     }
 
-    /// Takes readings and responds to queries.
+    /// Periodically measures the resource usage of the host and its tasks, and responds to the managers' usage queries.
     pub(super) async fn run(
         mut self,
         mut queries: mpsc::Receiver<PendingUsageQuery>,
@@ -205,7 +205,7 @@ impl UsageCollector {
         }
     }
 
-    /// Takes the periodic readings, or responds to a query. Blocks.
+    /// Takes the periodic resource usage readings, or responds to a manager's usage query. Blocks the calling thread.
     fn work(mut self, pending: Option<PendingUsageQuery>) -> (Self, Option<UsageResponse>) {
         let Some(PendingUsageQuery { request, to }) = pending else {
             self.read(&BTreeSet::new());
@@ -301,7 +301,8 @@ impl UsageCollector {
         links
     }
 
-    /// The packets that this node's network policy has denied, by service name where there is one.
+    /// The packets that this node's network policy has denied, with IP addresses replaced by service names where these
+    /// are known.
     fn refused(&self) -> BTreeMap<(String, String), u64> {
         let assignments = self.shared.assignments.borrow().clone();
         let mut names: BTreeMap<IpAddr, &str> = BTreeMap::new();
@@ -324,7 +325,8 @@ impl UsageCollector {
         refused
     }
 
-    /// Adds containers that have started, and removes those that have ended.
+    /// Updates the set of containers whose usage is measured: adds those that have started, and removes those that have
+    /// exited.
     fn sync_containers(&mut self) {
         let containers = self.shared.containers();
         self.tasks.retain(|task, (group, _)| {
@@ -371,8 +373,8 @@ impl UsageCollector {
         }
     }
 
-    /// Reads the given tasks (all tasks if `only` is empty) and the host, except those with a fresh
-    /// reading.
+    /// Measures the resource usage of the host and of the given tasks (all tasks if `only` is empty). Those that were
+    /// measured very recently are skipped.
     fn read(&mut self, only: &BTreeSet<TaskId>) {
         let now = self.env.clock.instant();
         self.read_host(now);
@@ -405,7 +407,7 @@ impl UsageCollector {
         }
     }
 
-    /// Adds the usage since the last readings to the sums of the services.
+    /// Adds the resources that tasks have consumed since their previous readings to the totals of their services.
     fn add_to_totals(&mut self, growth: &[(TaskId, Usage, Duration)]) {
         let assignments = self.shared.assignments.borrow().clone();
         let spec = |task: &TaskId| {

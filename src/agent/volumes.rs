@@ -17,7 +17,8 @@ use crate::domain::volume::{BackupState, ReportedVolume, VOLUMES_MAX, options_di
 use crate::env::{Env, Scope};
 use crate::runtime::{EngineVolume, Runtime};
 
-/// Interval between two listings, which find volumes that were created or removed directly in the engine.
+/// Interval between two listings of the engine's volumes, which find volumes that were created or removed directly in the
+/// engine.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay between a container's start and the next listing of the volumes, so that one listing covers several containers
 /// that start together.

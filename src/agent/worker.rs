@@ -18,7 +18,8 @@ use crate::domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, Ta
 use crate::env::InjectedBug;
 use crate::runtime::{ContainerChangeHint, spec};
 
-/// Capacity of the queues of finished runners and of containers without an assignment.
+/// Capacity of two queues of the worker: task runners that have finished, and containers whose tasks are not assigned to
+/// this node.
 const QUEUE_CAPACITY: usize = 256;
 
 /// Everything that a task's container is created from.
@@ -57,7 +58,8 @@ pub(super) struct TaskAssignment {
 }
 
 impl TaskAssignment {
-    /// Whether the task runs at most once.
+    /// Whether this is an at-most-once task: one that must never run at the same time as its replacement, even during a
+    /// network partition.
     pub(super) fn is_once(&self) -> bool {
         self.inputs.as_ref().is_some_and(|it| it.spec.is_once())
     }
@@ -72,7 +74,7 @@ impl TaskAssignment {
 struct RunnerHandle {
     wanted: watch::Sender<TaskAssignment>,
     hint: Arc<Notify>,
-    /// The ID under which the engine's events name the standalone container that this task represents.
+    /// For a network attachment task: the ID by which engine events refer to its standalone container.
     attached: Option<TaskId>,
 }
 
@@ -83,7 +85,8 @@ pub(super) struct Worker {
     ended: mpsc::Sender<TaskId>,
 }
 
-/// The source of an assignment, which shows whether the task's container may exist already.
+/// Whether a task's assignment came from the on-disk journal or from a manager, which shows whether its container may
+/// exist already.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AssignmentSource {
     /// The assignment was read from the journal, so a previous agent process may have created the container.
@@ -92,7 +95,7 @@ enum AssignmentSource {
     Session,
 }
 
-/// Keeps the runners in line with the assignments, for as long as the agent runs.
+/// Starts and updates one task runner for each task that is assigned to this node, for as long as the agent runs.
 pub(super) async fn run(context: Arc<RunnerContext>) {
     let (ended, mut over) = mpsc::channel(QUEUE_CAPACITY);
     let mut sets = context.shared.assignments.subscribe();
@@ -273,7 +276,7 @@ impl Worker {
     }
 }
 
-/// Notifies a runner of changes to its assignment.
+/// Notifies a task runner that its task's desired state or inputs have changed.
 fn update(running: &RunnerHandle, set: &AssignmentSet, task: &Arc<Task>) {
     running.wanted.send_if_modified(|wanted| {
         // A desired state never goes back: a task that has left the assignments is not started again.
@@ -288,7 +291,7 @@ fn update(running: &RunnerHandle, set: &AssignmentSet, task: &Arc<Task>) {
     });
 }
 
-/// Collects the inputs of a task; secrets and configs only if the task shall run.
+/// Collects what a task's container is created from. Secrets and configs are included only if the task is meant to run.
 fn inputs(
     set: &AssignmentSet,
     task: &Arc<Task>,

@@ -67,10 +67,10 @@ pub struct DockerRuntime {
     root: Mutex<Option<RootUserMapping>>,
     /// The engine's container ids by task. An outdated id is replaced after a search by label.
     ids: Mutex<BTreeMap<TaskId, ContainerIds>>,
-    /// The tasks started here whose start event is still to come. The event is dropped, as the
-    /// caller of `start` inspects the container itself.
+    /// The tasks whose containers this process has started, and whose `start` event has not arrived from the engine yet.
+    /// That event is ignored, because the caller of `start` inspects the container itself.
     started: Mutex<BTreeSet<TaskId>>,
-    /// The networks that were searched for containers of a former node of this host.
+    /// The networks that were already searched for stale containers, left from when this host had another node ID.
     swept: Mutex<BTreeSet<String>>,
     /// Root's Docker config, which may have credentials of registries.
     docker_config: PathBuf,
@@ -100,7 +100,8 @@ pub(super) use errors::{classify, classify_response};
 use group::ContainerIds;
 use version::versioned;
 
-/// The kind of request that failed: the same error text has another meaning for another kind.
+/// The kind of engine request that failed. It is needed to classify an error, because the same error text means different
+/// things for different requests.
 pub(super) use crate::env::EngineOperation as Act;
 
 impl DockerRuntime {
@@ -210,7 +211,8 @@ impl DockerRuntime {
         known.auxiliaries.push((part.to_owned(), id.to_owned()));
     }
 
-    /// Whether a start event belongs to a start by this process; each start is reported once.
+    /// Whether this process itself started the task's container, so that the engine's `start` event can be ignored.
+    /// Returns `true` only once per start.
     pub(super) fn has_started(&self, task: TaskId) -> bool {
         self.started.lock().unwrap_or_else(PoisonError::into_inner).remove(&task)
     }
@@ -219,7 +221,7 @@ impl DockerRuntime {
         self.ids.lock().unwrap_or_else(PoisonError::into_inner).remove(&task);
     }
 
-    /// The containers of this node with a label.
+    /// Lists this node's containers that have the given label.
     async fn node_containers(&self, label: String) -> Result<Vec<ContainerSummary>, Error> {
         let own = format!("{}={}", spec::LABEL_NODE, self.settings.node);
         self.containers([("label", vec![own, label])]).await

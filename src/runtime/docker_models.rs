@@ -22,8 +22,9 @@ use crate::domain::service::{PortConfig, Protocol, PublishMode};
 
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 const MTU: &str = "com.docker.network.driver.mtu";
-/// The option by which the engine blocks packets to ports that it has not published itself. That includes the published
-/// ports of services, so an engine that uses nftables would drop their traffic.
+/// The Docker bridge option that controls whether the engine blocks packets to container ports that it has not published
+/// itself. Ports that services publish are among these, so by default an engine that uses nftables would drop their
+/// traffic.
 const GATEWAY_MODE: &str = "com.docker.network.bridge.gateway_mode_ipv4";
 const GATEWAY_MODE6: &str = "com.docker.network.bridge.gateway_mode_ipv6";
 /// The API version of Docker Engine 28, the first that supports the bridge gateway mode `nat-unprotected`, which does not
@@ -154,12 +155,12 @@ fn range((subnet, gateway): (String, String)) -> IpamConfig {
 pub(super) enum ExistingNetworkAction {
     /// The network can be used.
     Keep,
-    /// The network belongs to the cluster, is unused and differs from the plan, so it is created
-    /// again.
+    /// The network is removed and recreated, because it belongs to the cluster, is unused, and differs from the desired
+    /// configuration.
     Replace,
 }
 
-/// Compares a network of the engine with the plan.
+/// Compares an existing engine network with the desired configuration, and decides whether to keep or recreate it.
 ///
 /// # Errors
 /// [`Error::Permanent`] if the network is not the cluster's, [`Error::Transient`] if it differs and
@@ -234,7 +235,8 @@ fn health(state: &ContainerState, retries: i64) -> ContainerHealth {
     }
 }
 
-/// A container as the agent sees it; `None` without the labels of a task or without a state.
+/// Converts the engine's container inspection to the agent's container type; `None` if the container has no task labels
+/// or no state.
 pub(super) fn container(found: ContainerInspectResponse) -> Option<Container> {
     let config = found.config.unwrap_or_default();
     let retries = config.healthcheck.and_then(|check| check.retries).filter(|it| *it > 0);

@@ -45,8 +45,8 @@ use crate::domain::service::instance::CheckResult;
 use crate::domain::task::ContainerStatus;
 use crate::domain::{Config, Labels, Network, Secret, ServiceSpec, Task, TaskId, Timestamp};
 
-/// The plan from which a task's container is created. The files of its secrets and configs are in
-/// `files_dir` already.
+/// Everything that is needed to create a task's container. The files of its secrets and configs must already be written
+/// to the task's directory.
 #[derive(Clone, Debug)]
 pub struct ContainerPlan {
     /// The task; its id makes creating the container idempotent.
@@ -80,7 +80,7 @@ pub struct NodeInfo {
     pub platform: crate::domain::node::Platform,
 }
 
-/// The engine's network that carries a cluster network on this node.
+/// The desired configuration of the Docker bridge network that implements a cluster network on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkPlan {
     /// The name of the engine's network.
@@ -270,8 +270,8 @@ pub trait Runtime: Send + Sync + Debug {
     /// Inspects the container of a task.
     fn inspect(&self, task: TaskId) -> BoxFuture<'_, Result<Container, Error>>;
 
-    /// The engine's id of the container, running or not, that has an address in one of the engine's
-    /// networks.
+    /// Finds the container, running or not, that has the given IP address in one of the engine's networks, and returns
+    /// its ID.
     fn container_at<'a>(
         &'a self,
         _network: &'a str,
@@ -408,7 +408,8 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Err(Error::Missing) })
     }
 
-    /// Runs a command in a running container, and kills it after `limit`. The inner result is the command's outcome.
+    /// Runs a probe command in a running container, and kills it after the timeout `limit`. The inner `Result` says
+    /// whether the command succeeded.
     fn check<'a>(
         &'a self,
         _container: &'a str,
@@ -437,8 +438,8 @@ pub trait Runtime: Send + Sync + Debug {
     /// the task's label exists. Fails with [`Error::NoImage`] if the image must be pulled first.
     fn create<'a>(&'a self, plan: &'a ContainerPlan) -> BoxFuture<'a, Result<String, Error>>;
 
-    /// Connects a created container to all networks of its task but the first, in which the
-    /// container was created; succeeds if the container is connected already.
+    /// Connects a created container to its task's remaining networks; it joined the first network at creation. Succeeds
+    /// if the container is connected already.
     fn join<'a>(
         &'a self,
         task: &'a Task,
@@ -466,8 +467,8 @@ pub trait Runtime: Send + Sync + Debug {
     /// Removes the containers of a task and their anonymous volumes; succeeds if there are none.
     fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), Error>>;
 
-    /// An endless stream of hints that the containers of tasks have changed. After a lost connection the stream
-    /// reconnects and sends `None`.
+    /// An endless stream of notifications that a task's containers have changed. After a lost connection the stream
+    /// reconnects and sends `None`, which means that any task may have changed.
     fn watch(self: std::sync::Arc<Self>) -> mpsc::Receiver<ContainerChangeHint>;
 
     /// The output of a task's container. The stream ends when the container has ended, or without

@@ -44,7 +44,7 @@ struct Inner {
     /// The images that can be pulled, with the credentials that they require.
     registry: BTreeMap<String, Option<RegistryAuth>>,
     foreign_ports: BTreeSet<u16>,
-    /// The checks that fail, by their last argument, with their error messages.
+    /// The probe commands that are set up to fail, keyed by their last argument, with their error messages.
     check_failures: BTreeMap<String, String>,
     hints: Vec<mpsc::Sender<ContainerChangeHint>>,
     /// Whether container change notifications are dropped, to simulate lost engine events.
@@ -102,7 +102,7 @@ impl FakeRuntime {
         self.stops.send_replace(state);
     }
 
-    /// The number of calls that requested a description, which is expensive for a real engine.
+    /// How often the fake engine was asked to describe itself, a call that is expensive for a real engine.
     #[must_use]
     pub fn descriptions(&self) -> usize {
         self.lock().descriptions
@@ -168,7 +168,8 @@ impl FakeRuntime {
         self.lock().containers.values().map(|entry| entry.container.clone()).collect()
     }
 
-    /// Sets the error message of the checks whose last argument is `check`; an empty message makes them succeed.
+    /// Makes the probe commands whose last argument is `check` fail with the given message; an empty message makes them
+    /// succeed.
     pub fn set_check_failure(&self, check: &str, failure: &str) {
         let check_failures = &mut self.lock().check_failures;
         check_failures.insert(check.to_owned(), failure.to_owned());
@@ -198,7 +199,7 @@ impl FakeRuntime {
         }
     }
 
-    /// The calls that were made so far.
+    /// The calls that the fake engine has recorded so far.
     #[must_use]
     pub fn calls(&self) -> Vec<RecordedCall> {
         self.lock().calls.clone()
@@ -214,7 +215,7 @@ impl FakeRuntime {
         if *self.up.borrow() {
             Ok(())
         } else {
-            Err(Error::Unreachable("the model engine is down".to_owned()))
+            Err(Error::Unreachable("the fake container engine is down".to_owned()))
         }
     }
 }
@@ -222,9 +223,9 @@ impl FakeRuntime {
 /// Whether a function of the fake engine (its API, its events, or stopping containers) works or is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EngineAvailability {
-    /// The function works.
+    /// This part of the fake engine works normally.
     Available,
-    /// The function does not work, as if the engine was not running.
+    /// This part of the fake engine fails, as if the engine was not running.
     Down,
 }
 

@@ -7,10 +7,10 @@ use super::Error;
 pub(super) const IMAGE: &str = "swarm-pause:1";
 /// The image's repository and tag.
 pub(super) const NAME: (&str, &str) = ("swarm-pause", "1");
-/// The program in the image.
+/// The path of the executable in the pause container's image.
 pub(super) const PROGRAM: &str = "/pause";
 
-/// The ELF machine number, and the instructions of the program.
+/// The ELF machine number and the machine code of the pause container's executable for this architecture.
 #[cfg(target_arch = "x86_64")]
 const CODE: (u16, &[u8]) = (
     62,
@@ -20,7 +20,7 @@ const CODE: (u16, &[u8]) = (
         0xeb, 0xf7, // jmp to the first instruction
     ],
 );
-/// The ELF machine number, and the instructions of the program.
+/// The ELF machine number and the machine code of the pause container's executable for this architecture.
 #[cfg(target_arch = "aarch64")]
 const CODE: (u16, &[u8]) = (
     183,
@@ -34,16 +34,16 @@ const CODE: (u16, &[u8]) = (
         0xfa, 0xff, 0xff, 0x17, // b to the first instruction
     ],
 );
-/// No program is known for this machine.
+/// Placeholder for architectures for which there is no pause executable.
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const CODE: (u16, &[u8]) = (0, &[]);
 
-/// Where the kernel loads the program.
+/// The virtual address at which the kernel loads the pause container's executable.
 const ELF_LOAD_ADDRESS: u64 = 0x40_0000;
 /// The sizes in bytes of the ELF file header and of the program header of the file's only loadable segment.
 const ELF_HEADER_SIZES: (u16, u16) = (64, 56);
 
-/// The program as an ELF file.
+/// Builds the pause container's executable as an ELF file.
 fn program() -> Vec<u8> {
     let (machine, code) = CODE;
     let (file, segment) = ELF_HEADER_SIZES;

@@ -117,7 +117,8 @@ pub(super) fn problem(
     ))
 }
 
-/// Whether an interpreter runs programs of an architecture, by the machine field in its ELF magic.
+/// Whether a `binfmt_misc` interpreter, such as QEMU, can run programs of an architecture, judged by the machine field of
+/// the ELF magic that it is registered for.
 fn supports_architecture(handler: &str, arch: &str) -> bool {
     // `e_machine` is at bytes 18 and 19, in the byte order of the architecture.
     let machine = match arch {

@@ -28,7 +28,7 @@ const MAX_LINE_BYTES: usize = 1 << 20;
 struct PullProgress {
     #[serde(rename = "errorDetail")]
     failure: Option<PullFailure>,
-    /// The deprecated form of `failure`: the bare text of the error.
+    /// The error message of a failed pull, in the engine's deprecated plain-text field.
     error: Option<String>,
 }
 

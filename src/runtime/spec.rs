@@ -46,7 +46,7 @@ const MTU_PROBING: &str = "net.ipv4.tcp_mtu_probing";
 /// The engine's own networks that a service may name in its spec.
 const ENGINE_NETWORKS: [&str; 3] = ["host", "none", "bridge"];
 
-/// The name of the container of a plan.
+/// The name of the container that is created from a container plan.
 #[must_use]
 pub fn container_name(plan: &ContainerPlan) -> String {
     group::name(plan, &plan.part)
@@ -59,7 +59,8 @@ pub fn engine_network(spec: &crate::domain::ServiceSpec) -> Option<&'static str>
     ENGINE_NETWORKS.into_iter().find(|name| wanted.iter().any(|network| network.target == *name))
 }
 
-/// The IP address at which this node reaches a task; `None` if the task has no such network.
+/// The IP address at which this node reaches a task: its first cluster network address, or localhost with host
+/// networking. `None` if neither applies.
 #[must_use]
 pub fn address(task: &Task, spec: &crate::domain::ServiceSpec) -> Option<IpAddr> {
     match engine_network(spec) {

@@ -23,7 +23,8 @@ use crate::env::{ExponentialBackoff, Scope};
 const HINT_QUEUE_CAPACITY: usize = 256;
 /// Capacity of the queue of log lines; the engine's stream is blocked while the queue is full.
 const LINE_QUEUE_CAPACITY: usize = 256;
-/// Maximum number of bytes of one line in a message; managers accept more (`dispatcher::logs`).
+/// Maximum number of bytes of a container's log line that are sent in one message; the managers' limit is higher
+/// (`dispatcher::logs`).
 const MAX_CHUNK_BYTES: usize = 256 << 10;
 /// The backoff between attempts to reconnect to the engine.
 const BACK_OFF: ExponentialBackoff =
@@ -210,7 +211,7 @@ fn engine_error(output: &LogOutput) -> Option<Error> {
     Some(Error::Transient(format!("the container engine: {}", text.trim())))
 }
 
-/// Splits the engine's timestamp from a line.
+/// Parses a container log line, separating the engine's timestamp from the text.
 pub(super) fn line(output: LogOutput) -> LogLine {
     let stderr = matches!(output, LogOutput::StdErr { .. });
     let data = output.into_bytes();

@@ -50,8 +50,8 @@ pub fn expand(text: &str, plan: &ContainerPlan) -> Result<String, InvalidTemplat
         .map_err(wrong)
 }
 
-/// Expands a value that viewers may not read, such as that of an environment variable. An error has `name` in place of
-/// the value.
+/// Expands the templates in a value that users with the viewer role may not read, such as an environment variable's
+/// value. Errors show `name` instead of the value.
 ///
 /// # Errors
 /// As [`expand`].
@@ -64,7 +64,8 @@ pub fn expand_confidential(
 }
 
 impl InvalidTemplate {
-    /// The error of a template that viewers may not read. A reason is left out if it may quote the template or a value.
+    /// Builds a redacted error for a template that users with the viewer role may not read. The reason is left out if it
+    /// could quote the template or a value.
     fn confidential(name: &str, reason: &str) -> Self {
         let is_public = PUBLIC_REASONS.iter().any(|start| reason.starts_with(start));
         let reason = if is_public {
@@ -76,7 +77,8 @@ impl InvalidTemplate {
     }
 }
 
-/// The beginnings of the reasons that quote at most the name of a field or of a file.
+/// Prefixes of the template error reasons that are safe to show unredacted, because they quote at most the name of a
+/// field or a file.
 const PUBLIC_REASONS: [&str; 8] = [
     "there is no field",
     "unclosed ",

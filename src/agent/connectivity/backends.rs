@@ -22,22 +22,23 @@ use crate::domain::{AssignmentSet, NodeId, TaskId};
 use crate::env::{Env, Instant, Scope};
 use crate::overlay;
 
-/// The delay between a change and the next check, which combines changes and lets a new program open its port.
+/// The delay before the ports of this node's tasks are checked after a change. It batches changes, and gives a new
+/// container time to open its port.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(500);
-/// The interval between checks of a task that listens.
+/// The interval between TCP checks of a task that accepts connections on its port.
 const PASSING_INTERVAL: Duration = Duration::from_secs(15);
 /// The interval between checks of a task that may still be starting.
 const STARTING_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval between checks of a task whose failure is lasting.
+/// The interval between TCP checks of a task that has been failing them for longer than the grace period.
 const FAILING_INTERVAL: Duration = Duration::from_secs(3);
-/// The time without a passed check after which a failure counts as lasting.
+/// How long a reverse proxy backend may fail its checks before the failure counts as persistent.
 const GRACE_PERIOD: Duration = Duration::from_secs(20);
 /// The timeout for connecting to a task on this node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of a task's other listening addresses that are reported.
 const MAX_REPORTED_LISTENERS: usize = 4;
 
-/// A task with an address to which a route forwards requests.
+/// A backend of the reverse proxy: a task, and the address to which a route forwards requests.
 type Backend = (TaskId, SocketAddr);
 
 /// The results of a backend's checks so far.
@@ -86,7 +87,8 @@ impl CheckHistory {
     }
 }
 
-/// Whether any task of a backend's pool passes the pool's health check. A pool without a health check passes.
+/// Whether at least one task in a reverse proxy backend pool passes the pool's health check. A pool without a health
+/// check counts as healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PoolHealth {
     Passing,
@@ -166,8 +168,8 @@ async fn check_port(
     (error.kind() == ErrorKind::ConnectionRefused).then(|| cause(listeners, addr.port()))
 }
 
-/// Explains a closed port by the task's other listeners. Those on a loopback address, such as the engine's DNS server,
-/// are only of interest if they have the route's port.
+/// Determines why a backend's port is closed, from the other addresses on which the task listens. Loopback listeners,
+/// such as the engine's DNS server, count only if they use the route's port.
 fn cause(mut listeners: Vec<SocketAddr>, port: u16) -> BackendFailureCause {
     listeners.retain(|it| !it.ip().is_loopback() || it.port() == port);
     listeners.sort_by_key(|it| (it.port() != port, it.port()));

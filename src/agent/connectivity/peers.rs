@@ -23,34 +23,38 @@ use crate::env::Env;
 const ROUND_INTERVAL: Duration = Duration::from_secs(4);
 /// The timeout of a probe. It allows for one lost SYN packet, which is retransmitted after one second.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of paths that a round probes in addition to those that have failed before.
+/// The number of overlay network paths to other nodes that each round probes, in addition to the paths that have failed
+/// before.
 const PATHS_PER_ROUND: usize = 4;
-/// The number of consecutive failed probes after which a path is reported.
+/// The number of consecutive failed probes after which an overlay network path to another node is reported as broken.
 const FAILURE_THRESHOLD: u32 = 3;
-/// The port of a gateway that accepts connections from its network.
+/// The TCP port to which connectivity probes connect: the DNS port of the other node's gateway, which accepts connections
+/// from its network.
 const DNS_PORT: u16 = 53;
 
-/// The gateway addresses of this node and of the other node, in a network that uses a path.
+/// The source and destination of a connectivity probe: the gateway addresses of this node and of the other node in a
+/// shared overlay network.
 type Gateways = (Ipv4Addr, Ipv4Addr);
 
-/// Chooses the paths to probe, and counts their failures.
+/// Chooses the overlay network paths to other nodes that are probed next, and counts their failures.
 #[derive(Debug)]
 struct ProbeSchedule {
-    /// The last path whose turn it was.
+    /// The overlay network path that was probed last in round-robin order.
     cursor: OverlayPath,
-    /// The number of consecutive failed probes of each path whose last probe has failed.
+    /// The number of consecutive failed probes of each overlay network path that is currently failing.
     failures: BTreeMap<OverlayPath, u32>,
 }
 
 impl ProbeSchedule {
-    /// Creates a schedule that starts behind this node's own ID, so that the nodes of a cluster start with different
-    /// peers.
+    /// Creates a round-robin probe schedule that starts after this node's own ID, so that the nodes of a cluster start
+    /// with different peers.
     const fn new(node: NodeId) -> Self {
         let cursor = OverlayPath { node, transport: OverlayTransport::Vxlan };
         Self { cursor, failures: BTreeMap::new() }
     }
 
-    /// Returns the paths that have failed, and the next few in turn.
+    /// Returns the overlay network paths to probe in this round: all that have failed, and the next few in round-robin
+    /// order.
     fn next_round(&mut self, paths: &BTreeMap<OverlayPath, Gateways>) -> Vec<OverlayPath> {
         self.failures.retain(|path, _| paths.contains_key(path));
         let later = paths.range((Bound::Excluded(self.cursor), Bound::Unbounded));
@@ -81,7 +85,7 @@ impl ProbeSchedule {
 enum ProbeOutcome {
     Response,
     NoResponse,
-    /// This node has not set up the network.
+    /// No probe was sent, because this node has not set up the overlay network.
     NotSent,
 }
 
@@ -108,7 +112,8 @@ pub(in crate::agent) async fn run(env: Env, shared: Arc<SharedState>, node: Node
     }
 }
 
-/// Returns the paths to the nodes with which this node shares a network that has a service.
+/// Returns the overlay network paths to probe: those to the nodes with which this node shares a network that has a
+/// service.
 fn paths_in_use(set: &AssignmentSet, node: NodeId) -> BTreeMap<OverlayPath, Gateways> {
     let mut paths = BTreeMap::new();
     let Some(own) = set.peer(node) else { return paths };
@@ -126,8 +131,8 @@ fn paths_in_use(set: &AssignmentSet, node: NodeId) -> BTreeMap<OverlayPath, Gate
     paths
 }
 
-/// Connects from this node's gateway to the other node's. A refused connection is a response, too: the other node's
-/// daemon is restarting.
+/// Opens a TCP connection from this node's gateway to the other node's gateway. A refused connection also proves that the
+/// overlay network works: the other node's daemon is only restarting.
 async fn probe(env: &Env, (own, other): Gateways) -> ProbeOutcome {
     // The address exists only while the network's bridge does, so no probe takes the host's default route.
     let socket = TcpSocket::new_v4().and_then(|it| it.bind((own, 0).into()).map(|()| it));

@@ -19,14 +19,15 @@ use crate::env::Env;
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::TunnelPortCheck;
 
-/// How long a node listens while the manager asks the other nodes to listen.
+/// How long this node listens on the WireGuard port for the manager's signal to start the connectivity check, while the
+/// other nodes get ready.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of datagrams that a node sends to each other node.
 const DATAGRAMS_PER_PEER: usize = 8;
 /// The interval between two datagrams to one node.
 const SEND_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Serves a manager's request for the check.
+/// Serves a manager's request to check that the nodes can reach each other on the WireGuard UDP port.
 ///
 /// # Errors
 /// When this node cannot take part, or the manager has gone.
@@ -74,7 +75,8 @@ fn raw_receiver(at: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket(family, SockType::Raw, flags, SockProtocol::Udp)?.into())
 }
 
-/// Sends datagrams to the peers while it receives theirs. A datagram is the token followed by the sender's ID.
+/// Sends test datagrams to the other nodes while receiving theirs. Each datagram has the token that identifies this
+/// check, followed by the sender's node ID.
 async fn exchange(
     env: &Env,
     (sender, receiver): (&UdpSocket, &UdpSocket),

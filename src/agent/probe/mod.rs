@@ -162,7 +162,7 @@ impl ProbeLoop {
         }
     }
 
-    /// Repeats a probe until its result is final.
+    /// Repeats a startup, liveness or readiness probe until no further attempt can change its result.
     async fn run_probe(&self, kind: ProbeKind, probe: &Probe, age: Duration) {
         let clock = &self.env.clock;
         let mut holds = self.await_first_probe(kind, probe, age).await;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::env::Env;
 use crate::runtime::{ContainerPlan, spec};
 
-/// How long creating a container waits for the socket.
+/// How long the agent waits for a service's cluster API socket to exist before creating a container that mounts it.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval between two checks for the socket.
+/// Interval between checks whether a service's cluster API socket exists yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until the API socket of the task's service exists, if the service has one.

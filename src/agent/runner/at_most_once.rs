@@ -8,18 +8,19 @@ use crate::agent::worker::TaskAssignment;
 use crate::domain::TaskState;
 use crate::runtime::ContainerPhase;
 
-/// Tracks whether the node has fenced itself since a runner's task started.
+/// Tracks whether an at-most-once task must stop because its node was partitioned from the leader (fenced) after the task
+/// started.
 #[derive(Debug, Default)]
 pub(super) struct TaskFencing {
-    /// How many times the node had fenced itself before the task started.
+    /// How many times the node had been fenced (partitioned from the leader for too long) before this task started.
     count_at_start: u64,
-    /// Whether the task is stopping because the node has fenced itself since.
+    /// Whether the task is stopping because its node was partitioned from the leader for too long after the task started.
     pub(super) is_fenced: bool,
 }
 
 impl Runner {
-    /// Changes the goal to `Stop` if the node has fenced itself since the task started. This is final: when the node
-    /// reconnects, the managers may have started a replacement.
+    /// Sets an at-most-once task's desired state to `Stop` if its node was partitioned from the leader for too long after
+    /// the task started. This is final, because the managers may have started a replacement meanwhile.
     pub(super) fn apply_fencing(&mut self, wanted: &mut TaskAssignment) {
         let runs = matches!(self.seen, ObservedContainer::Present(ContainerPhase::Running(_)));
         if !wanted.is_once() || !runs && self.status.state < TaskState::Starting {
@@ -32,7 +33,7 @@ impl Runner {
         }
     }
 
-    /// Completes when the node fences itself, if that stops the task.
+    /// Completes when this task must stop because its node has been partitioned from the leader for too long.
     pub(super) async fn wait_for_fencing(&self, wanted: &TaskAssignment) {
         let mut contact = self.context.shared.contact.subscribe();
         let is_later =

@@ -198,7 +198,7 @@ impl Runner {
         }
     }
 
-    /// Collects everything that the engine needs to create the container.
+    /// Builds the container plan: everything that the engine needs to create the task's container.
     fn plan(&self, inputs: &TaskRunnerInputs, networks: Vec<NetworkPlan>) -> ContainerPlan {
         let description = self.context.shared.description.borrow().clone();
         let description =
@@ -420,7 +420,8 @@ impl Runner {
         }
     }
 
-    /// The error text for a container that was killed because it did not stop in time; empty if it did.
+    /// The error text for a container that was killed because it exceeded its stop grace period; empty if the container
+    /// stopped in time.
     pub(super) fn kill_message(&self) -> String {
         match (self.exhausted_grace, self.seen) {
             (

@@ -11,7 +11,7 @@ use crate::domain::container::probe::{ProbeKind, Probes};
 use crate::domain::{TaskCondition, TaskState, TaskStatus};
 use crate::runtime::{ContainerHealth, ContainerPhase, spec};
 
-/// The probes and hooks of a task.
+/// The state of a task's startup, liveness and readiness probes and of its lifecycle hooks.
 #[derive(Debug, Default)]
 pub(super) struct TaskProbes {
     /// The probes in the task's spec, once it has arrived.

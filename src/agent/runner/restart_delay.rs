@@ -56,13 +56,13 @@ impl Runner {
         }
     }
 
-    /// Whether the task is being prepared during its restart delay.
+    /// Whether the task's image and container are being prepared while the task waits out its restart delay.
     pub(super) fn is_in_restart_delay(&self) -> bool {
         let now = self.context.env.clock.instant();
         self.status.state < TaskState::Starting && self.due_at.is_some_and(|due| now < due)
     }
 
-    /// Waits a moment before the next attempt to prepare the task.
+    /// Waits briefly before the next attempt to pull the task's image or create its container.
     pub(super) async fn retry_preparation(&mut self, error: String) {
         self.refused = true;
         // The registry is queried once; after that, only an image that appears on this node counts.

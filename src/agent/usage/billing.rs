@@ -34,7 +34,7 @@ pub(super) struct CumulativeUsageStore {
     /// Usage of the current hour that is not written yet.
     unwritten: Vec<UsageTotals>,
     written: Timestamp,
-    /// The file of the current day; `None` if it must be rewritten.
+    /// The open billing file of the current day; `None` if the file must be rewritten.
     open: Option<Box<dyn AppendOnlyFile>>,
 }
 
@@ -72,7 +72,8 @@ impl CumulativeUsageStore {
         hours.into_iter().map(|(at, bills)| (at, UsageTotals::sum(bills))).collect()
     }
 
-    /// Adds usage to the current hour, and writes it if that is due. Blocks.
+    /// Adds resource usage to the current hour's billing totals, and writes them to disk if a write is due. Blocks the
+    /// calling thread.
     pub(super) fn add(&mut self, now: Timestamp, used: Vec<UsageTotals>) {
         let hour = start(now, HOUR);
         if hour != self.hour {

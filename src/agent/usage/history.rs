@@ -39,7 +39,7 @@ impl UsageHistory {
         }
     }
 
-    /// The directory of the files.
+    /// The directory of the usage history files.
     pub(super) fn folder(&self) -> &Path {
         &self.files.folder
     }

@@ -24,7 +24,7 @@ pub(super) struct CgroupMounts(Vec<CgroupMount>);
 
 #[derive(Debug)]
 struct CgroupMount {
-    /// The control group that is mounted at `point`.
+    /// The path, within its hierarchy, of the cgroup that is the root of this mount.
     root: String,
     point: String,
     /// Mount options, which name the hierarchy's controllers; `None` in version 2.
@@ -68,8 +68,8 @@ impl CgroupMounts {
         Self(text.lines().filter_map(mount).collect())
     }
 
-    /// The directory of a process's control group; `groups` is the content of `/proc/PID/cgroup`. A
-    /// controller without a hierarchy of version 1 is in version 2.
+    /// The directory of a process's cgroup for one controller; `groups` is the content of `/proc/PID/cgroup`. If no
+    /// cgroup v1 hierarchy has the controller, the v2 hierarchy is used.
     fn folder(&self, groups: &str, controller: &str) -> Option<CgroupDir> {
         let names = |list: &str| list.split(',').any(|name| name == controller);
         let mut lines = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
@@ -113,8 +113,8 @@ impl CgroupMounts {
 }
 
 impl CgroupDir {
-    /// Derives the cgroup directory of the container with the ID `other` from this directory, which belongs to the
-    /// container `own`.
+    /// Derives another container's cgroup directory from this one, by replacing this container's ID (`own`) with the
+    /// other's (`other`).
     fn sibling(&self, own: &str, other: &str) -> Option<Self> {
         let (Self::V1(path) | Self::V2(path)) = self;
         let (before, after) = path.rsplit_once(own)?;
@@ -248,14 +248,15 @@ fn number(text: &str) -> u64 {
     text.trim().parse().unwrap_or_default()
 }
 
-/// The number after `name` at the beginning of a line.
+/// Parses the number that follows the key `name` at the start of a line of a cgroup or `/proc` file.
 fn value(text: &str, name: &str) -> u64 {
     let mut lines = text.lines().map(str::split_whitespace);
     let found = lines.find_map(|mut words| (words.next() == Some(name)).then(|| words.next())?);
     found.map_or(0, number)
 }
 
-/// Adds up the numbers that follow the text `mark`, taking one number from each line.
+/// Sums a counter over all lines of a kernel statistics file; in each line, the counter is the number after the text
+/// `mark`.
 fn sum(text: &str, mark: &str) -> u64 {
     let after = text.lines().filter_map(|line| line.split_once(mark));
     after.map(|(_, rest)| number(rest.split(' ').next().unwrap_or_default())).sum()

@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
 use crate::env::Instant;
 
-/// The length of the sliding window.
+/// The length of the sliding window over which the traffic of each reverse proxy route is measured.
 const WINDOW: Duration = Duration::from_secs(60);
-/// Minimum interval between two stored snapshots of the counters.
+/// Minimum interval between two stored snapshots of the reverse proxy's request counters.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Snapshots of the reverse proxy's request counters from the last minute, oldest first.

@@ -17,7 +17,7 @@ use crate::wire::node::{VolumeFile, VolumeFileKind as Kind};
 const ENTRY_SIZE: u64 = 4 << 10;
 
 impl VolumeTree {
-    /// Writes all files into an archive.
+    /// Writes all files of a volume into a tar archive.
     pub(super) fn archive<W: Write>(&self, out: W) -> Result<W, VolumeError> {
         let (mut archive, found) = (Builder::new(out), self.scan()?);
         let own = found.values().filter(|it| it.file.kind() != Kind::Link);
@@ -29,7 +29,7 @@ impl VolumeTree {
         archive.into_inner().map_err(|error| error.to_string())
     }
 
-    /// Appends a file, whose extended header begins with `records`.
+    /// Appends a file to a tar archive. `records` are extra PAX records for the start of the file's extended header.
     fn add<W: Write>(
         &self,
         archive: &mut Builder<W>,
@@ -86,7 +86,7 @@ impl VolumeTree {
         Ok(made.iter().map(|file| file.size).sum())
     }
 
-    /// Writes a file's content; zeros become holes.
+    /// Writes a file's content from a tar archive to disk; blocks of zeros become holes of a sparse file.
     fn write_content(
         &self,
         file: &VolumeFile,
@@ -112,7 +112,7 @@ impl VolumeTree {
     }
 }
 
-/// Reads an archive as a restore does, and writes nothing.
+/// Checks that a backup's tar archive can be restored, by reading all of it without writing any files.
 pub(super) fn verify_archive(source: impl Read) -> Result<(), VolumeError> {
     read_archive(source, |_, _| Ok(()))
 }
@@ -150,7 +150,7 @@ fn append_records<W: Write>(archive: &mut Builder<W>, records: &[u8]) -> io::Res
     archive.append(&header, records)
 }
 
-/// The header of a file, without its path and target.
+/// Builds the tar header of a file, without its path and link target.
 fn header_of(file: &VolumeFile) -> io::Result<Header> {
     let mut header = Header::new_gnu();
     header.set_entry_type(match file.kind() {

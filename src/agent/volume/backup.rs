@@ -36,7 +36,7 @@ use crate::wire::node::{VolumeArchive, VolumeBackup};
 /// Timeout of a backup's dump command and hooks if the user sets none. It is an idle timeout, because the dump of a large
 /// database takes hours but keeps producing output.
 const DEFAULT_TIMEOUT: CommandTimeout = CommandTimeout::Idle(Duration::from_secs(3600));
-/// The resolution of the time in a backup's name.
+/// The resolution of the timestamp in a backup's file name.
 const NAME_RESOLUTION: Duration = Duration::from_secs(1);
 
 /// A volume backup in progress: the request, the volume's files, and the container for its commands.
@@ -63,8 +63,8 @@ impl VolumeManager {
         tunnel.to.end().await
     }
 
-    /// Creates a backup. Its commands run in the service that the request names, or else in the one that `choice`
-    /// selects.
+    /// Creates a backup of a volume. The dump command and the hooks run in a container of the service that the request
+    /// names; if it names none, `choice` selects the service.
     pub(super) async fn backup(
         &self,
         wanted: &VolumeBackup,

@@ -27,7 +27,7 @@ pub(super) type Digest = [u8; 32];
 /// The digests of a file's blocks.
 pub(super) type BlockDigests = Vec<Digest>;
 
-/// The hash function with which the two sides of a copy compare blocks.
+/// The hash function with which the source and target nodes of a volume transfer compare file blocks.
 #[derive(Clone, Debug)]
 pub(super) enum BlockHasher {
     /// SHA-256, which all releases support.
@@ -37,7 +37,8 @@ pub(super) enum BlockHasher {
 }
 
 impl BlockHasher {
-    /// Selects the keyed hash if one side has proposed a valid key, and SHA-256 otherwise.
+    /// Selects the hash function for comparing file blocks: the faster keyed hash if a node has proposed a valid key, and
+    /// SHA-256 otherwise.
     pub(super) fn negotiate(key: &[u8]) -> Self {
         <&[u8; 32]>::try_from(key)
             .map_or(Self::Sha256, |key| Self::Keyed(DigestKey::new(key).into()))
@@ -122,7 +123,8 @@ impl BlockReader {
         Self { tree, hasher, buffers: BufferPool::new(POOLED_BUFFERS) }
     }
 
-    /// Starts reading. Blocks are distributed over the threads round-robin.
+    /// Starts the threads that read and hash the selected file blocks. Blocks are distributed over the threads
+    /// round-robin.
     pub(super) fn begin<'scope>(
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
@@ -142,7 +144,7 @@ impl BlockReader {
         Ok(BlockStream { threads, next: 0 })
     }
 
-    /// Reads every `count`th block, until the receiver is dropped.
+    /// Runs one of `count` reader threads, which reads every `count`th file block until the receiver is dropped.
     fn read_turns(
         &self,
         (turn, count): (usize, usize),

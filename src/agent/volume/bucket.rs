@@ -32,7 +32,8 @@ const MIN_PART_SIZE: u64 = 16 << 20;
 const PREFERRED_MAX_PART_SIZE: u64 = 64 << 20;
 const PREFERRED_MAX_PARTS: u64 = 900;
 const MAX_PARTS: u16 = 10_000;
-/// Capacity of the queue of chunks between the network and the thread that packs or unpacks.
+/// Capacity of the queue of data chunks between the S3 connection and the thread that compresses or decompresses a
+/// backup.
 const QUEUE_CAPACITY: usize = 2;
 
 /// A backup destination in an object store: a bucket and a key prefix.
@@ -53,7 +54,7 @@ impl fmt::Debug for ObjectStore {
     }
 }
 
-/// A blocking writer that passes its data to the upload.
+/// A blocking writer that passes a backup's bytes to an asynchronous S3 upload.
 #[derive(Debug)]
 struct UploadWriter(mpsc::Sender<Bytes>);
 
@@ -68,10 +69,11 @@ impl Write for UploadWriter {
     }
 }
 
-/// A blocking reader of the data of a download.
+/// A blocking reader that receives a backup's bytes from an asynchronous S3 download.
 #[derive(Debug)]
 struct DownloadReader {
-    /// `None` marks the end of the object; if the channel closes before that, the download was aborted.
+    /// The channel of downloaded chunks. `None` marks the end of the S3 object; if the channel closes before that, the
+    /// download was aborted.
     chunks: mpsc::Receiver<Result<Option<Bytes>, VolumeError>>,
     chunk: Bytes,
     has_ended: bool,
@@ -217,7 +219,7 @@ impl ObjectStore {
         done
     }
 
-    /// Uploads chunks as parts. Returns the `ETag` of each part.
+    /// Uploads a backup as the parts of an S3 multipart upload. Returns the `ETag` of each part.
     async fn send_parts(
         &self,
         scope: &Scope,

@@ -18,10 +18,10 @@ use crate::runtime::command::CommandEvent;
 /// Maximum number of bytes that a compression program produces for an empty input.
 const MAX_EMPTY_COMPRESSED_BYTES: usize = 64;
 
-/// The content of a backup: files or a dump.
+/// The content of a backup: a volume's files, or the output of a dump command such as `pg_dump`.
 #[derive(Debug)]
 pub(super) enum BackupContent {
-    /// The files of a volume, or those of a scratch copy of it.
+    /// The files of a volume, read directly or from a temporary copy of it.
     Files(VolumeTree, VolumeDirectoryIdentity),
     /// The output of a command.
     Dump(RunningCommand),

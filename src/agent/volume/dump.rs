@@ -25,11 +25,12 @@ use crate::wire::node::{DumpOutput, DumpRestore};
 /// Timeout of the command that loads a dump, if the user sets none. It is a total timeout, not an idle timeout, because a
 /// database produces no output while it builds an index.
 const DEFAULT_TIMEOUT: CommandTimeout = CommandTimeout::Total(Duration::from_secs(24 * 3600));
-/// Number of bytes that are forwarded at a time.
+/// Number of bytes of a database dump that are forwarded at a time during a restore.
 const CHUNK_SIZE: u64 = 64 << 10;
 
 impl VolumeManager {
-    /// Restores a dump. The tunnel closes without an error only if the whole dump has arrived.
+    /// Restores a backup that holds a dump command's output, such as a database dump. The tunnel to the manager closes
+    /// without an error only if the whole dump was delivered.
     pub(in crate::agent) async fn restore_dump(
         &self,
         wanted: DumpRestore,
@@ -99,7 +100,7 @@ async fn send_content(found: &StoredBackup, to: &TunnelSender) -> Result<(), Vol
     read.and(sent)
 }
 
-/// Reads all content, which verifies its checksums and authentication tags, and returns its size.
+/// Reads a whole decoded backup, which verifies its checksums and authentication tags, and returns its size.
 fn content_size(mut content: BackupDecoder) -> Result<u64, VolumeError> {
     match io::copy(&mut content, &mut io::sink()).map_err(|error| unreadable(&error))? {
         0 => Err("the backup is empty".to_owned()),
@@ -107,7 +108,8 @@ fn content_size(mut content: BackupDecoder) -> Result<u64, VolumeError> {
     }
 }
 
-/// Forwards content until it ends, or until the receiver is dropped; the receiving side then reports the reason.
+/// Forwards a dump's bytes to a channel until the dump ends. Stops early if the receiver is dropped; the receiving side
+/// then reports the reason.
 fn forward_content(
     mut content: BackupDecoder,
     to: &mpsc::Sender<CommandInput>,

@@ -28,8 +28,8 @@ pub(super) struct TransferFrameRelay<'a> {
 }
 
 impl TransferFrameRelay<'_> {
-    /// Sends the frames that the transfer's blocking worker thread produces. When this function returns, that thread no
-    /// longer blocks on its queue.
+    /// Sends the frames (protocol messages) that a volume transfer's worker thread produces. Once this function has
+    /// returned, the worker thread cannot block on a full queue.
     pub(super) async fn write(
         &self,
         route: (&TunnelSender, Option<&TunnelSender>),
@@ -55,8 +55,9 @@ impl TransferFrameRelay<'_> {
         Ok(())
     }
 
-    /// Forwards incoming frames to the transfer's worker thread. A frame that starts a copy pass is held back until the
-    /// volume's containers are stopped or paused, if the pass requires that.
+    /// Forwards incoming frames (protocol messages) to a volume transfer's worker thread. If an incremental copy pass
+    /// requires the volume's containers to be stopped or paused, the frame that starts the pass is delayed until they
+    /// are.
     pub(super) async fn read(
         &self,
         (mut first, mut from): (Option<Bytes>, TunnelReceiver),

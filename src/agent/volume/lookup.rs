@@ -34,7 +34,8 @@ impl StoredBackup {
         self.storage.display_path(&self.name)
     }
 
-    /// Refuses a backup whose file name shows that it is of another kind.
+    /// Refuses to restore a database dump as volume files, or volume files as a dump. The backup's file name shows which
+    /// it holds.
     pub(super) fn check_kind(&self, wanted: BackupKind) -> Result<(), VolumeError> {
         let advice = match BackupKind::of_file(&self.name).filter(|kind| *kind != wanted) {
             None => return Ok(()),
@@ -89,7 +90,7 @@ impl VolumeManager {
         Ok(backups.chunks(PAGE_SIZE).map(page).collect())
     }
 
-    /// Whether a location is one backup, not a directory or a prefix.
+    /// Whether a backup location names a single backup file, rather than a directory or an S3 prefix.
     async fn is_file(&self, location: &str) -> Result<bool, VolumeError> {
         if is_bucket(location) {
             return Ok(location.trim_end_matches(UNVERIFIED).ends_with(".zst"));
@@ -123,7 +124,8 @@ impl VolumeManager {
         Ok(StoredBackup { storage, name: chosen.to_string(), passphrase })
     }
 
-    /// The user's passphrase, or else that of the volume's backup schedule. An unencrypted backup needs neither.
+    /// The passphrase for decrypting a backup: the one that the user gave, or else the one of the volume's backup
+    /// schedule. An unencrypted backup needs neither.
     async fn restore_passphrase(&self, wanted: &VolumeRestore) -> Bytes {
         if !wanted.passphrase.is_empty() {
             return wanted.passphrase.clone();

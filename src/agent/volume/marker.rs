@@ -21,7 +21,8 @@ use crate::runtime::{ContainerPlan, Error, Runtime, spec};
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::{VolumeAdoption, VolumeSupersession};
 
-/// Maximum size of a marker file that is read: a container may have put any file there.
+/// Maximum size that is read of the marker file, which marks a volume as a standby, incomplete or outdated copy. The
+/// limit is needed because a container may have put any file there.
 const MAX_MARKER_BYTES: u64 = 4 << 10;
 /// Maximum number of entries in a volume's top directory that are examined to estimate when the volume last changed.
 const MAX_SAMPLED_ENTRIES: usize = 1_000;
@@ -78,10 +79,11 @@ pub(super) fn action(
     Ok(existing.action(incoming))
 }
 
-/// Returns the time as of which an outdated copy of a volume has the data: the time `until` when the cluster stopped
-/// using the copy, or the time of its last change if that is later. The second case matters after the cluster state was
-/// restored from a backup: that state lacks a later move of the volume to this node, so the newest copy would be dated as
-/// the oldest.
+/// Returns the timestamp of the data in an outdated copy of a volume: the later of `until`, when the cluster stopped
+/// using the copy, and the copy's last modification.
+///
+/// The modification time matters after the cluster state was restored from a backup. That state may lack a later move of
+/// the volume to this node, so the newest copy would be dated as the oldest.
 fn superseded_as_of(root: &Path, until: Timestamp) -> Timestamp {
     let entries = std::fs::read_dir(root).into_iter().flatten().flatten().take(MAX_SAMPLED_ENTRIES);
     // The directory itself changes when a move removes its marker. Unlike mtime, ctime is not copied.
@@ -93,8 +95,8 @@ fn superseded_as_of(root: &Path, until: Timestamp) -> Timestamp {
 }
 
 impl VolumeManager {
-    /// Makes this node's copy of a volume the current one by removing its marker file, so that containers may start on
-    /// it. If the request's `begin` is false, only checks whether that is possible.
+    /// Promotes this node's copy of a volume to the current one, so that containers may use it, by removing the file that
+    /// marks it as a copy. If the request's `begin` flag is false, this is a dry run.
     pub(in crate::agent) async fn adopt(
         &self,
         wanted: VolumeAdoption,
@@ -144,8 +146,8 @@ impl VolumeManager {
     }
 }
 
-/// Returns the reason why no container of a task may be created now, if there is one: a volume is a standby, incomplete
-/// or outdated copy, or a volume that must exist is missing, so that the engine would create an empty one.
+/// Returns why a task's containers cannot be created now because of one of its volumes, if so. Either the volume is a
+/// standby, incomplete or outdated copy, or it must exist but is missing, so that the engine would create an empty one.
 pub(in crate::agent) async fn unusable_volume(
     runtime: &dyn Runtime,
     plan: &ContainerPlan,

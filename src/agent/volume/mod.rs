@@ -65,7 +65,7 @@ use crate::transport::{ManagerLink, Tunnel, TunnelError};
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{NeededImage, VolumeFrame, VolumeSource, VolumeTarget};
 
-/// Capacity of the frame queue in each direction; a frame has at most one MiB.
+/// Capacity of a volume transfer's message queue in each direction; a message has at most one MiB.
 const QUEUE_CAPACITY: usize = 4;
 /// How often to check whether containers still use a volume.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -80,7 +80,7 @@ const PAUSE_LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_UNPAUSE_ATTEMPTS: u32 = 120;
 const UNPAUSE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a copy waits for an earlier, interrupted copy to release the volume.
+/// How long a volume transfer waits for an earlier, interrupted transfer to release its lock on the volume.
 const VOLUME_LOCK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The shortest time for which a rate-limited volume transfer sleeps; shorter delays are added up first.
@@ -138,7 +138,8 @@ impl VolumeManager {
         let (node_policy, location) = (self.node_policy.clone(), location.to_owned());
         let checked =
             self.scope.blocking(move || node_policy.permits_backups(&location, access)).await;
-        let unchecked = || Err("the node is stopping, so its policy was not checked".to_owned());
+        let unchecked = || Err("the node is stopping, so the backup location was not checked against the node's \
+             policy".to_owned());
         checked.unwrap_or_else(unchecked).map_err(TunnelError::Refused)
     }
 
@@ -231,7 +232,7 @@ impl VolumeManager {
         ended
     }
 
-    /// Locks a volume, and waits for an earlier copy into it to end.
+    /// Locks a volume for writing, after waiting for any earlier transfer into that volume to end.
     async fn lock_volume(&self, volume: &str) -> Result<VolumeLock, TunnelError> {
         let mut taking = self.shared.locked_volumes.subscribe();
         let alone = async {
@@ -259,7 +260,7 @@ impl VolumeManager {
         Ok(VolumeTree { root, owner })
     }
 
-    /// Runs one side of a transfer on a blocking thread, and relays its frames.
+    /// Runs the sending or receiving side of a volume transfer on a blocking thread, and relays its protocol messages.
     async fn serve<W>(
         &self,
         volume: &str,
@@ -399,7 +400,7 @@ impl VolumeManager {
         }
     }
 
-    /// Unpauses the containers that an unfinished copy has paused. Returns whether that succeeded for all.
+    /// Unpauses the containers that an interrupted volume copy has left paused. Returns whether all were unpaused.
     pub(super) async fn unpause_leftovers(&self) -> bool {
         let mut all = true;
         for state_file in files::list(&self.state_dir, PAUSED_FILE_PREFIX).unwrap_or_default() {

@@ -18,7 +18,7 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use crate::env::Entropy;
 use crate::env::crypto::{EncryptionKey, Hasher, derive_from_passphrase};
 
-/// Number of bytes that are compressed into one frame.
+/// Number of bytes of a backup that are compressed into one Zstandard frame.
 const CHUNK_SIZE: usize = 4 << 20;
 const MAGIC: &[u8; 8] = b"swmvol1\n";
 /// Number of PBKDF2-HMAC-SHA-256 rounds that derive the key from a passphrase. With this number, each guess of a
@@ -27,14 +27,14 @@ const PBKDF2_ROUNDS: u32 = 600_000;
 /// Maximum number of PBKDF2 rounds that the header of a backup file may specify.
 const MAX_PBKDF2_ROUNDS: u32 = 10_000_000;
 
-/// Whether a chunk is the last one of its file.
+/// Whether a chunk of an encrypted backup is the last one in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChunkPosition {
     NotLast,
     Last,
 }
 
-/// Encrypts the chunks of a file.
+/// Encrypts a backup file chunk by chunk.
 struct ChunkEncryptor {
     key: EncryptionKey,
     entropy: Arc<dyn Entropy>,

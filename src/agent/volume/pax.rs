@@ -6,10 +6,10 @@ use std::io;
 /// The prefix of the keys of extended attributes.
 const XATTR_KEY_PREFIX: &[u8] = b"SCHILY.xattr.";
 
-/// The key and the value of a record.
+/// The key and the value of a record in a tar archive's PAX extended header.
 pub(super) type PaxRecord = (Vec<u8>, Vec<u8>);
 
-/// Encodes a record.
+/// Encodes a key and a value as a record of a PAX extended header.
 pub(super) fn encode_record(key: &[u8], value: &[u8]) -> Vec<u8> {
     let rest = key.len() + value.len() + " =\n".len();
     // The length counts its own digits.

@@ -19,7 +19,8 @@ use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeArchive, VolumeRestore};
 
-/// The directory next to a volume's files that holds a completely unpacked backup and, after the swap, the previous data.
+/// Name of a staging directory next to a volume's data directory. It holds the fully unpacked backup until the two
+/// directories are swapped, and the volume's previous data afterwards.
 const RESTORED_DIR: &str = "swarm-restored";
 
 /// The source from which a volume's files are restored.

@@ -25,7 +25,7 @@ use crate::wire::node::volume_frame::Kind as Frame;
 /// How long the target node of a volume transfer waits for the source node to report whether the direct connection was
 /// established. Nodes of earlier releases never send that report.
 const CONNECT_REPORT_TIMEOUT: Duration = Duration::from_secs(6);
-/// Timeout for the target's first message on the direct connection.
+/// Timeout for the target node's first message on the direct node-to-node connection of a volume transfer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a lost direct connection is reported, so that the other node's error, which names the cause, reaches the
 /// manager first.
@@ -43,7 +43,8 @@ pub(super) struct VolumeTransferPath {
 }
 
 impl VolumeTransferPath {
-    /// The route that relays all frames through the manager.
+    /// Creates a volume transfer path that relays all messages through the manager, with no direct connection between the
+    /// nodes.
     fn relayed(manager: Tunnel, first_frame: Option<Bytes>) -> Self {
         Self { manager, direct: None, first_frame, hasher: BlockHasher::Sha256 }
     }
@@ -53,7 +54,7 @@ fn decoded(data: &Bytes) -> VolumeFrame {
     VolumeFrame::decode(data.clone()).unwrap_or_default()
 }
 
-/// Encodes a frame; blocks are encoded into pooled buffers.
+/// Encodes a message of a volume transfer; messages with file blocks use pooled buffers.
 pub(super) fn encode_pooled(buffers: &BufferPool, frame: Frame) -> Bytes {
     if !matches!(frame, Frame::Block(_)) {
         return encoded(frame);
@@ -67,7 +68,8 @@ pub(super) fn encode_pooled(buffers: &BufferPool, frame: Frame) -> Bytes {
 }
 
 impl VolumeManager {
-    /// Sets up the route to the target, which may be listening for a direct connection.
+    /// Chooses how a volume transfer reaches the target node: directly if that node accepts a connection, otherwise
+    /// through the manager.
     pub(super) async fn route_to_target(
         &self,
         mut manager: Tunnel,
@@ -96,7 +98,7 @@ impl VolumeManager {
         Ok(VolumeTransferPath { manager, direct, first_frame: None, hasher })
     }
 
-    /// Sets up the route from the source, and listens for its direct connection.
+    /// Sets up the receiving side of a volume transfer, and listens for a direct connection from the source node.
     pub(super) async fn route_from_source(
         &self,
         mut manager: Tunnel,
@@ -137,7 +139,8 @@ impl VolumeManager {
         Ok(VolumeTransferPath { manager, direct, first_frame: None, hasher })
     }
 
-    /// Forwards the frames of the direct connection to the worker, until that connection ends.
+    /// Forwards the messages of a volume transfer's direct node-to-node connection to the worker thread, until that
+    /// connection ends.
     pub(super) async fn receive_direct(
         &self,
         from: Option<TunnelReceiver>,
@@ -161,7 +164,7 @@ impl VolumeManager {
         }
     }
 
-    /// Sends a frame to the other node or to the manager. Returns its size.
+    /// Sends a message of a volume transfer, directly to the other node or to the manager. Returns its size.
     pub(super) async fn send_routed(
         &self,
         (manager, direct): (&TunnelSender, Option<&TunnelSender>),

@@ -76,9 +76,9 @@ impl BackupQueue {
         Some(next)
     }
 
-    /// Whether a volume's backup is due: its last backup is older than the latest scheduled time. The first backup of a
-    /// data set (one history of writes to a volume) is due at once. A failed backup is retried after `RETRY_DELAY`, or
-    /// without that delay if the backup labels have changed.
+    /// Whether a volume's backup is due, because its last backup is older than the latest scheduled time. If the volume's
+    /// current data has never been backed up, a backup is due at once. A failed backup is retried after `RETRY_DELAY`, or
+    /// at once if the backup labels have changed.
     fn is_due(&self, it: &VolumeWithBackupSchedule, now: Timestamp, instant: Instant) -> bool {
         let failure = self.failed.get(&it.volume).filter(|(failed, _)| failed == it);
         if self.running.contains_key(&it.volume)
@@ -119,8 +119,8 @@ impl BackupQueue {
 }
 
 impl LastSuccessfulBackup {
-    /// Parses a state file: the time in nanoseconds, then the data set (one history of writes to a volume) if there is
-    /// one.
+    /// Parses the file that records a volume's last backup: the time in nanoseconds, optionally followed by the
+    /// identifier of the volume's data at that time.
     fn parse(note: &str) -> Option<Self> {
         let mut words = note.split_whitespace();
         let began = Timestamp(words.next()?.parse().ok()?);

@@ -67,7 +67,8 @@ impl VolumeManager {
         }
     }
 
-    /// Removes the scratch directories that a crash has left. Returns whether the engine has listed its volumes.
+    /// Removes the temporary backup and restore directories that a crash has left next to volumes. Returns `false` if the
+    /// engine could not list its volumes.
     pub(super) async fn remove_stale_scratch(&self) -> bool {
         let Ok(volumes) = self.runtime.volumes().await else { return false };
         for volume in

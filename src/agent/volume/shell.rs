@@ -25,7 +25,8 @@ const PIPEFAIL_SCRIPT: &str = r#"if (set -o pipefail) 2>/dev/null; then sh -o pi
 elif command -v bash >/dev/null; then bash -o pipefail -c "$1"
 else echo 'no shell here has pipefail, so a failure within the pipeline would go unnoticed: use a command without a pipe' >&2; exit 126
 fi"#;
-/// Fails if the preceding command has failed, or has left more than `$2` bytes of its input unread.
+/// Shell script suffix that fails if the restore command before it has failed, or has left more than `$2` bytes of its
+/// standard input unread.
 const INPUT_CHECK_SCRIPT: &str = r#" || exit
 unread=$(wc -c 2>/dev/null) || exit 0
 [ $unread -le "$2" ] || { echo "it did not read the last $unread bytes of the dump" >&2; exit 1; }"#;
@@ -37,7 +38,7 @@ pub(super) fn shell_arguments(command: &str) -> Vec<String> {
     ["-c", script, "sh", command].map(str::to_owned).to_vec()
 }
 
-/// The arguments of `sh` that run a command which must read an input of this size.
+/// The `sh` arguments that run a restore command, and check that it reads its standard input, whose size is given.
 fn reader_arguments(command: &str, size: u64) -> Vec<String> {
     let mut arguments = shell_arguments(command);
     arguments[1].push_str(INPUT_CHECK_SCRIPT);
@@ -101,7 +102,7 @@ impl RunningCommand {
         Err(self.failure(&reason))
     }
 
-    /// The error of this command, with the end of its standard error.
+    /// Builds the error message for this failed command, including the last part of its standard error.
     pub(super) fn failure(&self, reason: &str) -> VolumeError {
         match String::from_utf8_lossy(&self.stderr).trim() {
             "" => format!("`{}` failed: {reason}", self.command),
@@ -111,7 +112,7 @@ impl RunningCommand {
 }
 
 impl VolumeManager {
-    /// The engine's id of the running container in which the commands for a volume run.
+    /// The ID of the running container in which a volume's backup hooks, dump command or restore command run.
     pub(super) async fn command_container(
         &self,
         volume: &str,
@@ -142,7 +143,8 @@ impl VolumeManager {
         }
         Err(match names.is_empty() && !users.is_empty() {
             true => format!(
-                "several containers use volume {volume}, and no service names it: stop all but the one for the command"
+                "several containers use volume {volume}, and no service spec names it: stop all \
+                 but the one in which the command should run"
             ),
             false => format!(
                 "no container of the service of volume {volume} is running, so the command cannot run: start the service first"

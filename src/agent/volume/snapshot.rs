@@ -61,7 +61,7 @@ impl VolumeManager {
         filled
     }
 
-    /// The files of a volume that is on this node and is not an incomplete copy.
+    /// The directory tree of a volume on this node. Fails if the volume is missing or is an incomplete copy.
     pub(super) async fn complete_tree_of(&self, volume: &str) -> Result<VolumeTree, VolumeError> {
         let tree = self.tree_of(volume).await?;
         if marker::read(&tree.root) == Some(CopyMarker::INCOMPLETE) {

@@ -33,7 +33,7 @@ const MAX_FILE_BYTES: u64 = 64 << 40;
 struct TargetFileState {
     file: VolumeFile,
     digests: BlockDigests,
-    /// The inode of the local file that has this content; 0 if it was not compared yet.
+    /// The inode of the source file whose content the target node has; 0 if the two were not compared yet.
     inode: u64,
     /// The change time (ctime) of the local file when its content was compared. It is stored because the clock may have
     /// been set back since.
@@ -60,7 +60,7 @@ impl VolumeCopySource {
         Self { tree, reader, clock, known, began: None, progress, reported: 0 }
     }
 
-    /// Handles frames until the manager ends the copy.
+    /// Runs the sending side of a volume transfer: handles protocol messages until the manager ends the transfer.
     pub(super) fn run(
         mut self,
         mut frames: mpsc::Receiver<Frame>,
@@ -72,15 +72,16 @@ impl VolumeCopySource {
                 Frame::Pass(pass) => self.pass(&pass, out)?,
                 Frame::Settled(_) => send_frame(out, Frame::Passed(self.progress.clone()))?,
                 other => {
-                    return Err(format!("unexpected frame for the source of a copy: {other:?}"));
+                    return Err(format!("the source node of a volume transfer received an unexpected message: \
+                         {other:?}"));
                 }
             }
         }
         Ok(())
     }
 
-    /// Records the state of a file that the target node has reported. Once copying has begun, a file that differs from
-    /// what was sent is counted as differing.
+    /// Records the state of a file as the target node has reported it. Once copying has begun, a report that does not
+    /// match what was sent counts as a verification failure.
     fn record_target_file(&mut self, mut file: VolumeFile) {
         let digests = std::mem::take(&mut file.digests);
         let digests: BlockDigests = digests.as_chunks::<32>().0.to_vec();
@@ -136,7 +137,7 @@ impl VolumeCopySource {
         send_frame(out, Frame::Over(true))
     }
 
-    /// Whether the content of a file may differ from what was read last.
+    /// Whether a file's content may have changed since the previous copy pass read it.
     fn is_due(&self, found: &ScannedFile, since: i64) -> bool {
         let known = self.known.get(&found.file.path);
         let is_same =
@@ -209,7 +210,7 @@ fn is_zero(block: &[u8]) -> bool {
     block.chunks(4 << 10).all(|piece| piece.iter().fold(0, |all, byte| all | byte) == 0)
 }
 
-/// Sends a frame; waits while the other side is slow.
+/// Sends a message of the volume transfer; blocks while the receiver is too slow (backpressure).
 pub(super) fn send_frame(out: &mpsc::Sender<Frame>, frame: Frame) -> Result<(), VolumeError> {
     out.blocking_send(frame).map_err(|_| "the peer closed the connection".to_owned())
 }

@@ -163,8 +163,8 @@ impl BackupStorage {
         Ok(())
     }
 
-    /// Removes the unfinished backups that crashes of this node left behind for the same data as the backup `next`.
-    /// Unfinished backups of other nodes are kept, since they may still be in progress.
+    /// Removes the partial backup files that crashes of this node left behind for the same volume data as the upcoming
+    /// backup `next`. Partial backups of other nodes are kept, since they may still be in progress.
     pub(super) async fn remove_unfinished(&self, next: &BackupName) -> Result<(), VolumeError> {
         for StoredFile { name: draft, .. } in self.files(&next.volume).await? {
             let Some(name) = draft.strip_suffix(UNVERIFIED) else { continue };

@@ -15,7 +15,8 @@ use crate::wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 const TAR_BLOCK_SIZE: u64 = 512;
 /// Maximum size of an extended header or a long name.
 const MAX_EXTENSION_BYTES: u64 = 64 << 20;
-/// Prefix of the total disk usage in the PAX `comment` of the first file, which other readers ignore.
+/// Prefix of the PAX `comment` record, on the archive's first file, that stores the total disk usage of all files. Other
+/// tar readers ignore it.
 pub(super) const DISK_USAGE_PREFIX: &str = "swarm.disk-usage=";
 
 /// Iterates over the files of an archive, and implements [`Read`] for the content of the current file.
@@ -27,7 +28,7 @@ pub(super) struct TarReader<R> {
     extents: VecDeque<FileExtent>,
 }
 
-/// A part of a file's content.
+/// A contiguous range of a file in a tar archive: either data, or a hole of a sparse file.
 #[derive(Clone, Copy, Debug)]
 enum FileExtent {
     Hole(u64),
@@ -113,7 +114,7 @@ impl<R: Read> TarReader<R> {
         Ok(data)
     }
 
-    /// Prepares to read what follows a header. Returns the size of the file.
+    /// Prepares to read the file content that follows a tar header. Returns the size of the file.
     fn begin_content(&mut self, header: &Header, records: &PaxRecords) -> io::Result<u64> {
         if records.0.iter().any(|(key, _)| key.starts_with(b"GNU.sparse.")) {
             let text = "it has sparse files in PAX format: pack it again without --sparse";
@@ -132,7 +133,7 @@ impl<R: Read> TarReader<R> {
             parts.extend(sparse_parts(more.sparse())?);
             is_extended = more.is_extended();
         }
-        let damaged = || io::Error::other("the map of a sparse file is damaged");
+        let damaged = || io::Error::other("the list of data ranges of a sparse file in the archive is damaged");
         let (mut end, mut left) = (0, stored);
         for (offset, length) in parts {
             let hole = offset.checked_sub(end).ok_or_else(damaged)?;

@@ -25,7 +25,7 @@ use crate::env::files;
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeBlock, VolumeEnd, VolumeFile, VolumeFileKind as Kind};
 
-/// Number of files that are reported to the source in one batch.
+/// Number of files that the target node of a volume transfer reports to the source node in one batch.
 const REPORT_BATCH_SIZE: usize = 1024;
 
 /// The receiving side of a volume copy.
@@ -36,7 +36,7 @@ pub(super) struct VolumeCopyTarget {
     reader: BlockReader,
     /// The volume's directories.
     folders: BTreeMap<Bytes, VolumeFile>,
-    /// Hard links, each with the first path of its file.
+    /// The volume's hard links: each link's path, mapped to the first path of the same file.
     links: BTreeMap<Bytes, Bytes>,
     /// The files that the current copy pass has changed.
     touched: BTreeMap<Bytes, VolumeFile>,
@@ -49,7 +49,8 @@ pub(super) struct VolumeCopyTarget {
     open: Option<Arc<TargetFile>>,
     /// The volume size for which free space has been checked.
     checked_size: u64,
-    /// The data set (one history of writes to a volume) that is being received, if known.
+    /// The ID of the volume data that is being received, if known. The ID stays the same when a volume moves, and changes
+    /// when it is restored.
     data_set: Option<DataSet>,
 }
 
@@ -71,13 +72,13 @@ impl VolumeCopyTarget {
         }
     }
 
-    /// Sets the data set (one history of writes to a volume) that is being received. It is recorded in the marker file if
-    /// the complete copy becomes a standby copy.
+    /// Sets the identifier of the volume data that is being received. If the volume becomes a standby copy, its marker
+    /// file records this identifier.
     pub(super) fn with_data_set(self, data_set: Option<DataSet>) -> Self {
         Self { data_set, ..self }
     }
 
-    /// Handles frames until the manager ends the copy.
+    /// Runs the receiving side of a volume transfer: handles protocol messages until the manager ends the transfer.
     pub(super) fn run(
         mut self,
         frames: mpsc::Receiver<Frame>,
@@ -221,7 +222,8 @@ impl VolumeCopyTarget {
         }
         let mega = |bytes: u64| bytes.div_ceil(1_000_000);
         Err(format!(
-            "the volume needs {} MB more there, but only {} MB are free: free up space first",
+            "the volume needs {} MB more on the target node, but only {} MB are free: free up \
+             space first",
             mega(needed),
             mega(free)
         ))
@@ -255,7 +257,7 @@ impl VolumeCopyTarget {
     }
 
     fn write(&mut self, block: VolumeBlock) -> Result<(), VolumeError> {
-        let open = self.open.clone().ok_or("received a block before its file")?;
+        let open = self.open.clone().ok_or("received a block of file data before the file's metadata")?;
         if !open.supports_direct_write(&block) {
             open.write(&block)?;
             self.written.entry(open.path.clone()).or_default().push(block.number);

@@ -40,7 +40,7 @@ const FILE_FLUSH_THREADS: usize = 16;
 /// The error of a volume operation, as a message for users.
 pub(super) type VolumeError = String;
 
-/// Whether a path was a hard link before it is written.
+/// Whether a path that a volume transfer is about to overwrite was a hard link to another file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PreviousHardLinkState {
     /// The path was a file of its own, or did not exist.
@@ -427,7 +427,7 @@ impl VolumeTree {
     }
 }
 
-/// The entry for a hard link to the file at `first`.
+/// Builds the file list entry for a hard link to the file at the path `first`.
 pub(super) fn hard_link(path: &Bytes, first: &Bytes) -> VolumeFile {
     let (path, target) = (path.clone(), first.clone());
     VolumeFile { path, target, kind: Kind::Link.into(), ..VolumeFile::default() }

@@ -21,7 +21,7 @@ const BLOCK_WRITER_THREADS: usize = 8;
 /// Direct I/O needs buffers that are aligned to the disk's sector size; this value suits all common disks.
 const DIRECT_IO_ALIGNMENT: usize = 4 << 10;
 
-/// A file on the target to which blocks are written.
+/// A file on the target node of a volume transfer, to which the received blocks are written.
 #[derive(Debug)]
 pub(super) struct TargetFile {
     pub(super) path: Bytes,
@@ -33,7 +33,7 @@ pub(super) struct TargetFile {
     direct: Option<File>,
 }
 
-/// A block that was written.
+/// A file block that the target node of a volume transfer has written.
 #[derive(Debug)]
 pub(super) struct WrittenBlock {
     pub(super) path: Bytes,
@@ -67,8 +67,8 @@ impl BlockWriter {
         Ok(writer)
     }
 
-    /// Queues a block; blocks while the disk is slow. Returns `false` if writing has failed: [`Self::end`] then returns
-    /// the error.
+    /// Queues a file block for writing, and waits if the queue is full. Returns `false` if writing has failed:
+    /// [`Self::end`] then returns the error.
     pub(super) fn add(&mut self, file: Arc<TargetFile>, block: VolumeBlock) -> bool {
         self.next = (self.next + 1) % self.queues.len();
         self.queues[self.next].send((file, block)).is_ok()

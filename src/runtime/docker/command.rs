@@ -17,7 +17,7 @@ use crate::env::Env;
 use crate::runtime::Error;
 use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
 
-/// Capacity of the event queue; the command is blocked while the queue is full.
+/// Capacity of the queue of a command's output and exit events; the command is blocked while the queue is full.
 const QUEUE_CAPACITY: usize = 16;
 /// Maximum number of times that a command's exit status is polled, every `STATUS_POLL_INTERVAL`. Polling is needed
 /// because the status may arrive after the end of the output.

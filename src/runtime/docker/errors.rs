@@ -14,7 +14,7 @@ pub(super) fn cause(error: &EngineError) -> String {
     error.to_string()
 }
 
-/// Translates an error of the engine.
+/// Classifies an error from the Docker Engine API as a runtime error, such as permanent, transient or unreachable.
 pub(in crate::runtime) fn classify(error: &EngineError, operation: Act) -> Error {
     match error {
         EngineError::DockerResponseServerError { status_code, message } => {

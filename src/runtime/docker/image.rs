@@ -104,7 +104,7 @@ impl DockerRuntime {
         }
     }
 
-    /// Why a plan's image, which is built for the platform `of`, cannot run on this node; `None` if it can.
+    /// Why a container's image, which is built for the platform given in `of`, cannot run on this node; `None` if it can.
     pub(super) async fn wrong_platform(
         &self,
         plan: &ContainerPlan,

@@ -17,7 +17,7 @@ impl DockerRuntime {
         .await
     }
 
-    /// The names of the engine's networks with the label of cluster networks.
+    /// The names of the engine's networks that are labelled as belonging to the cluster.
     pub(super) async fn own_networks(&self) -> Result<Vec<String>, Error> {
         let filters = [("label", vec![BRIDGE_LABEL.to_owned()])].into_iter().collect();
         let options = query::ListNetworksOptionsBuilder::default().filters(&filters).build();

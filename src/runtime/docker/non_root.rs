@@ -6,7 +6,8 @@ use crate::domain::labels::NON_ROOT;
 use crate::runtime::Error;
 
 impl DockerRuntime {
-    /// Fails if a container must not run as root, and it would or might.
+    /// Enforces `runAsNonRoot`: fails if the container requires a non-root user, but its user is root or cannot be shown
+    /// not to be root.
     pub(super) async fn check_non_root(&self, spec: &ContainerSpec) -> Result<(), Error> {
         if spec.labels.get(NON_ROOT).is_none_or(|value| value == "false") {
             return Ok(());

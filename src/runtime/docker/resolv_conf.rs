@@ -9,9 +9,9 @@ use std::net::Ipv4Addr;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
 use crate::runtime::{Error, NameServerChange};
 
-/// The line for the engine's embedded DNS server.
+/// The `resolv.conf` line for the engine's embedded DNS server.
 const ENGINE_NAMESERVER: &str = "nameserver 127.0.0.11";
-/// The comment before the cluster's DNS servers.
+/// The comment line that precedes the cluster's DNS servers in a container's `resolv.conf`.
 const SWARM_MARKER: &str = "# The swarm's name servers:";
 
 impl DockerRuntime {

@@ -43,7 +43,8 @@ pub fn bind_sources(plan: &ContainerPlan) -> Result<Vec<BindSource>, Error> {
     Ok(sources)
 }
 
-/// The mount targets of the volumes that must be world-writable, each with the group that gets the directory.
+/// The mount targets of the volumes that must be world-writable, each with the ID of the group that should own the
+/// directory.
 #[must_use]
 pub fn writable_mounts(body: &ContainerCreateBody) -> BTreeMap<String, u32> {
     let mounts = body.host_config.iter().flat_map(|host| host.mounts.iter().flatten());

@@ -28,7 +28,7 @@ const RETRY_BACKOFF: ExponentialBackoff =
 /// Maximum size of a response that is not a backup.
 const MAX_TEXT_BYTES: usize = 8 << 20;
 
-/// The body or the range of a request to an object store.
+/// The payload of an S3 request: the body of an upload, or the byte range of a resumed download.
 #[derive(Debug)]
 pub(super) enum S3RequestBody {
     None,
@@ -48,8 +48,8 @@ impl S3RequestBody {
 }
 
 impl ObjectStore {
-    /// Sends a request, and retries if the server is busy or the connection fails. An empty name means the bucket;
-    /// `query` must be sorted.
+    /// Sends an S3 request, and retries if the server is busy or the connection fails. An empty object name addresses the
+    /// bucket itself; `query` must be sorted.
     pub(super) async fn send(
         &self,
         method: Method,
@@ -164,7 +164,7 @@ pub(super) fn error_message(code: &str, text: &str) -> String {
     }
 }
 
-/// The contents of all XML elements with a name. The responses of these servers are flat enough for this simple parser.
+/// The contents of all XML elements with the given name. S3 responses are flat enough for this simple parser.
 pub(super) fn elements<'a>(text: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     let (open, close) = (format!("<{name}>"), format!("</{name}>"));
     let mut rest = text;
