@@ -23,9 +23,9 @@ use crate::state::View;
 pub(super) enum ExecStep {
     /// Inspects the named container. Docker's client does this first.
     InspectContainer(String),
-    /// Creates a session in the named container.
+    /// Creates an exec session in the named container.
     Create(String),
-    /// Starts, resizes or inspects the session with this ID.
+    /// Starts, resizes or inspects the exec session with this ID.
     Session(String),
 }
 

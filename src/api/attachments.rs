@@ -22,7 +22,7 @@ use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest, LABE
 use crate::domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
 use crate::domain::text::url::escape;
 
-/// `POST /containers/create`.
+/// `POST /containers/create`: creates a standalone container, with an address in each cluster network that it joins.
 pub(super) async fn create(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -44,7 +44,7 @@ pub(super) async fn create(
     forward(&ctx, &attachments, request, version).await
 }
 
-/// `POST /networks/{id}/connect`.
+/// `POST /networks/{id}/connect`: connects a standalone container to a network.
 pub(super) async fn connect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -75,7 +75,7 @@ pub(super) async fn connect(
     forward(&ctx, &[attachment], request, version).await
 }
 
-/// `POST /networks/{id}/disconnect`.
+/// `POST /networks/{id}/disconnect`: disconnects a standalone container from a network.
 pub(super) async fn disconnect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -120,7 +120,7 @@ async fn read(request: Request<Body>) -> Result<(request::Parts, Bytes, Value), 
     Ok((parts, body, wanted))
 }
 
-/// Redirects a request to another path.
+/// Replaces the URI path of a request.
 fn with_path(mut parts: request::Parts, path: &str, body: Body) -> Result<Request<Body>, Error> {
     parts.uri = path.parse().map_err(|_| Error::no_route())?;
     Ok(Request::from_parts(parts, body))
@@ -143,7 +143,8 @@ fn existing_container(found: &Value) -> ExistingContainer<'_> {
     }
 }
 
-/// Forwards a rewritten request, and releases the addresses unless the engine responds with success.
+/// Forwards a rewritten request to the engine. Unless the engine responds with success, releases the IP addresses that
+/// were reserved for the container.
 async fn forward(
     ctx: &Ctx,
     attachments: &[AttachmentAddress],
@@ -176,7 +177,7 @@ fn attachment_requests(wanted: &Value, name: &str) -> Vec<AttachmentRequest> {
     requests
 }
 
-/// A container's request for a network, with the aliases in its endpoint settings.
+/// Builds a container's request to attach to a network, with the DNS aliases from its endpoint settings.
 fn attachment_request(network: &str, endpoint: &Value, name: &str) -> AttachmentRequest {
     let given = endpoint["Aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
     attachments::attachment_request(network, name, given)
@@ -240,7 +241,7 @@ fn endpoint(attachment: &AttachmentAddress, given: Value) -> Result<Value, Error
     Ok(endpoint)
 }
 
-/// Returns a member that is itself an object, creating it if it is absent.
+/// Returns a field of a JSON object that is itself an object, creating it if it is absent.
 fn object_member<'a>(
     of: &'a mut Map<String, Value>,
     name: &str,

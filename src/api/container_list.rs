@@ -23,7 +23,7 @@ use crate::state::View;
 /// The maximum number of engines that are queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 32;
 
-/// A request for the containers of tasks.
+/// The parsed query of a request that lists the containers of the cluster's tasks.
 pub(super) struct TaskContainerQuery {
     view: View,
     params: QueryParams,

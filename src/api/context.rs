@@ -72,7 +72,8 @@ impl Ctx {
         ctx
     }
 
-    /// Returns the store, or Docker's error for the reason why this node has none.
+    /// Returns the replicated store. If this node has none, for example because it is a worker, returns Docker's error
+    /// for that reason.
     pub(super) fn store(&self) -> Result<Store, Error> {
         Ok(self.app.store()?)
     }

@@ -10,17 +10,17 @@ use super::error::Error;
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// `GET /`.
+/// `GET /`: redirects the browser to the dashboard.
 pub(super) async fn redirect_to_ui() -> Redirect {
     Redirect::to("/ui/")
 }
 
-/// `GET /ui/`.
+/// `GET /ui/`: serves the dashboard's HTML page.
 pub(super) async fn page() -> Response {
     asset("text/html", include_str!("../ui/index.html"))
 }
 
-/// `GET /ui/{file}`.
+/// `GET /ui/{file}`: serves a static file of the dashboard.
 pub(super) async fn file(Path(name): Path<String>) -> Result<Response, Error> {
     Ok(match name.as_str() {
         "app.js" => asset("text/javascript", include_str!("../ui/app.js")),

@@ -23,7 +23,8 @@ use crate::app::{App, Requester, networks, scaling};
 use crate::domain::ServiceSpec;
 use crate::state::View;
 
-/// `POST /x/v1/stacks/check`.
+/// `POST /x/v1/stacks/check`: tries the steps of a stack deployment in a dry run, and returns those that would be
+/// rejected.
 pub(super) async fn check(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -100,7 +101,8 @@ async fn try_step(app: &App, by: &Requester, step: &DeployStep) -> Result<(), Er
     Ok(())
 }
 
-/// Decodes a spec, and fills in the IDs of its secrets and configs, which earlier steps may have created.
+/// Decodes a service spec and fills in the IDs of its secrets and configs, which earlier steps of the dry-run deployment
+/// may have created.
 fn decode_spec(view: &View, body: &Value) -> Result<ServiceSpec, Error> {
     let mut spec: ServiceSpec = extract::typed(body.clone())?;
     let template = &mut spec.task_template;

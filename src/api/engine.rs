@@ -273,7 +273,7 @@ impl Engine {
         self.cached_range()
     }
 
-    /// The engine's version that is nearest to the client's.
+    /// Returns the API version that the engine supports and that is nearest to the client's API version.
     async fn nearest_version(&self, wanted: ApiVersion) -> ApiVersion {
         self.range().await.map_or(wanted, |range| wanted.max(range.min).min(range.max))
     }

@@ -89,7 +89,7 @@ impl NodeImageStores for Engines {
     }
 }
 
-/// Wraps an error so that it passes through a use case and reaches the client unchanged.
+/// Wraps an API error as an error of the application layer, so that it reaches the client unchanged.
 fn pass_through(error: Error) -> app::Error {
     app::Error::new(ErrorKind::Engine(error.status.as_u16()), error.message)
 }

@@ -15,7 +15,7 @@ use crate::dispatcher::TunnelError;
 pub(super) use crate::app::Code;
 
 impl Code {
-    /// The code's name in gRPC, and the HTTP status that Docker gives it.
+    /// Returns the gRPC name of a status code, and the HTTP status to which Docker maps it.
     const fn name_and_status(self) -> (&'static str, StatusCode) {
         match self {
             Self::InvalidArgument => ("InvalidArgument", StatusCode::BAD_REQUEST),
@@ -44,7 +44,7 @@ impl Error {
         Self { status, message: message.into() }
     }
 
-    /// An error of swarmkit, in the form that Docker passes on.
+    /// Creates an error in the format in which Docker reports SwarmKit's gRPC errors.
     pub(super) fn rpc(code: Code, text: impl std::fmt::Display) -> Self {
         let (name, status) = code.name_and_status();
         Self::new(status, format!("rpc error: code = {name} desc = {text}"))

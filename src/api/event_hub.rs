@@ -22,7 +22,7 @@ pub(super) struct EventHub {
 }
 
 impl EventHub {
-    /// Starts the task that follows the store whenever this node has one.
+    /// Starts the async task that publishes changes of the replicated store as events whenever this node is a manager.
     pub(super) fn start(deps: &ApiDeps, scope: &Scope) -> Self {
         let hub = Self { sender: broadcast::Sender::new(HISTORY_SIZE), history: Arc::default() };
         scope.spawn("events", hub.clone().follow(deps.store.clone(), deps.env.faults));
@@ -87,7 +87,8 @@ impl EventHub {
         drop(self.sender.send(message));
     }
 
-    /// The kept events since a time, and a receiver of all later ones, without a gap.
+    /// Returns the buffered events since a given time and a receiver for all later events. No event is lost between the
+    /// two.
     pub(super) fn subscribe(
         &self,
         since: Option<Timestamp>,

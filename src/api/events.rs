@@ -72,7 +72,7 @@ impl EventFilter {
     }
 }
 
-/// `GET /events`.
+/// `GET /events`: streams the events of the cluster and of the local Docker Engine.
 pub(super) async fn stream(
     State(ctx): State<Ctx>,
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,

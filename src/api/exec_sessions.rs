@@ -43,7 +43,7 @@ struct ExecSession {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ExecStreamState {
-    /// Not started, detached, or closed cleanly.
+    /// The exec session's stream has not started, is detached, or was closed cleanly.
     Closed,
     Open,
     Interrupted,
@@ -185,7 +185,7 @@ impl ExecSessions {
 }
 
 impl ExecStart {
-    /// Records that the engine has opened the stream.
+    /// Records that the engine has opened the stream of the exec session.
     pub(super) fn open(self) -> ExecStreamGuard {
         self.sessions.update(&self.id, |session| session.stream = ExecStreamState::Open);
         ExecStreamGuard { start: self, outcome: ExecStreamState::Interrupted }
@@ -193,7 +193,7 @@ impl ExecStart {
 }
 
 impl ExecStreamGuard {
-    /// Records that the engine or the client has closed the stream cleanly.
+    /// Records that the engine or the client has closed the stream of the exec session cleanly.
     pub(super) fn close(mut self) {
         self.outcome = ExecStreamState::Closed;
     }

@@ -67,7 +67,8 @@ impl QueryParams {
         }
     }
 
-    /// The mandatory `version` of an update.
+    /// Parses the mandatory `version` query parameter of an update, which is the object version that the client last
+    /// read.
     ///
     /// # Errors
     /// Docker's error message if the parameter is missing or not a number.
@@ -137,7 +138,7 @@ pub(super) fn json(body: &[u8], schema: Schema) -> Result<Value, Error> {
     normalised(value, schema)
 }
 
-/// Corrects the case of member names.
+/// Corrects the letter case of JSON field names to Docker's spelling.
 ///
 /// # Errors
 /// 400 with the first member that has another type than its schema says.
@@ -150,7 +151,7 @@ fn parsed(body: &[u8]) -> Result<Value, Error> {
     serde_json::from_slice(body).map_err(|error| Error::bad_request(go_json_error(body, &error)))
 }
 
-/// Decodes a value with corrected member names into a type.
+/// Deserializes a JSON value whose field names have already been corrected to Docker's spelling.
 ///
 /// # Errors
 /// 400 with the path of the member that does not fit the type.

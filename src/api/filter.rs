@@ -50,7 +50,7 @@ impl FilterMap {
         Ok(Self(filters))
     }
 
-    /// Reads the parameter and refuses keys that the endpoint does not support.
+    /// Parses the `filters` query parameter, and rejects filter keys that the endpoint does not support.
     ///
     /// # Errors
     /// 400, as [`Self::parse`], and Docker's text for an unknown key.
@@ -62,7 +62,7 @@ impl FilterMap {
         }
     }
 
-    /// Refuses values of a key that are not among `values`.
+    /// Rejects the filter if the given key has a value that is not in the list of allowed values.
     ///
     /// # Errors
     /// Docker's text and status for an invalid value.
@@ -80,14 +80,14 @@ impl FilterMap {
         self
     }
 
-    /// Adds a value of a key.
+    /// Adds a value to a filter key.
     #[must_use]
     pub(super) fn and(mut self, key: &str, value: &str) -> Self {
         self.0.entry(key.to_owned()).or_default().push(value.to_owned());
         self
     }
 
-    /// Removes a key.
+    /// Removes a filter key with all its values.
     #[must_use]
     pub(super) fn without(mut self, key: &str) -> Self {
         self.0.remove(key);
@@ -102,18 +102,18 @@ impl FilterMap {
         self.0.iter().map(|(key, values)| (key.clone(), set(values))).collect()
     }
 
-    /// The values of a key.
+    /// Returns the values of a filter key.
     pub(super) fn values(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a value of the key matches, or the key has no values.
+    /// Whether any value of the filter key satisfies the predicate. A key without values matches everything.
     pub(super) fn any(&self, key: &str, mut matches: impl FnMut(&str) -> bool) -> bool {
         let values = self.values(key);
         values.is_empty() || values.iter().any(|value| matches(value))
     }
 
-    /// Whether one of the texts starts with a value of the key, or the key has no values.
+    /// Whether one of the given strings starts with a value of the filter key. A key without values matches everything.
     pub(super) fn prefix(&self, key: &str, texts: &[&str]) -> bool {
         self.any(key, |value| texts.iter().any(|text| text.starts_with(value)))
     }

@@ -42,7 +42,7 @@ fn listed_image(row: &NodeImage, hostname: String) -> ListedImage {
     }
 }
 
-/// `POST /x/v1/images/remove`.
+/// `POST /x/v1/images/remove`: removes an image from a node.
 pub(super) async fn remove(
     State(ctx): State<Ctx>,
     req: ApiRequest,

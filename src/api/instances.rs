@@ -15,7 +15,7 @@ use crate::app::{instances, services};
 use crate::domain::service::instance::{InstanceHealth, Registration};
 use crate::domain::{Service, TaskId, TaskState};
 
-/// `POST /api/services/register`.
+/// `POST /api/services/register`: registers an instance of an external service, or renews its registration.
 pub(super) async fn register(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -41,7 +41,7 @@ pub(super) async fn deregister(
     Ok(StatusCode::OK.into_response())
 }
 
-/// The instances of a service in the form of tasks, so that `docker service ps` lists them.
+/// Converts the registered instances of an external service to task JSON, so that `docker service ps` lists them.
 pub(super) fn as_tasks(service: &Service) -> impl Iterator<Item = Value> + '_ {
     service.instances.iter().zip(1..).map(|(it, slot)| {
         let mut id = service.id.to_bytes();
@@ -74,7 +74,7 @@ pub(super) fn as_tasks(service: &Service) -> impl Iterator<Item = Value> + '_ {
     })
 }
 
-/// The addresses of a service's instances, as one text.
+/// Returns the addresses of an external service's instances as one string.
 pub(super) fn addresses(service: &Service) -> String {
     let all: Vec<String> = service.instances.iter().map(|it| it.at.to_string()).collect();
     all.join(", ")

@@ -11,14 +11,14 @@ use crate::domain::Timestamp;
 #[derive(Debug, Default)]
 pub(super) struct LogMerger {
     sources: Vec<mpsc::Receiver<LogItem>>,
-    /// The next item of each source, by its time.
+    /// The next log item of each merged log, ordered by timestamp.
     heads: BTreeMap<(Timestamp, usize), LogItem>,
-    /// The sources whose next item has not been read.
+    /// The indexes of the logs whose next item has not been read yet.
     unread: Vec<usize>,
 }
 
 impl LogMerger {
-    /// Adds a log.
+    /// Adds a log to the set of logs that are merged.
     pub(super) fn push(&mut self, source: mpsc::Receiver<LogItem>) {
         self.unread.push(self.sources.len());
         self.sources.push(source);

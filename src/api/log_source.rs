@@ -17,7 +17,7 @@ pub struct ServiceLogOptions {
     pub tail: Option<u64>,
     /// The earliest time of the output.
     pub since: Option<Timestamp>,
-    /// The only stream to send; both if absent.
+    /// The only output stream to send (stdout or stderr); both if absent.
     pub only: Option<LogStream>,
 }
 

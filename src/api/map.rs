@@ -42,7 +42,7 @@ const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// disconnected.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// `GET /x/v1/map`.
+/// `GET /x/v1/map`: streams the nodes, services, tasks and alerts that the dashboard displays, followed by their changes.
 pub(super) async fn stream(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     // The grants of an account with a limited scope may have changed since that revision, and with them its rows.
@@ -94,7 +94,7 @@ impl ClusterMapStream {
     }
 }
 
-/// Removes the rows of services that the caller may not see.
+/// Removes from a dashboard update the rows of services that the caller may not see.
 pub(super) fn keep_visible(line: &mut ClusterMapUpdate, caller: &Caller, view: &View) {
     if caller.sees_everything() {
         return;
@@ -118,7 +118,7 @@ fn has_visibility_changed(caller: &Caller, view: &View, before: &View) -> bool {
     relabelled.any(|(_, old, new)| caller.sees(old) != caller.sees(new))
 }
 
-/// Returns a full snapshot of the state as one line.
+/// Returns a full snapshot of the cluster state for the dashboard, which is sent as one JSON line.
 pub(super) fn snapshot(view: &View) -> ClusterMapUpdate {
     ClusterMapUpdate { whole: true, ..changes(view, &View::default()) }
 }

@@ -14,7 +14,7 @@ use crate::domain::text::base64;
 /// the daemon only stores, but that clients must be able to decode again.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JsonFieldKind {
-    /// A value without known members, whose type is checked when it is decoded.
+    /// A JSON value whose nested field names are not corrected. Its type is checked only when it is deserialized.
     Leaf,
     /// A string.
     Text,
@@ -74,7 +74,8 @@ pub(super) fn normalise(value: &mut Value, schema: Schema) -> Result<(), String>
     Ok(())
 }
 
-/// Normalises one member. The error message is meant to follow the member's name.
+/// Normalises one field of a JSON object according to its schema. On failure, the caller puts the field's name in front
+/// of the error message.
 fn normalise_member(member: &mut Value, kind: JsonFieldKind) -> Result<(), String> {
     let inner =
         |member: &mut Value, schema| normalise(member, schema).map_err(|error| format!(".{error}"));
@@ -99,7 +100,8 @@ fn normalise_member(member: &mut Value, kind: JsonFieldKind) -> Result<(), Strin
     }
 }
 
-/// Returns the expected type if clients could not decode a member; nested members are not checked.
+/// Returns a description of the expected type if a JSON field has a type that Docker clients could not decode. Nested
+/// fields are not checked.
 fn type_mismatch(member: &Value, kind: JsonFieldKind) -> Option<&'static str> {
     let all = |is_right: fn(&Value) -> bool| {
         member.as_array().is_some_and(|items| items.iter().all(is_right))

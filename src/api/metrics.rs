@@ -23,10 +23,10 @@ use crate::raft::{Leadership, RaftMemberHealth as RaftVitals};
 
 /// The maximum number of services that get their own Prometheus time series. The first services in name order are chosen.
 const SERVICES_MAX: usize = 200;
-/// The states that nodes are counted by.
+/// The node states by which the metrics count nodes.
 const NODE_STATES: [&str; 4] = ["ready", "degraded", "down", "unknown"];
 
-/// `GET /metrics`.
+/// `GET /metrics`: returns this node's metrics in the Prometheus text format.
 pub(super) async fn page(State(ctx): State<Ctx>) -> Response {
     let text = text(&ctx);
     ([(header::CONTENT_TYPE, MetricsPage::MEDIA_TYPE)], text).into_response()
@@ -177,18 +177,18 @@ fn raft(page: &mut MetricsPage, leadership: Leadership, vitals: Option<&RaftVita
     let (led, leads) = (leadership.leader.is_some(), leadership.is_self);
     page.gauge("swarm_raft_has_leader", "Whether this manager has a Raft leader.", u8::from(led));
     page.gauge("swarm_raft_is_leader", "Whether this manager is the Raft leader.", u8::from(leads));
-    page.gauge("swarm_raft_term", "The term that this manager is in.", leadership.term);
+    page.gauge("swarm_raft_term", "The current Raft term of this manager.", leadership.term);
     let Some(vitals) = vitals else { return };
     let progress = vitals.progress;
     for (name, help, value) in [
-        ("last", "The last entry of this manager's log.", progress.last),
-        ("applied", "The last entry that this manager has applied.", progress.applied),
-        ("snapshot", "The last entry in this manager's newest snapshot.", progress.snapshot),
-        ("purged", "The last entry that was purged from this manager's log.", progress.purged),
+        ("last", "Index of the last entry in this manager's Raft log.", progress.last),
+        ("applied", "Index of the last Raft log entry that this manager has applied.", progress.applied),
+        ("snapshot", "Index of the last Raft log entry in this manager's newest snapshot.", progress.snapshot),
+        ("purged", "Index of the last entry purged from this manager's Raft log.", progress.purged),
     ] {
         page.gauge(&format!("swarm_raft_{name}_index"), help, value);
     }
-    page.gauge("swarm_raft_log_bytes", "Bytes of entries in the log.", vitals.log_bytes);
+    page.gauge("swarm_raft_log_bytes", "Size of the Raft log's entries in bytes.", vitals.log_bytes);
     page.gauge(
         "swarm_raft_disk_free_bytes",
         "Free bytes on the disk of the Raft log.",
@@ -196,7 +196,8 @@ fn raft(page: &mut MetricsPage, leadership: Leadership, vitals: Option<&RaftVita
     );
     page.gauge(
         "swarm_raft_fit",
-        "Whether this manager is fit to lead (disk, apply, planning, free space).",
+        "Whether this manager is healthy enough to be the Raft leader (disk, log apply, \
+         planner, free space).",
         u8::from(vitals.unfit_reasons.is_empty()),
     );
 }

@@ -109,7 +109,7 @@ use crate::raft::Store;
 pub struct Settings {
     /// The path of the socket; a stale file is replaced.
     pub socket: PathBuf,
-    /// The group that may use the socket beside root; root only if absent.
+    /// The Unix group that may use the API socket in addition to root; only root if absent.
     pub group: Option<String>,
     /// The TCP address that also serves metrics and health; none if absent.
     pub metrics: Option<SocketAddr>,
@@ -118,9 +118,9 @@ pub struct Settings {
 /// The parts of the daemon that the API uses.
 #[derive(Clone, Debug)]
 pub struct ApiDeps {
-    /// The environment: clock, randomness and meters.
+    /// The runtime environment: the clock, the source of randomness and the metrics.
     pub env: Env,
-    /// The control of this node's membership in a cluster.
+    /// The interface that controls this node's cluster membership, such as init, join and leave.
     pub control: Arc<dyn ApiControl>,
     /// The store of the replicated state; present while this node is a manager and the store is
     /// open.

@@ -81,7 +81,8 @@ pub(super) async fn refused(State(ctx): State<Ctx>, req: ApiRequest) -> Result<R
     Ok(read.json(&DeniedConnectionsResponse { refused: all }))
 }
 
-/// `POST /x/v1/services/{id}/rules`: adds a rule to the service that owns it, replacing a rule with the opposite verdict.
+/// `POST /x/v1/services/{id}/rules`: adds a network policy rule to a service. An allow rule replaces the matching deny
+/// rule, and vice versa.
 pub(super) async fn add(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,

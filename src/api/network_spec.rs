@@ -49,7 +49,7 @@ struct IpamRange {
     auxiliary_addresses: Labels,
 }
 
-/// Decodes a body whose member names are corrected.
+/// Decodes the body of a network creation request whose field names have already been corrected to Docker's spelling.
 pub(super) fn read(body: Value) -> Result<CreateNetworkRequest, Error> {
     let parsed: NetworkCreateBody = extract::typed(body)?;
     if let Some(why) = parsed.unsupported() {

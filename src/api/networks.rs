@@ -87,7 +87,7 @@ pub(super) fn find_cluster_network<'v>(view: &'v View, text: &str) -> Option<&'v
     view.networks.get(&id).filter(|network| !network.removing)
 }
 
-/// `GET /networks/{id}`.
+/// `GET /networks/{id}`: returns a network of the cluster or of the local engine.
 pub(super) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -214,7 +214,7 @@ async fn prune_cluster_networks(
     Ok(networks::prune(&ctx.app, &req.by, is_selected).await?)
 }
 
-/// `DELETE /networks/{id}`.
+/// `DELETE /networks/{id}`: removes a network of the cluster or of the local engine.
 pub(super) async fn remove(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,

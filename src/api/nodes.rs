@@ -14,7 +14,7 @@ use super::{convert, lookup, schemas};
 use crate::app::nodes::{self, NodeRemovalMode};
 use crate::domain::Node;
 
-/// `GET /nodes`.
+/// `GET /nodes`: lists the nodes of the cluster.
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let known = ["id", "label", "membership", "name", "node.label", "role"];
     let filters = FilterMap::only(&req.params, &known)?
@@ -41,7 +41,7 @@ fn matches(node: &Node, filters: &FilterMap) -> bool {
         && filters.any("membership", |membership| membership == "accepted")
 }
 
-/// `GET /nodes/{id}`.
+/// `GET /nodes/{id}`: returns one node.
 pub(super) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -53,7 +53,7 @@ pub(super) async fn inspect(
     Ok(read.json(&shape.node(node)))
 }
 
-/// `POST /nodes/{id}/update`.
+/// `POST /nodes/{id}/update`: updates a node's spec.
 pub(super) async fn update(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -78,7 +78,7 @@ pub(super) async fn update(
     Ok(StatusCode::OK.into_response())
 }
 
-/// `DELETE /nodes/{id}`.
+/// `DELETE /nodes/{id}`: removes a node from the cluster.
 pub(super) async fn remove(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,

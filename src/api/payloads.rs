@@ -16,7 +16,7 @@ use crate::domain::secret::PayloadSpec;
 use crate::domain::text::base64;
 use crate::state::SecretOrConfigUser;
 
-/// The filter keys of both lists.
+/// The filter keys that `GET /secrets` and `GET /configs` accept.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
 
 fn matches(filters: &FilterMap, id: &str, spec: &PayloadSpec) -> bool {
@@ -62,7 +62,7 @@ fn with_users(
     Ok(shown)
 }
 
-/// `GET /secrets`.
+/// `GET /secrets`: lists the secrets, without their data.
 pub(super) async fn list_secrets(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -74,7 +74,7 @@ pub(super) async fn list_secrets(
     Ok(read.json(&shown.map(|secret| convert::secret(secret)).collect::<Vec<_>>()))
 }
 
-/// `GET /secrets/{id}`.
+/// `GET /secrets/{id}`: returns one secret, without its data.
 pub(super) async fn inspect_secret(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -86,7 +86,7 @@ pub(super) async fn inspect_secret(
     Ok(read.json(&with_users(convert::secret(secret), &req, users)?))
 }
 
-/// `POST /secrets/create`.
+/// `POST /secrets/create`: creates a secret.
 pub(super) async fn create_secret(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -97,7 +97,7 @@ pub(super) async fn create_secret(
     Ok(json(StatusCode::CREATED, &json!({ "ID": id.to_string() })))
 }
 
-/// `POST /secrets/{id}/update`.
+/// `POST /secrets/{id}/update`: updates the labels of a secret.
 pub(super) async fn update_secret(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -109,7 +109,7 @@ pub(super) async fn update_secret(
     Ok(StatusCode::OK.into_response())
 }
 
-/// `DELETE /secrets/{id}`.
+/// `DELETE /secrets/{id}`: removes a secret.
 pub(super) async fn remove_secret(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -119,7 +119,7 @@ pub(super) async fn remove_secret(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// `GET /configs`.
+/// `GET /configs`: lists the configs.
 pub(super) async fn list_configs(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -131,7 +131,7 @@ pub(super) async fn list_configs(
     Ok(read.json(&shown.map(|config| convert::config(config)).collect::<Vec<_>>()))
 }
 
-/// `GET /configs/{id}`.
+/// `GET /configs/{id}`: returns one config.
 pub(super) async fn inspect_config(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -143,7 +143,7 @@ pub(super) async fn inspect_config(
     Ok(read.json(&with_users(convert::config(config), &req, users)?))
 }
 
-/// `POST /configs/create`.
+/// `POST /configs/create`: creates a config.
 pub(super) async fn create_config(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -154,7 +154,7 @@ pub(super) async fn create_config(
     Ok(json(StatusCode::CREATED, &json!({ "ID": id.to_string() })))
 }
 
-/// `POST /configs/{id}/update`.
+/// `POST /configs/{id}/update`: updates the labels of a config.
 pub(super) async fn update_config(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -166,7 +166,7 @@ pub(super) async fn update_config(
     Ok(StatusCode::OK.into_response())
 }
 
-/// `DELETE /configs/{id}`.
+/// `DELETE /configs/{id}`: removes a config.
 pub(super) async fn remove_config(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,

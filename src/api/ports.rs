@@ -19,7 +19,7 @@ use crate::api_types::services::ForwardTarget;
 use crate::app::remote_access;
 use crate::domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 
-/// The maximum payload size of one frame, in bytes.
+/// The maximum payload size of one frame of a port-forward stream, in bytes.
 const FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// Returns the name of the task that a container or service name currently resolves to.

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use crate::domain::ServiceSpec;
 
-/// Returns the body of an update with the auxiliary containers and the secret environment variables of the current spec
-/// added, where the body omits them.
+/// Copies the sidecar and init containers and the secret environment variables from a service's current spec into the
+/// body of an update that omits them. Returns the merged body.
 pub(super) fn merge_into_update(body: &[u8], current: &ServiceSpec) -> Option<Vec<u8>> {
     let template = &current.task_template;
     let variables: Vec<_> =

@@ -114,11 +114,12 @@ pub(super) struct AccessRule(
 );
 
 impl AccessRule {
-    /// The rule for the requests of an exec session. They have no route, because those of admins go to an engine.
+    /// The access rule for the requests of an exec session. These requests are not in the route table, because an admin's
+    /// exec requests are forwarded directly to an engine.
     pub(super) const EXEC: Self =
         Self("POST", "/containers/{id}/exec", Permission::Deploy, PermissionScope::Exec);
 
-    /// The rules that `swarm can` asks about and that no single route has.
+    /// The access rules that belong to no single API route, but that users can query with `swarm can`.
     const WITHOUT_ROUTE: [Self; 3] = [
         Self::EXEC,
         Self("GET", "/stacks/{id}", Permission::See, PermissionScope::Stack),

@@ -16,7 +16,7 @@ use crate::domain::certificate::{CertificateProgress, CertificateState};
 use crate::domain::node::usage::{RouteTraffic, UsageQuery, UsageReportKind};
 use crate::health::routes::{RouteStatus, routes};
 
-/// `GET /x/v1/routes`.
+/// `GET /x/v1/routes`: lists the routes of the reverse proxy, with their status and recent traffic.
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let query = UsageQuery { about: UsageReportKind::Routes, ..UsageQuery::default() };
@@ -41,7 +41,7 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     Ok(read.json(&RoutesResponse { routes, notes: notes.collect() }))
 }
 
-/// The requests of the last minute by route and service.
+/// The reverse proxy's request statistics of the last minute, by route and service.
 type TrafficByRoute = BTreeMap<(String, String), RouteTraffic>;
 
 fn listed_route(row: &RouteStatus, traffic: &TrafficByRoute) -> ListedRoute {

@@ -51,13 +51,13 @@ pub enum ServeError {
         path.display()
     )]
     InUse {
-        /// The socket.
+        /// The path of the Unix socket.
         path: PathBuf,
     },
     /// The path exists and is not a socket.
     #[error("{} exists and is not a socket; remove it, or choose another path", path.display())]
     NotASocket {
-        /// The path.
+        /// The path at which the Unix socket was to be created.
         path: PathBuf,
     },
     /// The configured group does not exist.
@@ -69,7 +69,7 @@ pub enum ServeError {
     /// The operating system refused to open the socket.
     #[error("cannot listen on {}", path.display())]
     Io {
-        /// The socket.
+        /// The path of the Unix socket.
         path: PathBuf,
         /// The error of the operating system.
         #[source]
@@ -85,14 +85,14 @@ pub struct LocalApi {
 }
 
 impl LocalApi {
-    /// Creates the API; its async tasks end with the scope.
+    /// Creates the API. Its background tasks are cancelled when the given task scope ends.
     #[must_use]
     pub fn new(deps: ApiDeps, scope: &Scope) -> Self {
         let ctx = Ctx::start(deps, scope.child("api"));
         Self { use_cases: use_cases(&ctx), api: Api::new(ctx) }
     }
 
-    /// Returns the use cases behind this API.
+    /// Returns the application layer (the use cases) that this API's handlers call.
     #[must_use]
     pub fn use_cases(&self) -> UseCases {
         self.use_cases.clone()
@@ -114,7 +114,8 @@ pub struct RemoteApi {
 }
 
 impl RemoteApi {
-    /// Serves a connection from a container whose service has a role, or from a worker that may read.
+    /// Serves an API connection from a container whose service was granted an API role, or from a worker node that has
+    /// read access.
     pub fn serve_container<S>(&self, stream: S, role: AccessRole)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -155,13 +156,13 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Returns the same API for remote clients.
+    /// Returns a handle that serves this API to remote clients, which must authenticate.
     #[must_use]
     pub fn remote(&self) -> RemoteApi {
         self.remote.clone()
     }
 
-    /// Returns the use cases behind this API.
+    /// Returns the application layer (the use cases) that this API's handlers call.
     #[must_use]
     pub fn use_cases(&self) -> UseCases {
         use_cases(&self.remote.ctx)
@@ -302,7 +303,7 @@ async fn serve_monitoring(
         clock.sleep(BIND_RETRY_DELAY).await;
         bound = TcpListener::bind(addr).await;
     };
-    tracing::info!(%addr, "metrics and health are served");
+    tracing::info!(%addr, "serving the metrics and health endpoints");
     accept_monitoring(listener, api, clock, scope).await;
 }
 
@@ -317,13 +318,14 @@ async fn accept_monitoring(listener: TcpListener, api: Api, clock: Arc<dyn Clock
                     let served = connection(stream, api, owner, RequestSource::Monitor);
                     let served = clock.timeout(MONITORING_CONNECTION_TIMEOUT, served).await;
                     if served.is_err() {
-                        tracing::debug!("a connection for metrics was open for too long");
+                        tracing::debug!("closing a connection to the metrics endpoint that was open for too \
+                             long");
                     }
                     drop(permit);
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "a connection for metrics could not be accepted");
+                tracing::debug!(%error, "failed to accept a connection to the metrics endpoint");
                 clock.sleep(ACCEPT_RETRY_DELAY).await;
             }
         }

@@ -41,7 +41,7 @@ const MULTIPLEXED_CONTENT_TYPE_SINCE: ApiVersion = ApiVersion::new(1, 42);
 /// The logs of more tasks are sent as they arrive.
 const MAX_TASKS_MERGED_BY_TIME: usize = 128;
 
-/// The stream of the frame that ends incomplete logs (`Systemerr` in Docker's `stdcopy`).
+/// The stream ID of the frame that reports an error at the end of incomplete logs (`Systemerr` in Docker's `stdcopy`).
 const ERROR_STREAM: u8 = 3;
 const OUTPUT_MISSING: IncompleteStream = IncompleteStream(
     "the logs are incomplete: the warnings above name the tasks whose output is missing",
@@ -58,7 +58,7 @@ struct LogEncoding {
     details: bool,
 }
 
-/// `GET /services/{id}/logs`.
+/// `GET /services/{id}/logs`: streams the logs of a service's tasks.
 pub(super) async fn of_service(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -74,7 +74,7 @@ pub(super) async fn of_service(
     stream(ctx, LogBody::new(tasks, follow, options, format), version).await
 }
 
-/// `GET /tasks/{id}/logs`.
+/// `GET /tasks/{id}/logs`: streams the logs of one task.
 pub(super) async fn of_task(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -135,7 +135,7 @@ struct LogBody {
     pending: BTreeSet<TaskId>,
     /// The tasks whose logs have been subscribed to.
     subscribed: BTreeSet<TaskId>,
-    /// The tasks whose last item is a warning.
+    /// The tasks whose logs are incomplete, because their last log item was a warning about missing output.
     incomplete: BTreeSet<TaskId>,
     /// The service whose new tasks are followed, and the receiver of the cluster state snapshots in which those tasks
     /// appear.

@@ -10,7 +10,7 @@ use crate::domain::ServiceSpec;
 /// spec.
 const QUERY_ECHOES: [&str; 4] = ["version", "rollback", "registryAuthFrom", "force"];
 
-/// Decodes a spec from a body.
+/// Decodes a service spec from a request body.
 ///
 /// # Errors
 /// Docker's error messages for an invalid spec, or the name of a member that this release does not support.
@@ -18,7 +18,8 @@ pub(super) fn decode(body: &[u8]) -> Result<ServiceSpec, Error> {
     read(extract::json(body, schemas::SERVICE)?, None)
 }
 
-/// Reads a spec from a body with corrected member names. `name` is used if the body has none.
+/// Reads a service spec from a JSON body whose field names have been corrected to Docker's spelling. `name` is the
+/// service name if the body has none.
 ///
 /// # Errors
 /// Fails with Docker's error message for an invalid spec, or with the name of a field that this release does not support.

@@ -20,7 +20,7 @@ use crate::health::RouteConflictWarnings;
 use crate::health::progress::progress;
 use crate::state::State as Replicated;
 
-/// `GET /services`.
+/// `GET /services`: lists the services.
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let known = ["id", "label", "mode", "name", "runtime"];
     let filters = FilterMap::only(&req.params, &known)?;
@@ -70,7 +70,7 @@ fn matches(state: &Replicated, service: &Service, filters: &FilterMap) -> bool {
         && (!spec.is_attachment() || !filters.values("runtime").is_empty())
 }
 
-/// `GET /services/{id}`.
+/// `GET /services/{id}`: returns one service.
 pub(super) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -87,7 +87,7 @@ pub(super) async fn inspect(
     Ok(read.json(&shown))
 }
 
-/// `POST /services/create`.
+/// `POST /services/create`: creates a service.
 pub(super) async fn create(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -100,7 +100,7 @@ pub(super) async fn create(
     Ok(json(StatusCode::CREATED, &convert::created_service(created)))
 }
 
-/// `POST /services/{id}/update`.
+/// `POST /services/{id}/update`: updates a service or rolls it back.
 pub(super) async fn update(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -164,7 +164,7 @@ fn decode_update(
     Ok(ServiceUpdate { spec, credentials, use_latest_build })
 }
 
-/// `DELETE /services/{id}`.
+/// `DELETE /services/{id}`: removes a service.
 pub(super) async fn remove(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,

@@ -16,7 +16,7 @@ use crate::app::cluster::{self, RotatableCredential};
 use crate::domain::cluster::{ClusterSpec, Orchestration};
 use crate::domain::node::Availability;
 
-/// `GET /swarm`.
+/// `GET /swarm`: returns the cluster's settings and join tokens.
 pub(super) async fn inspect(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
@@ -41,7 +41,7 @@ struct InitBody {
     subnet_size: u8,
 }
 
-/// `POST /swarm/init`.
+/// `POST /swarm/init`: creates a cluster with this node as its first manager.
 pub(super) async fn init(State(ctx): State<Ctx>, body: Bytes) -> Result<Response, Error> {
     let mut value = extract::json(&body, schemas::INIT)?;
     let given_limit = value.pointer("/Spec/Orchestration/TaskHistoryRetentionLimit").is_some();
@@ -105,7 +105,7 @@ struct JoinBody {
     behind_nat: bool,
 }
 
-/// `POST /swarm/join`.
+/// `POST /swarm/join`: joins this node to a cluster.
 pub(super) async fn join(State(ctx): State<Ctx>, body: Bytes) -> Result<Response, Error> {
     let body: JoinBody = extract::typed(extract::json(&body, schemas::JOIN)?)?;
     let given = body.remote_addrs.into_iter();
@@ -122,14 +122,14 @@ pub(super) async fn join(State(ctx): State<Ctx>, body: Bytes) -> Result<Response
     Ok(StatusCode::OK.into_response())
 }
 
-/// `POST /swarm/leave`.
+/// `POST /swarm/leave`: makes this node leave its cluster.
 pub(super) async fn leave(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let leave = if req.params.flag("force") { LeaveMode::Force } else { LeaveMode::Gracefully };
     cluster::leave(&ctx.app, leave).await?;
     Ok(StatusCode::OK.into_response())
 }
 
-/// `POST /swarm/update`.
+/// `POST /swarm/update`: updates the cluster's settings.
 pub(super) async fn update(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -153,7 +153,7 @@ pub(super) async fn update(
     Ok(StatusCode::OK.into_response())
 }
 
-/// `GET /swarm/unlockkey`.
+/// `GET /swarm/unlockkey`: returns the key that unlocks managers if autolock is enabled.
 pub(super) async fn unlock_key(State(ctx): State<Ctx>) -> Result<Response, Error> {
     let key = cluster::unlock_key(&ctx.app).await?;
     Ok(json(StatusCode::OK, &json!({ "UnlockKey": key })))
@@ -165,7 +165,7 @@ struct UnlockBody {
     unlock_key: String,
 }
 
-/// `POST /swarm/unlock`.
+/// `POST /swarm/unlock`: unlocks this manager with the unlock key.
 pub(super) async fn unlock(State(ctx): State<Ctx>, body: Bytes) -> Result<Response, Error> {
     let body: UnlockBody = extract::typed(extract::json(&body, schemas::UNLOCK)?)?;
     cluster::unlock(&ctx.app, &body.unlock_key).await?;

@@ -28,7 +28,7 @@ const BUILDKIT_SINCE: ApiVersion = ApiVersion::new(1, 42);
 /// The version of this release.
 pub(super) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// `GET /_ping` and `HEAD /_ping`.
+/// `GET /_ping` and `HEAD /_ping`: tells a client that the API is up, and which API version it supports.
 pub(super) async fn ping(State(ctx): State<Ctx>) -> Response {
     let uses_buildkit = ctx.engine.newest().await.is_none_or(|newest| newest >= BUILDKIT_SINCE);
     let state = ctx.deps.control.state();

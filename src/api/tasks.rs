@@ -34,7 +34,7 @@ impl TaskFilter {
     }
 }
 
-/// `GET /tasks`.
+/// `GET /tasks`: lists the tasks.
 pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let known =
         ["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
@@ -111,7 +111,7 @@ fn matches(state: &Replicated, task: &Task, wanted: &TaskFilter) -> bool {
         && filters.any("_up-to-date", up_to_date)
 }
 
-/// `GET /tasks/{id}`.
+/// `GET /tasks/{id}`: returns one task.
 pub(super) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,

@@ -25,7 +25,7 @@ use crate::state::State as Replicated;
 /// The number of past readings of each node and task, unless the client sets the step between them.
 const DEFAULT_READING_COUNT: u32 = 60;
 
-/// `GET /x/v1/usage`.
+/// `GET /x/v1/usage`: returns the current or historical resource usage of nodes and tasks.
 pub(super) async fn usage(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let query = query(&read.view, &req.params, ctx.deps.env.clock.now())?;

@@ -182,8 +182,8 @@ pub(crate) struct RemoteApiConnectionInfo {
 }
 
 impl RemoteApiConnectionInfo {
-    /// Returns the port's current settings, with a new CA if there is none yet. `address` is a host name or address that
-    /// clients will use to connect to the managers.
+    /// Returns the current settings of the managers' TLS API port, creating its CA if there is none yet. `address` is a
+    /// host name or address that clients will use to connect to the managers.
     fn load_or_create(app: &App, read: &Read, address: Option<String>) -> Result<Self, Error> {
         let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
         let address = address.filter(|address| !address.is_empty());
@@ -274,7 +274,7 @@ pub(crate) struct ProviderUpdate {
     pub(crate) secret: Option<Sensitive>,
     pub(crate) grant: Option<ClaimGrant>,
     pub(crate) revoke: Option<ClaimGrant>,
-    /// Whether to end the provider's suspension.
+    /// Whether to enable the identity provider again if it is suspended.
     pub(crate) enable: bool,
 }
 

@@ -35,7 +35,7 @@ pub(crate) enum ResourceKind {
     Secret,
     Config,
     Network,
-    /// A service or one of its tasks, as `/api` names them.
+    /// A service or one of its tasks, which the REST API below `/api` calls a container.
     Container,
 }
 
@@ -109,8 +109,8 @@ pub(crate) fn denial_reason(
     }
 }
 
-/// Applies the checks that a request to change a service meets later, when its change is proposed. They refuse, for
-/// example, any change to a service to which an admin gave access to its host.
+/// Runs in advance the authorization checks that otherwise apply only when a change to a service is proposed to Raft. For
+/// example, they deny any change to a service that an admin has granted host access.
 fn authorize_content(
     state: &State,
     account: &Account,

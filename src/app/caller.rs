@@ -31,7 +31,7 @@ impl Caller {
         }
     }
 
-    /// The kind of author that the caller's changes have.
+    /// Returns whether the caller's changes count as made by an admin or by a deployer.
     pub(super) fn author(&self) -> Author {
         if self.is_admin() { Author::Admin } else { Author::Deployer }
     }
@@ -110,7 +110,8 @@ impl Caller {
         }
     }
 
-    /// The role in which the caller writes the routing labels of a spec.
+    /// Returns the role (such as admin or deployer) that determines which reverse proxy labels the caller may set in a
+    /// service spec.
     pub(super) fn route_author(&self, spec: &ServiceSpec) -> RouteAuthor {
         match self {
             Self::Anonymous => RouteAuthor::LabelScopedDeployer,

@@ -6,11 +6,12 @@ use crate::domain::labels::{API, PRIORITY, TOLERATE};
 use crate::domain::{Service, ServiceSpec};
 use crate::state::{Change, State};
 
-/// The labels with which an admin gives a service privileges. A managed canary gains and loses them with its service.
+/// The labels with which an admin grants a service privileges. Changes to these labels are also applied to the service's
+/// managed canary.
 const PRIVILEGE_LABELS: [&str; 3] = [API, PRIORITY, TOLERATE];
 
-/// Rejects a canary that its primary service cannot have, and a replica count below a managed canary's share. Problems
-/// that the `current` spec already has do not block an update.
+/// Rejects the spec of a canary if its primary service cannot have that canary, or if a managed canary would have too few
+/// replicas for its share of the traffic. Problems that the `current` spec already has do not block an update.
 pub(super) fn check(
     state: &State,
     spec: &ServiceSpec,

@@ -42,8 +42,8 @@ fn commit(state: &mut State, changes: Vec<Change>) -> Result<Revision, Error> {
 }
 
 impl App {
-    /// Returns an `App` whose changes go to a copy of the current state. It suits only use cases whose sole effect is a
-    /// change of the state.
+    /// Returns an `App` for a dry run, whose changes are applied only to a copy of the cluster state. Use it only for
+    /// operations that have no side effects beyond changing that state.
     ///
     /// Nothing completes a removal in the copy. So this first waits, as their creation would, until removed services and
     /// networks with one of the `names` are gone.

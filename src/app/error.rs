@@ -52,7 +52,7 @@ pub(crate) enum ErrorKind {
     Control(Code),
 }
 
-/// The error of a use case: a category and a message for the user.
+/// An error of the application layer: a category and a message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct Error {

@@ -73,7 +73,7 @@ fn images_of_services(view: &View) -> Vec<&str> {
     images.into_iter().collect()
 }
 
-/// Lists the images of a node and determines whether a container or one of `services` needs each.
+/// Lists the images of a node, and determines for each whether a container or a service still needs it.
 async fn node_images(
     app: &App,
     view: &View,

@@ -15,7 +15,7 @@ use crate::domain::service::instance::{
 use crate::domain::{Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};
 use crate::state::{Change, Object, Precondition, State};
 
-/// Registers an instance, or renews it. Returns its service.
+/// Registers an instance of an external service, or renews its registration. Returns the service.
 pub(crate) async fn register(
     app: &App,
     by: &Requester,
@@ -42,8 +42,8 @@ pub(crate) async fn register(
     Ok(id)
 }
 
-/// Rejects addresses inside cluster networks, which cannot be routed to, and health check commands if the policy
-/// restricts services.
+/// Validates the registration of an external instance. An address inside a cluster network is rejected, because it cannot
+/// be routed to. A health check command is rejected if the cluster's security policy restricts services.
 fn admit(state: &State, at: SocketAddrV4, check: Option<&InstanceCheck>) -> Result<(), Error> {
     require_networks_format(state, "services outside of the swarm")?;
     let inside = state.networks.values().find(|it| it.subnet.offset(*at.ip()).is_some());
@@ -66,7 +66,7 @@ fn admit(state: &State, at: SocketAddrV4, check: Option<&InstanceCheck>) -> Resu
     Ok(())
 }
 
-/// Returns the changes that create a service from its first instance.
+/// Returns the changes that create an external service when its first instance is registered.
 fn creation_changes(
     read: &Read,
     id: ServiceId,
@@ -142,7 +142,7 @@ fn at_revision(service: Service) -> Change {
     Change::Put { object: Object::Service(Arc::new(service)), expect }
 }
 
-/// Removes an instance. Removing the last instance also removes the service.
+/// Deregisters an instance of an external service. Removing the last instance also removes the service.
 pub(crate) async fn deregister(
     app: &App,
     by: &Requester,

@@ -114,15 +114,16 @@ pub(crate) struct App {
     /// Recent audit events, for deduplication.
     pub(crate) recent_audit_events: AuditDeduplicationCache,
     pub(crate) volume_locks: VolumeLocks,
-    /// Held while a change to a stack with a quota is checked and committed, so that concurrent requests to this manager
-    /// cannot take the same free share.
+    /// The lock that is held while a change to a stack with a resource quota is checked and committed, so that concurrent
+    /// requests to this manager cannot together exceed the quota.
     pub(crate) quota_lock: Arc<tokio::sync::Mutex<()>>,
     /// The copy of the state that takes the place of the store in a dry run.
     pub(crate) dry_run: Option<DryRunState>,
     pub(crate) scope: Scope,
 }
 
-/// The use cases behind an API, with everything that their background tasks need; `duties` starts those.
+/// The application layer behind an API, with the dependencies of its background tasks. The `duties` module starts those
+/// tasks.
 #[derive(Clone, Debug)]
 pub struct UseCases {
     pub(crate) app: App,
@@ -135,7 +136,7 @@ pub(crate) enum ReadConsistency {
     /// The response includes everything that was committed before the request.
     #[default]
     Linearizable,
-    /// Like `Linearizable`, but already confirmed for this request, so the other managers are not contacted again.
+    /// A read that is already known to be linearizable for this request, so the other managers are not contacted again.
     Confirmed,
     /// The response comes from this manager's local state, which may be stale.
     Stale,
@@ -249,7 +250,8 @@ impl App {
         }
     }
 
-    /// Whether this node has just been demoted, so that its store no longer gets responses.
+    /// Whether this node has just been demoted from manager to worker, so that the other managers no longer respond to
+    /// its Raft requests.
     fn is_demoted(&self, store: &Store) -> bool {
         let view = store.view();
         let own = self.control.state().node.and_then(|node| view.node(node));

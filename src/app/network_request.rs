@@ -62,7 +62,7 @@ fn refuse<T>(text: impl std::fmt::Display) -> Result<T, Error> {
 }
 
 impl CreateNetworkRequest {
-    /// Checks everything that does not depend on the state.
+    /// Validates the parts of a network creation request that do not depend on the cluster state.
     pub(super) fn draft(self, id: NetworkId) -> Result<NetworkDraft, Error> {
         check_name(&self.name)?;
         let is_ipv6 = |range: &IpamRequest| range.subnet.contains(':');

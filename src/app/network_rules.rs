@@ -13,7 +13,7 @@ use crate::domain::network::rule::{
 use crate::domain::{Format, Service, ServiceSpec};
 use crate::state::{Change, Object, Precondition, State};
 
-/// Adds a rule to the service that owns it, replacing a rule with the opposite verdict.
+/// Adds a network policy rule to a service. An allow rule replaces the matching deny rule, and vice versa.
 pub(crate) async fn add(
     app: &App,
     by: &Requester,
@@ -63,7 +63,8 @@ pub(crate) async fn add(
     .await
 }
 
-/// Rejects an `allow` rule that a managed canary would own, because it would have no effect.
+/// Rejects an `allow` rule on a managed canary. It would have no effect, because the canary uses the rules of its primary
+/// service.
 fn check_canary(state: &State, owner: &Service, rule: &NetworkRule) -> Result<(), Error> {
     let primary = state.current_spec(owner).and_then(|spec| state.primary_of_managed(spec));
     let Some(primary) = primary.filter(|_| rule.verdict == RuleVerdict::Allow) else {
@@ -75,7 +76,7 @@ fn check_canary(state: &State, owner: &Service, rule: &NetworkRule) -> Result<()
     )))
 }
 
-/// Removes a network policy rule that was added to a service by command.
+/// Removes a network policy rule that was added to a service manually rather than in its stack file.
 pub(crate) async fn remove(
     app: &App,
     by: &Requester,
@@ -101,7 +102,7 @@ pub(crate) async fn remove(
     .await
 }
 
-/// Updates the rules that were added to a service by command.
+/// Updates the network policy rules that were added to a service manually rather than in its stack file.
 async fn change(
     app: &App,
     by: &Requester,
@@ -151,8 +152,8 @@ pub(crate) fn keep_stack_file_rules(
     ))
 }
 
-/// Makes the rules of a spec that a deployer rolls back to agree with the admins' current rules: it gets those that an
-/// admin has added since, and loses those that an admin has removed.
+/// Preserves the admins' current network policy rules when a deployer rolls a service back. Rules that an admin has added
+/// since are added to the previous spec, and rules that an admin has removed are removed from it.
 pub(super) fn keep_admin_rules_in_rollback(
     state: &State,
     service: &Service,

@@ -96,7 +96,7 @@ pub struct BackupStatus {
 }
 
 impl LocalState {
-    /// Returns the node's role and membership state as the health checks model it.
+    /// Converts the node's role and membership state to the type that the health checks use.
     #[must_use]
     pub const fn part(&self) -> health::NodePhase {
         match self.participation {
@@ -178,7 +178,8 @@ pub struct RestoreRequest {
     pub passphrase: Sensitive,
     /// The addresses of this node.
     pub addresses: NodeAddresses,
-    /// Whether this node runs tasks: a trial restore beside a running cluster should not.
+    /// Whether this node runs tasks. It should not if the backup is restored as a test while the original cluster still
+    /// runs.
     pub availability: Availability,
     /// What happens to the accounts and identity providers in the backup.
     pub access: RecoveredAccess,
@@ -212,15 +213,16 @@ pub struct Recovery {
     pub node: NodeId,
     /// The address of the remaining manager.
     pub addr: SocketAddr,
-    /// The number of the new epoch, which is also its first term and the manager's Raft ID.
+    /// The number of the new recovery epoch. The same number is used as the first Raft term after the recovery and as
+    /// this manager's Raft ID.
     pub epoch: u64,
-    /// The highest term that this manager has seen.
+    /// The highest Raft term that this manager has seen.
     pub term: u64,
-    /// The last log entry of this manager. The recovery keeps all its entries.
+    /// The position of this manager's last Raft log entry. The recovery keeps all entries of the log.
     pub last: Position,
     /// The index of the last Raft log entry that this manager had recorded as committed.
     pub committed: u64,
-    /// The cluster time of the last change that this manager has.
+    /// The timestamp of the newest change in this manager's copy of the cluster state.
     pub newest: Timestamp,
     /// The managers that the recovery removes from the cluster, with their host names.
     pub removed: Vec<(NodeId, String)>,
@@ -235,7 +237,7 @@ pub struct Recovery {
 /// Whether a node leaves the cluster only if that is safe, or is forced to leave even if that harms the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum LeaveMode {
-    /// The node leaves only if the cluster loses nothing.
+    /// The node leaves only if the cluster loses neither its quorum nor its state.
     #[default]
     Gracefully,
     /// The node leaves in any case.
@@ -297,7 +299,8 @@ pub enum ControlError {
         /// The number of managers now.
         of: usize,
     },
-    /// A manager that still leads or votes must be demoted first, or forced.
+    /// A manager that is still the Raft leader or a voter must be demoted before it leaves, unless it leaves with
+    /// `--force`.
     #[error(
         "You are attempting to leave the swarm on a node that is participating as a manager. Demote it first with `swarm node demote` on another manager; it may leave as soon as it is a worker. Use `--force` to suppress this message."
     )]
@@ -367,8 +370,8 @@ pub trait NodeControl: Send + Sync + Debug {
     /// Takes this node out of its cluster.
     fn leave(&self, leave: LeaveMode) -> BoxFuture<'_, Result<(), ControlError>>;
 
-    /// Creates a cluster with this node only from a backup. Returns when the node's store is
-    /// published.
+    /// Restores a cluster from a backup, with this node as its only member. Returns when the node's replicated store is
+    /// available.
     fn restore(&self, request: RestoreRequest) -> BoxFuture<'_, Result<NodeId, ControlError>>;
 
     /// Recovers from a loss of quorum by making this manager the only manager of its cluster, keeping its state. A dry

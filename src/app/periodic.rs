@@ -6,8 +6,9 @@ use super::App;
 use crate::raft::{Store, while_leading};
 
 impl App {
-    /// Runs `round` after each `interval` while this node is a manager and leads. A round is cancelled when the leadership
-    /// ends. The intervals count from this call, not from the election, so frequent elections do not postpone the work.
+    /// Runs a periodic job (`round`) once per `interval` while this node is the Raft leader. A running job is cancelled
+    /// when the leadership ends. The intervals count from this call, not from the election, so frequent elections do not
+    /// postpone the work.
     pub(super) async fn repeat_while_leading<F: Future<Output = ()>>(
         &self,
         interval: Duration,

@@ -26,7 +26,7 @@ pub(crate) async fn start(app: &App, by: &Requester) -> Result<(Read, Vec<TaskMo
     Ok((read, moves))
 }
 
-/// Returns the changes that add the move commands to the affected services.
+/// Returns the state changes that record the planned task moves in the affected services.
 fn move_changes(read: &Read, moves: &[TaskMove]) -> Vec<Change> {
     let mut changed: BTreeMap<ServiceId, Service> = BTreeMap::new();
     for shift in moves {

@@ -34,7 +34,7 @@ pub(crate) fn authorize_exec(view: &State, caller: &Caller, task: &Task) -> Resu
     caller.authorize_account(|account| view.authorize_exec(account, task))
 }
 
-/// Resolves a container name to its task, or fails with the way to name one.
+/// Resolves a container name to its task. The error explains how to name a task.
 pub(crate) fn task_with_container<'a>(view: &'a State, name: &str) -> Result<&'a Arc<Task>, Error> {
     task(view, name).ok_or_else(|| {
         Error::missing(format!(

@@ -196,7 +196,7 @@ pub(crate) async fn update(
     commit_update(app, by, target, (changes, warnings), of_canary).await
 }
 
-/// Adds the admin's labels that another caller's spec omits. Returns a warning that names them.
+/// Restores the admin-only labels that a non-admin's updated spec omits. Returns a warning that names them.
 fn keep_admin_labels(
     caller: &Caller,
     spec: &mut ServiceSpec,

@@ -111,8 +111,8 @@ fn changes(read: &Read, text: &str, action: ReplicaSlotAction) -> Result<Vec<Cha
     Ok(vec![put(service, service.with_slot_command(slot, command))])
 }
 
-/// Returns the change that stores the service with a new slot command, unless the planner has written the service in the
-/// meantime.
+/// Returns the change that stores a service with a new command for one of its replica slots. The change fails if the
+/// service was written in the meantime, for example by the planner.
 fn put(service: &Service, next: Service) -> Change {
     let expect = Precondition::At(service.meta.revision);
     Change::Put { object: Object::Service(Arc::new(next)), expect }

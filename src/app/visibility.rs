@@ -25,7 +25,8 @@ impl Caller {
         self.sees(state.labels_of_service(service))
     }
 
-    /// Whether the caller may see the service with this name. A name that no service has belongs to no stack.
+    /// Whether the caller may see the service with this name. An unknown name is treated like a service outside any
+    /// stack.
     pub(crate) fn sees_service_named(&self, state: &State, name: &str) -> bool {
         self.sees(state.service_named(name).map_or(NO_LABELS, |it| state.labels_of_service(it.id)))
     }

@@ -40,7 +40,7 @@ struct WatchedRequest {
     rule: AccessRule,
     /// The service that the request is about; `None` if it may concern any service.
     service: Option<ServiceId>,
-    /// The state in which the request was last found to be authorized.
+    /// The snapshot of the cluster state against which the request was last authorized.
     view: View,
 }
 
@@ -82,7 +82,8 @@ impl RemoteConnection {
         self.request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts watching a request that was authorized against `view`; `id` is its reference to the object.
+    /// Records a request so that its authorization is checked again while its stream is open. `view` is the cluster state
+    /// against which it was authorized, and `id` is the object name or ID in its path.
     pub(super) fn watch_request(
         &self,
         account: &Arc<Account>,
@@ -95,7 +96,8 @@ impl RemoteConnection {
         *self.request() = Some(WatchedRequest { account, rule, service, view });
     }
 
-    /// Limits the watched request to the service of a task, which only the handler of an exec session can resolve.
+    /// Restricts the periodic authorization check of the open request to the service of one task. Only the handler of an
+    /// exec session can determine that task.
     pub(super) fn limit_request_to_task(&self, task: TaskId) {
         if let Some(request) = self.request().as_mut() {
             request.service = request.view.task(task).map(|task| task.service);

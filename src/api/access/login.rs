@@ -61,7 +61,7 @@ pub(super) fn token(
     browser::verify_session(access, cookie, headers.get(PAGE_SECRET_HEADER)?.as_bytes(), now)
 }
 
-/// `POST /x/v1/login`.
+/// `POST /x/v1/login`: logs a browser in with an API token and sets the session cookie.
 pub(in crate::api) async fn login(
     State(ctx): State<Ctx>,
     headers: HeaderMap,

@@ -51,7 +51,7 @@ pub(super) enum RequestSource {
     Socket(u32),
     /// The monitoring listener, which serves only the monitoring routes.
     Monitor,
-    /// A container on this host whose service has this role.
+    /// A container on this host, with the API access role that its service was granted.
     Container(AccessRole),
     /// A TLS connection from another machine.
     Remote(Arc<RemoteConnection>),
@@ -199,7 +199,7 @@ async fn run_audited(
 struct AuthorizedRequest {
     account: Arc<Account>,
     actor: Actor,
-    /// The state against which the request was authorized.
+    /// The snapshot of the cluster state against which the request was authorized.
     view: View,
     /// The `id` path parameter, which refers to the object of the request.
     id: String,

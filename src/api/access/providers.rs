@@ -16,7 +16,7 @@ use crate::app::accounts::{self, ProviderUpdate, access};
 use crate::domain::access::IdentityProvider;
 use crate::domain::secret::Sensitive;
 
-/// `GET /x/v1/providers`.
+/// `GET /x/v1/providers`: lists the OIDC identity providers.
 pub(in crate::api) async fn list(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -63,7 +63,7 @@ pub(in crate::api) async fn remove(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// `POST /x/v1/providers/{name}/update`.
+/// `POST /x/v1/providers/{name}/update`: updates an identity provider and its grants.
 pub(in crate::api) async fn update(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,

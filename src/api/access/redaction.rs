@@ -113,7 +113,8 @@ fn redact_value(
     }
 }
 
-/// Removes the users of a shared network, secret or config, which may belong to other stacks.
+/// Removes from a shared network, secret or config the lists of containers and services that use it, because they may
+/// belong to other stacks.
 fn hide_users(value: &mut Value) {
     if let Some(members) = value.as_object_mut() {
         members.retain(|name, _| !matches!(name.as_str(), "Containers" | "Services" | "UsedBy"));

@@ -23,7 +23,7 @@ use crate::app::authorization;
 use crate::domain::Timestamp;
 use crate::domain::access::{AccessKey, Account};
 
-/// `GET /x/v1/users`.
+/// `GET /x/v1/users`: lists the user accounts.
 pub(in crate::api) async fn list(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -65,7 +65,7 @@ pub(in crate::api) async fn create(
     Ok(json(StatusCode::CREATED, &CreatedAccount { name: new.name }))
 }
 
-/// `DELETE /x/v1/users/{name}`.
+/// `DELETE /x/v1/users/{name}`: removes an account and invalidates its access keys.
 pub(in crate::api) async fn remove(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,
@@ -75,7 +75,7 @@ pub(in crate::api) async fn remove(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// `POST /x/v1/users/{name}/update`.
+/// `POST /x/v1/users/{name}/update`: updates an account.
 pub(in crate::api) async fn update(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,
@@ -117,7 +117,8 @@ pub(in crate::api) async fn create_key(
     Ok(json(StatusCode::CREATED, &issued))
 }
 
-/// Returns the managers' addresses, their API port and its CA certificate.
+/// Returns what a remote client needs to connect: the managers' addresses, their TLS API port and the CA certificate for
+/// that port.
 pub(super) fn connection_details(
     ctx: &Ctx,
     port: &RemoteApiConnectionInfo,
@@ -129,7 +130,7 @@ pub(super) fn connection_details(
     }
 }
 
-/// `DELETE /x/v1/users/{name}/keys/{key}`.
+/// `DELETE /x/v1/users/{name}/keys/{key}`: revokes an access key of an account.
 pub(in crate::api) async fn remove_key(
     State(ctx): State<Ctx>,
     Path((name, id)): Path<(String, String)>,

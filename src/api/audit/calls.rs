@@ -18,8 +18,9 @@ const CONTAINER_ACCESS_ACTIONS: [(&str, &str); 5] = [
     ("archive", "copy"),
     ("export", "copy"),
 ];
-/// Engine requests that are only steps of another action, which has its own audit record: by the first segment of their
-/// path, and by the last segment of a container's path.
+/// The path segments that identify Docker Engine requests which need no audit record, because they are only steps of
+/// another audited action. One list matches the first segment of a path; the other matches the last segment of a
+/// container's path.
 const AUXILIARY_ENGINE_RESOURCES: [&str; 3] = ["exec", "auth", "session"];
 const AUXILIARY_CONTAINER_ACTIONS: [&str; 2] = ["resize", "wait"];
 const PORT_FORWARD_ROUTE: &str = "/x/v1/ports/{id}/{port}";
@@ -65,7 +66,7 @@ impl AuditedRequest {
         matches!(self.method, Method::GET | Method::HEAD | Method::OPTIONS)
     }
 
-    /// Whether the request may have changed something outside of the state.
+    /// Whether the request may have changed something other than the replicated cluster state.
     pub(super) fn has_side_effects(&self) -> bool {
         // Clients renew registrations constantly; the first registration and the removal are audited as state changes.
         // The check of a deployment is a dry run.

@@ -77,7 +77,8 @@ impl AuditFilter {
             && is(&self.result, &event.result)
     }
 
-    /// Adds a record to `found` if it matches; returns whether to continue with older records.
+    /// Adds an audit record to the results if it matches the filter. Returns whether the search should continue with
+    /// older records.
     fn take(&self, found: &mut Vec<AuditRecordResponse>, record: &AuditRecord) -> bool {
         let is_older = record.number <= self.after || record.at.0 / 1_000_000_000 < self.since;
         if is_older || found.len() >= self.limit {
@@ -152,7 +153,7 @@ pub(in crate::api) async fn verify(
     Ok(read.json(&all))
 }
 
-/// `GET /x/v1/audit/limits`.
+/// `GET /x/v1/audit/limits`: returns the retention limits of the audit log.
 pub(in crate::api) async fn limits(
     State(ctx): State<Ctx>,
     req: ApiRequest,

@@ -38,7 +38,7 @@ fn spec_value(spec: &impl Serialize, schema: Schema) -> Value {
     shown
 }
 
-/// Returns the members that every object in a response begins with.
+/// Returns the JSON fields that all Docker swarm objects have in common, such as the ID and the version.
 fn common_members(id: String, meta: &Meta, version: Revision) -> Map<String, Value> {
     let mut members = Map::new();
     members.insert("ID".to_owned(), Value::String(id));

@@ -37,7 +37,8 @@ pub(in crate::api) fn network(network: &Network) -> Value {
     })
 }
 
-/// The address range of a network, as a task's attachment has it: the member `IPRange` is called `Range` there.
+/// Converts a network's address range to the JSON used in a task's network attachment, where Docker names the field
+/// `Range` instead of `IPRange`.
 fn attached_range(network: &Network) -> Value {
     let mut members = json!({ "Subnet": network.subnet.to_string() });
     if let Some(range) = network.ip_range {
@@ -64,7 +65,7 @@ fn range(network: &Network) -> Value {
     members
 }
 
-/// The address ranges of a network: the given one, and that of its IPv6 addresses, if it has any.
+/// Returns the address ranges of a network as JSON: its IPv4 range and, if it has one, its IPv6 range.
 fn ranges(network: &Network, ipv4: Value) -> Vec<Value> {
     let ipv6 = network.ipv6.map(|subnet| {
         let mut members = json!({ "Subnet": subnet.to_string() });

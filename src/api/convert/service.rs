@@ -35,7 +35,7 @@ fn put_autoscaling(members: &mut Map<String, Value>, state: &State, service: &Se
     }
 }
 
-/// Adds the reason why running tasks of a service cannot take the requests of its route.
+/// Adds to a service's JSON the reason why its running tasks cannot serve requests from the reverse proxy.
 fn put_route_failure(members: &mut Map<String, Value>, state: &State, service: &Service) {
     if let Some(failing) = health::backends::FailingBackends::of(state, service) {
         let failure = RouteFailure {
@@ -254,7 +254,7 @@ pub(in crate::api) fn insert_defaults(shown: &mut Value) {
     }
 }
 
-/// Adds absent members, recursively.
+/// Recursively adds to a JSON object the fields of another object that it lacks.
 fn merge(into: &mut Map<String, Value>, from: Map<String, Value>) {
     for (name, member) in from {
         match (into.get_mut(&name), member) {
@@ -276,7 +276,7 @@ pub(in crate::api) fn created_service(created: CreatedService) -> Value {
     made
 }
 
-/// The instances of a service as `GET /services/{id}` shows them.
+/// Converts the registered instances of an external service to JSON for `GET /services/{id}`.
 fn instances_json(service: &Service) -> Value {
     let one = |it: &ExternalInstance| {
         let mut shown = serde_json::to_value(&it.registration).unwrap_or_default();

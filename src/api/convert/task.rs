@@ -112,7 +112,7 @@ fn status(state: &State, task: &Task, now: Timestamp) -> Value {
     Value::Object(members)
 }
 
-/// Whether a task is the last one of a slot that a user has stopped.
+/// Whether a task is the most recent task of a replica slot that a user has stopped.
 fn is_stopped(state: &State, task: &Task) -> bool {
     let service = state.service(task.service).filter(|service| service.is_stopped(task.slot));
     let own = |service: &Service| {

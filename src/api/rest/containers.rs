@@ -22,7 +22,7 @@ use crate::domain::{Task, TaskState};
 use crate::health::name_of;
 use crate::state::State as Replicated;
 
-/// `GET /api/containers`.
+/// `GET /api/containers`: lists the containers of services, that is, the cluster's tasks.
 pub(in crate::api) async fn list(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -44,7 +44,7 @@ fn tasks(state: &Replicated) -> impl Iterator<Item = &Arc<Task>> {
     state.tasks.values().filter(move |it| is_users(it))
 }
 
-/// `GET /api/containers/{id}`.
+/// `GET /api/containers/{id}`: returns the task that a container reference names.
 pub(in crate::api) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -73,7 +73,7 @@ pub(in crate::api) async fn create(
     Ok(json(StatusCode::CREATED, &convert::created_service(created)))
 }
 
-/// `POST /api/containers/{id}/stop`.
+/// `POST /api/containers/{id}/stop`: stops a container, or all containers of a service.
 pub(in crate::api) async fn stop(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -83,7 +83,7 @@ pub(in crate::api) async fn stop(
     Ok(empty_ok())
 }
 
-/// `POST /api/containers/{id}/start`.
+/// `POST /api/containers/{id}/start`: starts a stopped container or service.
 pub(in crate::api) async fn start(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -93,7 +93,7 @@ pub(in crate::api) async fn start(
     Ok(empty_ok())
 }
 
-/// `POST /api/containers/{id}/restart`.
+/// `POST /api/containers/{id}/restart`: replaces a container, or all containers of a service.
 pub(in crate::api) async fn restart(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -103,7 +103,7 @@ pub(in crate::api) async fn restart(
     Ok(empty_ok())
 }
 
-/// `POST /api/containers/{id}/pause`.
+/// `POST /api/containers/{id}/pause`: pauses a container, or all containers of a service.
 pub(in crate::api) async fn pause(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -113,7 +113,7 @@ pub(in crate::api) async fn pause(
     Ok(empty_ok())
 }
 
-/// `POST /api/containers/{id}/unpause` and `/resume`.
+/// `POST /api/containers/{id}/unpause` and `/resume`: resumes a paused container, or all containers of a service.
 pub(in crate::api) async fn resume(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -129,7 +129,7 @@ struct ScaleRequest {
     replicas: u64,
 }
 
-/// `POST /api/containers/{id}/scale`.
+/// `POST /api/containers/{id}/scale`: sets the replica count of the container's service.
 pub(in crate::api) async fn scale(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -145,7 +145,7 @@ pub(in crate::api) async fn scale(
     Ok(empty_ok())
 }
 
-/// `DELETE /api/containers/{id}`.
+/// `DELETE /api/containers/{id}`: removes a container from its service, or removes a whole service.
 pub(in crate::api) async fn remove(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -155,7 +155,7 @@ pub(in crate::api) async fn remove(
     Ok(empty_ok())
 }
 
-/// `GET /api/health/containers`.
+/// `GET /api/health/containers`: returns the health of each container that the caller may see.
 pub(in crate::api) async fn health(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -187,7 +187,7 @@ pub(super) fn health_of(state: &Replicated, task: &Task) -> Value {
     })
 }
 
-/// An example body of [`create`].
+/// Returns an example request body of `POST /api/containers` for the OpenAPI document.
 pub(in crate::api) fn example() -> Value {
     json!({
         "Name": "web",
@@ -198,7 +198,7 @@ pub(in crate::api) fn example() -> Value {
     })
 }
 
-/// An example item of [`health`].
+/// Returns an example item of the `GET /api/health/containers` response for the OpenAPI document.
 pub(in crate::api) fn healthy_example() -> Value {
     let (state, task) = example::state();
     health_of(&state, &task)

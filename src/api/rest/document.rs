@@ -13,12 +13,12 @@ use crate::api::route_entry::{ApiRoute, RouteTable};
 /// The version of the OpenAPI format.
 pub(in crate::api) const VERSION: &str = "3.1.0";
 
-/// `GET /api/openapi.json`.
+/// `GET /api/openapi.json`: returns the OpenAPI document of the REST API.
 pub(in crate::api) async fn serve(Extension(table): Extension<RouteTable>) -> Response {
     json(StatusCode::OK, &document(table))
 }
 
-/// The routes that the document describes.
+/// Returns the API routes that the OpenAPI document describes.
 pub(super) fn routes(table: RouteTable) -> impl Iterator<Item = &'static ApiRoute> {
     table.iter().filter(|route| !route.about.is_empty())
 }
@@ -106,7 +106,7 @@ pub(super) fn schema(example: &Value) -> Value {
     }
 }
 
-/// The schema of a member; the keys of `Labels` are chosen by users.
+/// Derives the OpenAPI schema of one JSON field. `Labels` is a special case, because users choose its keys.
 fn member(name: &str, example: &Value) -> Value {
     match name {
         "Labels" => json!({ "type": "object", "additionalProperties": {"type": "string"} }),

@@ -26,7 +26,7 @@ fn labels() -> Labels {
     Labels::from([("team".to_owned(), "a".to_owned())])
 }
 
-/// A state with one node that runs one task of one service.
+/// Builds the cluster state for the OpenAPI examples: one node that runs one task of one service.
 pub(super) fn state() -> (State, Task) {
     let (revision, spec_revision) = (Revision(12), Revision(12));
     let meta = Meta { created_at: AT, updated_at: AT, revision, spec_revision };

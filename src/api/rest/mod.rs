@@ -19,7 +19,7 @@ use super::extract::ApiRequest;
 use super::usage;
 use crate::app::slots;
 
-/// `GET /api/services/map`.
+/// `GET /api/services/map`: returns a snapshot of the nodes, services and tasks in the dashboard's format.
 pub(super) async fn map(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let mut map = super::map::snapshot(&read.view);
@@ -27,7 +27,7 @@ pub(super) async fn map(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Respo
     Ok(read.json(&map))
 }
 
-/// `GET /api/metrics/{id}`.
+/// `GET /api/metrics/{id}`: returns the resource usage of a container, or of all containers of a service.
 pub(super) async fn metrics(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,

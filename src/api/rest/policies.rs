@@ -15,7 +15,7 @@ use crate::app::scaling;
 use crate::domain::Service;
 use crate::domain::service::autoscale::Autoscale;
 
-/// `GET /api/scaling/policies`.
+/// `GET /api/scaling/policies`: lists the autoscaling policies of all services.
 pub(in crate::api) async fn list(
     State(ctx): State<Ctx>,
     req: ApiRequest,
@@ -26,7 +26,7 @@ pub(in crate::api) async fn list(
     Ok(read.json(&visible.filter_map(|service| policy_json(service)).collect::<Vec<_>>()))
 }
 
-/// `GET /api/scaling/policies/{id}`.
+/// `GET /api/scaling/policies/{id}`: returns the autoscaling policy of a service.
 pub(in crate::api) async fn inspect(
     State(ctx): State<Ctx>,
     Path(text): Path<String>,
@@ -62,12 +62,12 @@ pub(in crate::api) async fn create(
     Ok(empty_ok())
 }
 
-/// An example policy without its service.
+/// Returns an example autoscaling policy for the OpenAPI document, without a service name.
 pub(in crate::api) fn rule() -> Value {
     json!(Autoscale { min: 2, cpu: Some(70), ..Autoscale::up_to(10) })
 }
 
-/// An example policy with its service.
+/// Returns an example autoscaling policy for the OpenAPI document, including a service name.
 pub(in crate::api) fn example() -> Value {
     let mut policy = rule();
     policy["Service"] = "web".into();

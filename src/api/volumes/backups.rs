@@ -22,7 +22,7 @@ use crate::domain::backup::plan::timeout_seconds;
 use crate::domain::text::base64;
 use crate::state::View;
 
-/// `POST /x/v1/volumes/{name}/backup`.
+/// `POST /x/v1/volumes/{name}/backup`: backs up a volume and streams the progress.
 pub(in crate::api) async fn back_up(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,
@@ -51,7 +51,7 @@ pub(in crate::api) async fn back_up(
     Ok(steps::stream_progress(backups::back_up(&ctx.app, caller, &view, node, request)?))
 }
 
-/// `POST /x/v1/volumes/{name}/snapshot`.
+/// `POST /x/v1/volumes/{name}/snapshot`: copies a volume into a new volume on the same node and streams the progress.
 pub(in crate::api) async fn snapshot(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,
@@ -63,7 +63,7 @@ pub(in crate::api) async fn snapshot(
     Ok(steps::stream_progress(backups::snapshot(&ctx.app, caller, node, name, copy)?))
 }
 
-/// `POST /x/v1/volumes/{name}/restore`.
+/// `POST /x/v1/volumes/{name}/restore`: restores a volume from a backup or snapshot and streams the progress.
 pub(in crate::api) async fn restore(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,
@@ -107,7 +107,7 @@ pub(in crate::api) async fn download(
     Ok(steps::stream_progress(dumps::restore(&ctx.app, &req.by.caller, &view, request, None)?))
 }
 
-/// `GET /x/v1/volumes/{name}/backups`.
+/// `GET /x/v1/volumes/{name}/backups`: lists the stored backups of a volume.
 pub(in crate::api) async fn list(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,
@@ -151,7 +151,7 @@ fn source(view: &View, volume: &str, req: &ApiRequest, key: &str) -> Result<Back
     Ok(BackupSource::new(&req.by.caller, view, volume, location, secret)?)
 }
 
-/// The timeout of commands in seconds; 0 if none is given.
+/// Returns the requested timeout of backup and restore commands in seconds; 0 if none is given.
 fn timeout(req: &ApiRequest) -> Result<u64, Error> {
     let seconds = req.params.non_empty("timeout").map_or(Ok(0), timeout_seconds);
     seconds.map_err(|reason| Error::bad_request(format!("timeout: {reason}")))

@@ -56,7 +56,8 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     ))
 }
 
-/// Returns the volumes that the caller may see, without the slots of services that the caller may not see.
+/// Returns the volumes that the caller may see. Each volume lists only the replica slots of services that the caller may
+/// see.
 fn visible_volumes(view: &View, caller: &Caller) -> Vec<VolumeRow> {
     let mut rows = volumes(view);
     rows.retain(|row| caller.sees_volume(view, &row.name));
@@ -152,7 +153,7 @@ pub(super) async fn unused(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Re
     ))
 }
 
-/// `POST /x/v1/volumes/remove`.
+/// `POST /x/v1/volumes/remove`: removes a volume from its node, unless a service needs it.
 pub(super) async fn remove(
     State(ctx): State<Ctx>,
     req: ApiRequest,

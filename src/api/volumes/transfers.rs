@@ -9,7 +9,7 @@ use crate::api::error::Error;
 use crate::api::extract::ApiRequest;
 use crate::app::volumes::transfers::{self, TransferMode, VolumeTransferRequest};
 
-/// `POST /x/v1/volumes/{name}/copy`.
+/// `POST /x/v1/volumes/{name}/copy`: copies a volume to another node and streams the progress.
 pub(in crate::api) async fn copy(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,
@@ -18,7 +18,8 @@ pub(in crate::api) async fn copy(
     begin(&ctx, &name, &req, TransferMode::Copy).await
 }
 
-/// `POST /x/v1/volumes/{name}/move`; `to=*` lets the manager choose, and `dry-run` only checks.
+/// `POST /x/v1/volumes/{name}/move`: moves a volume to another node. With `to=*` the manager chooses the node; `dry-run`
+/// only checks whether the move is possible.
 pub(in crate::api) async fn relocate(
     State(ctx): State<Ctx>,
     Path(name): Path<String>,

@@ -135,8 +135,8 @@ impl App {
         fetched.map(|_| ())
     }
 
-    /// Returns an issuer's cached metadata. Refreshes it first, with a rate limit, if it has expired or `suffices`
-    /// rejects it.
+    /// Returns an OIDC issuer's cached metadata. The metadata is refreshed first, subject to a rate limit, if it has
+    /// expired or fails the caller's `suffices` predicate.
     ///
     /// # Errors
     /// Fails if the fetch failed and no usable metadata is cached.

@@ -10,12 +10,12 @@ use crate::health::data::waiting_reasons;
 use crate::state::State;
 use crate::state::data::placer::VolumePlacementResolver;
 
-/// The maximum number of slots whose volumes are examined for warnings.
+/// The maximum number of a service's replica slots whose volumes are examined for warnings.
 const MAX_SLOTS_CHECKED_FOR_WARNINGS: u32 = 16;
 
-/// Rejects a spec with an unknown value of the label `swarm.data`, or one that would make a service and its canary run at
-/// the same time although the service runs at most once or both would write to the same exclusive volume. Problems that
-/// the `current` spec already has do not block an update.
+/// Validates the volume settings of a service spec. The label `swarm.data` must have a known value. A service must not
+/// run beside its canary if it has at-most-once semantics (two tasks of one slot must never run concurrently), or if both
+/// would write to the same exclusive volume. Problems that the `current` spec already has do not block an update.
 pub(in crate::app) fn check(
     state: &State,
     spec: &ServiceSpec,

@@ -60,7 +60,7 @@ pub(crate) async fn detach(app: &App, by: &Requester, volume: &str) -> Result<Ve
     Ok(waiting_reasons(&app.store()?.view(), slots))
 }
 
-/// Makes the given copies, which are on one node, the current copies of their volumes.
+/// Makes the given volume copies, which are all on one node, the authoritative copies that services use from now on.
 pub(crate) async fn adopt(app: &App, by: &Requester, copies: &[String]) -> Result<(), Error> {
     by.caller.authorize(Permission::Admin)?;
     let view = app.read_to_change().await?.view;
@@ -108,7 +108,8 @@ async fn adopt_on_node(
     Ok(())
 }
 
-/// Returns the updated volume claims for the case that the volume on `node` becomes the current copy.
+/// Returns the volume claims (the records of which node holds a service's data) as they are once the copy on `node` has
+/// become the authoritative one.
 fn adopted_claims(
     state: &State,
     (node, row): (&Node, &VolumeRow),

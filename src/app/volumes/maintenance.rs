@@ -67,14 +67,13 @@ pub(super) fn busy(volume: &str) -> Error {
     ))
 }
 
-/// Creates the maintenance record for an operation that this manager starts now.
+/// Creates the record that marks volumes as in maintenance for a move or restore that this manager starts now.
 pub(super) fn begin(app: &App, work: MaintenanceOperation) -> Result<VolumeMaintenance, Error> {
     let by = app.control.state().node.ok_or_else(Error::no_leader)?;
     Ok(VolumeMaintenance { by, began: app.env.clock.now(), work })
 }
 
-/// Rejects a move or restore of a node's volume if the volume is used by a task that the planner would not stop, or must
-/// not stop, for the operation.
+/// Rejects a move or restore of a volume if a task uses the volume and cannot be stopped automatically for the operation.
 pub(super) fn check_users(state: &State, node: NodeId, volume: &str) -> Result<(), Error> {
     let is_claimed = state.data().claimed_copy(node, volume).is_some();
     let mut users = tasks_using(state, node, volume).filter(|(task, _)| task.is_live());
@@ -126,7 +125,7 @@ pub(super) async fn await_jobs(app: &App, node: NodeId, volumes: &[String]) -> R
     wait_until(app, JOB_TIMEOUT, |view| check_jobs(view, node, volumes).is_ok()).await.map(drop)
 }
 
-/// Whether any task that the planner stops for maintenance of the volumes may still be running.
+/// Whether any task that must stop before the volumes are moved or restored may still be running.
 pub(super) fn has_tasks(state: &State, node: NodeId, volumes: &[String]) -> bool {
     volumes.iter().any(|volume| {
         tasks_using(state, node, volume)
@@ -161,7 +160,8 @@ pub(super) fn is_lost(state: &State, node: NodeId) -> bool {
     state.node(node).is_none_or(|it| it.status.reachability == Reachability::Unreachable)
 }
 
-/// Applies `edit` to all volume claims that have the maintenance record `mark`, and stores the result.
+/// Applies `edit` to all volume claims that are marked as in maintenance for the given move or restore, and stores the
+/// result.
 pub(super) async fn edit(
     app: &App,
     mark: VolumeMaintenance,

@@ -26,7 +26,8 @@ use std::sync::Arc;
 use crate::domain::VolumeClaim;
 use crate::state::{Change, Object, Precondition, State};
 
-/// Returns the changes that store volume claims, on the condition that the claims have not changed since they were read.
+/// Returns the changes that store volume claims (the records of which node holds a service's data), on the condition that
+/// they have not changed since they were read.
 fn put_claims(state: &State, claims: impl IntoIterator<Item = VolumeClaim>) -> Vec<Change> {
     let put = |claim: VolumeClaim| Change::Put {
         expect: Precondition::At(claim.meta.revision),

@@ -31,7 +31,7 @@ use crate::domain::{Format, Node, NodeId, TaskState, VolumeClaim};
 use crate::state::data::group::VolumeGroup;
 use crate::state::{Change, State};
 
-/// How long a command waits for a move that another manager performs.
+/// How long a request waits for a volume move that another manager performs.
 const MOVE_COMPLETION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The number of times that the final copy of a volume move is retried while the services are stopped. `RETRY_DELAY`
 /// between the attempts is short, because agents reconnect to another manager within seconds.
@@ -346,8 +346,8 @@ impl RunningMove {
         })
     }
 
-    /// Moves a volume that has no volume claim, so that the first service that uses the volume finds it on the
-    /// destination node.
+    /// Moves a volume that the cluster does not yet track as any service's data, so that the first service that uses the
+    /// volume finds it on the destination node.
     async fn move_unclaimed(&self, sessions: Vec<Option<VolumeTransfer>>) -> Result<(), Error> {
         let (volume, tunnels) = (&self.volumes[0], self.app.tunnels()?);
         self.last_passes(sessions).await?;
@@ -363,8 +363,8 @@ impl RunningMove {
         Ok(tunnels.adopt(self.to, volume, VolumeCopyRole::Active).await?)
     }
 
-    /// Instructs the source node of a finished move to mark its copies as outdated at once, so that a later move back
-    /// only has to update them.
+    /// Instructs the source node of a finished volume move to mark its copies as outdated at once. If the volumes are
+    /// later moved back, those copies only need an incremental update.
     async fn mark_sources(&self) {
         let Ok(read) = self.app.read_to_change().await else { return };
         for volume in &self.volumes {

@@ -91,8 +91,9 @@ pub(super) fn authorize_source(
     }
 }
 
-/// Checks that the caller may use a secret as the credentials of an object store. The secret also contains the address
-/// that the node connects to, so an admin must have named it in the volume's backup labels.
+/// Checks that the caller may use a secret as the credentials of an object store. For a non-admin, an admin must have
+/// named the secret in the volume's backup labels, because the secret also determines the address that the node connects
+/// to.
 pub(super) fn authorize_credentials(
     caller: &Caller,
     view: &View,

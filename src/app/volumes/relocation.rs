@@ -25,13 +25,15 @@ type VolumeClaimFilter<'a> = &'a dyn Fn(&Arc<VolumeClaim>) -> bool;
 /// Whether a service may be left with volumes on several nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum VolumeGroupSplitPolicy {
-    /// A split is refused: the service must be able to run afterwards.
+    /// The operation is refused if it would leave a service's volumes on several nodes, because the service could not run
+    /// afterwards.
     Refuse,
-    /// A split is accepted if the service cannot run now either, so that its volumes can be relocated one at a time.
+    /// A service's volumes may end up on several nodes if the service cannot run now either, so that they can be
+    /// relocated one at a time.
     AcceptIfStopped,
 }
 
-/// Checks that the services that use some volumes could run on `node` if the given volume claims were stored.
+/// Checks that the services that use the relocated volumes could run on `node` after the relocation.
 ///
 /// # Errors
 /// If a service could not run there; the message gives the reason and the command that resolves it.
@@ -91,7 +93,7 @@ pub(super) fn check(
     refusal_to_run(state, node, &members).map_or(Ok(()), |text| Err(Error::conflict(text)))
 }
 
-/// Whether a global service needs the volume of a volume claim on the node of its slot. That is the case if the service
+/// Whether a volume must stay on its node because a global service needs it there. That is the case if the global service
 /// writes to the volume, or if no service writes to it.
 fn stays_on_its_node(data: VolumeOwnershipView<'_>, claim: &VolumeClaim) -> bool {
     let service = data.state.service_named(&claim.service).filter(|it| !it.removing);
@@ -213,8 +215,8 @@ pub(super) fn claims_to_replace(
     )))
 }
 
-/// Whether a service has volume claims on two different nodes among `copies`, which means that each of its slots has its
-/// own data.
+/// Whether one service keeps data in the given volume copies on two different nodes, which means that each of its
+/// replicas has its own data.
 fn has_service_twice(copies: &[&Vec<Arc<VolumeClaim>>]) -> bool {
     let mut nodes: BTreeMap<&str, NodeId> = BTreeMap::new();
     copies

@@ -17,7 +17,8 @@ use crate::health::data::waiting_reasons;
 use crate::state::State;
 use crate::state::data::group::VolumeGroup;
 
-/// How long a restore waits for containers that the planner does not stop to release the volume.
+/// How long a restore waits for the volume to be released by containers that are not stopped automatically, such as
+/// standalone containers.
 const VOLUME_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks that a backup can replace a volume on a node, and that the volume's services can then run.

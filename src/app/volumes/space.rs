@@ -59,7 +59,7 @@ fn needed_by(view: &View, node: NodeId, name: &str) -> Option<String> {
     })
 }
 
-/// Returns the volume claim for which a node's volume is the regularly updated standby copy, if there is one.
+/// If a node's volume is a regularly updated standby copy, returns the volume claim that records the original volume.
 fn original<'a>(view: &'a View, node: NodeId, name: &str) -> Option<&'a Arc<VolumeClaim>> {
     let mut claims = view.claim_table.on_volume(name);
     claims.find(|claim| claim.standby.as_ref().is_some_and(|it| it.node == node))
@@ -115,7 +115,7 @@ pub(crate) async fn unused(
 /// A request to remove a volume.
 #[derive(Debug)]
 pub(crate) struct RemoveVolumeRequest {
-    /// `NAME` or `NODE/NAME`.
+    /// The volume to remove, as `NAME` or `NODE/NAME`.
     pub(crate) volume: String,
     /// Whether a volume that does not exist is ignored.
     pub(crate) force: bool,

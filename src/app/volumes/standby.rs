@@ -11,14 +11,15 @@ use crate::domain::volume::claim::StandbyCopy;
 use crate::domain::{NodeId, Timestamp, VolumeClaim};
 use crate::state::{Change, State};
 
-/// How often the leader checks which copies are due.
+/// How often the leader checks which standby copies of volumes are due for an update.
 const POLL_INTERVAL: Duration = Duration::from_secs(20);
-/// The delay before a failed copy is retried, in seconds.
+/// The delay before a failed update of a volume's standby copy is retried, in seconds.
 const RETRY_DELAY_SECS: u64 = 60;
-/// The minimum interval between two copies, in seconds: each copy pauses containers briefly.
+/// The minimum interval between two updates of a volume's standby copy, in seconds. Each update briefly pauses the
+/// volume's containers.
 const MIN_INTERVAL_SECS: u64 = 60;
 
-/// Parses the requested interval between two copies; `None` if the copy is made once.
+/// Parses the requested update interval of a volume's standby copy; `None` if the volume is copied only once.
 pub(super) fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
     let Some(text) = text else { return Ok(None) };
     match text.parse() {

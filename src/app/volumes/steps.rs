@@ -21,7 +21,7 @@ pub(crate) enum ProgressEvent {
     Passing(TransferPassKind, TransferProgress),
     /// An error after which the operation continues.
     Interrupted(Error),
-    /// These services are stopped, to restart on the new copy.
+    /// These services are being stopped, so that they can restart on the new copy of the volume.
     Switching(Vec<String>),
     /// The move has finished, after this much downtime.
     Moved(Duration),
@@ -31,11 +31,11 @@ pub(crate) enum ProgressEvent {
     Stored { file: String, bytes: u64 },
     /// The snapshot is made.
     Copied,
-    /// This backup was selected from a directory or a prefix for the restore.
+    /// This backup was selected for the restore from a directory or an S3 prefix.
     Selected(String),
-    /// A chunk of a dump, or of the output of the command that loads it.
+    /// A chunk of a database dump, or of the output of the command that loads the dump.
     Output(DumpOutputChunk),
-    /// The backup is unpacked beside the volume.
+    /// The backup is being unpacked next to the volume, whose data is not replaced yet.
     Unpacking,
     /// The backup has replaced the volume's data; the former data is in the volume with this name.
     Restored(String),

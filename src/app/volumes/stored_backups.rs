@@ -26,8 +26,8 @@ use crate::state::{View, VolumeOperation};
 /// How long a node may take to list backups; shorter than the command line's timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// The source of a restore: a backup, a snapshot or a location with backups that the policy lets a node read. Settings that
-/// the user omits come from the volume's labels.
+/// The source of a volume restore: a backup, a snapshot, or a location that contains backups. The cluster's security
+/// policy must allow the node to read it. Settings that the user omits come from the volume's labels.
 #[derive(Debug)]
 pub(crate) struct BackupSource {
     location: String,
@@ -159,7 +159,7 @@ pub(crate) fn reading_node(
     }
 }
 
-/// The backups of a volume in a directory or under a prefix.
+/// The backups of a volume in a directory or under an S3 prefix.
 #[derive(Debug)]
 pub(crate) struct StoredBackups {
     pub(crate) location: String,
@@ -177,7 +177,8 @@ pub(crate) struct StoredBackup {
     pub(crate) path: String,
     /// The size in bytes.
     pub(crate) size: u64,
-    /// Whether the volume has the backup's data set (one history of writes to a volume) now.
+    /// Whether the backup was taken from the volume's current data, rather than from data that has since been replaced or
+    /// abandoned.
     pub(crate) is_current: bool,
 }
 
@@ -212,7 +213,7 @@ pub(crate) async fn list(
     Ok(StoredBackups { location, listed_by: node_name(view, node), backups })
 }
 
-/// The current data sets of the volumes with a name, on all nodes.
+/// Returns the IDs that identify the current write history (data set) of each volume with the given name, on all nodes.
 fn data_sets(view: &View, volume: &str) -> Vec<DataSet> {
     view.nodes.values().filter_map(|node| data_set_of(view, node.id, volume)).collect()
 }

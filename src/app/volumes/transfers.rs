@@ -27,14 +27,14 @@ const MAX_LIVE_COPY_ROUNDS: u32 = 5;
 /// If an incremental copy round takes less than this time, few changes remain, so the service can be stopped or paused
 /// for the final round.
 const SHORT_COPY_ROUND_THRESHOLD: Duration = Duration::from_millis(1_500);
-/// The maximum number of attempts at a copy whose connection is interrupted, and the delay between them.
+/// The maximum number of attempts at a volume copy whose connection is interrupted, and the delay between the attempts.
 const MAX_ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The purpose of a volume transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransferMode {
-    /// The original stays the current copy.
+    /// The volume is copied, and services continue to use the original.
     Copy,
     /// The new copy becomes the current one, and the services move with it.
     Move,
@@ -67,14 +67,14 @@ pub(super) struct Transfer {
     pub(super) volume: String,
     pub(super) from: NodeId,
     pub(super) to: NodeId,
-    /// Images that the node pulls first, with their credentials.
+    /// The container images that the destination node pulls in advance, with their registry credentials.
     pub(super) images: Vec<(String, Option<RegistryAuth>)>,
     /// The bandwidth limit in bytes per second; 0 is no limit.
     pub(super) rate: u64,
     pub(super) steps: ProgressSender,
 }
 
-/// Begins a copy or a move.
+/// Starts to copy or move a volume to another node.
 pub(crate) fn begin(
     app: &App,
     caller: &Caller,

@@ -26,7 +26,7 @@ pub(super) fn tasks_using<'a>(
     })
 }
 
-/// Whether the planner stops a task for maintenance of one of its volumes.
+/// Whether the planner stops a task automatically when one of its volumes is moved or restored.
 pub(super) fn yields_to_maintenance(
     state: &State,
     user: (&Task, &ServiceSpec),
@@ -48,8 +48,8 @@ pub(super) fn tie_of(
     volumes.find(|it| it.name == volume).map(|it| it.tie)
 }
 
-/// The node that a volume name refers to if the client named none: the node with the current copy. If several qualify, the
-/// node `but` is excluded.
+/// Returns the node that has the current copy of a volume, for requests that name no node. If several nodes qualify, the
+/// node in the parameter `but` is excluded.
 pub(super) fn node_with_volume(
     state: &State,
     name: &str,
