@@ -20,17 +20,18 @@ use crate::wire::node::{
 
 /// Timeout for a quorum read. Without a quorum, this manager uses the networks in its local state.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for committing a change.
+/// Timeout for committing a change of a network attachment to the Raft log.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a node to set up the network attachment of a standalone container.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum number of attempts to remove a service that is being changed concurrently.
+/// Maximum number of attempts to remove the internal service that represents a network attachment, while that service is
+/// being changed concurrently.
 const MAX_ATTEMPTS: u32 = 8;
 /// Maximum number of networks of one container, and of aliases in one network.
 const MAX_NETWORKS: usize = 32;
 /// Longest name in bytes, as for host names.
 const MAX_NAME_LEN: usize = 253;
-/// Shortest prefix of an ID that is accepted: a shorter text may be a name.
+/// Shortest prefix of a network ID that is accepted: a shorter text may be a network name.
 const MIN_ID_PREFIX_LEN: usize = 12;
 
 /// Why a container cannot be attached to a network.
@@ -152,7 +153,7 @@ impl NetworkAttachments {
         }
     }
 
-    /// Removes a service if it represents a standalone container.
+    /// Removes a service if it is the internal service that represents a standalone container's network attachment.
     async fn remove(&self, node: NodeId, id: ServiceId) {
         for _ in 0..MAX_ATTEMPTS {
             let view = self.store.view();
@@ -179,7 +180,7 @@ impl NetworkAttachments {
 /// Error text for an address whose task is gone or not ready.
 const NODE_NOT_READY: &str = "the node has not set up the network yet; try again in a moment";
 
-/// The address of a task that represents a container.
+/// Returns the network address of the internal task that represents a standalone container's network attachment.
 fn address(task: &Task) -> Option<Ipv4Addr> {
     task.addresses.iter().find_map(|it| match it.addr {
         IpAddr::V4(addr) => Some(addr),
@@ -187,7 +188,7 @@ fn address(task: &Task) -> Option<Ipv4Addr> {
     })
 }
 
-/// Checks the lengths in a request, since its texts come from users of another node.
+/// Checks the length limits of a network attachment request, since its names and aliases come from users of another node.
 fn check(container: &str, wanted: &[AttachmentRequest]) -> Result<(), AttachError> {
     let is_name = |text: &String| (1..=MAX_NAME_LEN).contains(&text.len());
     let is_right = |it: &AttachmentRequest| {

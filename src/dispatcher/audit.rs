@@ -27,15 +27,18 @@ use crate::wire::manager::{AuditReply, AuditReport, AuditRequest, audit_server};
 
 /// Minimum interval between two writes, so that a busy swarm writes records in batches.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval between checks for expired files.
+/// Interval between checks for expired audit log files.
 const TRIM_INTERVAL: Duration = Duration::from_secs(3_600);
-/// The delay after a failure, and the number of attempts to fetch missing records from other managers.
+/// The delay before a failed write of the audit log is retried. The next constant limits the attempts to fetch missing
+/// audit records from other managers.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 const MAX_FETCH_ATTEMPTS: u32 = 30;
-/// The interval between two attempts to commit the backlog, and the timeout of one.
+/// The delay between two attempts to commit the backlog of uncommitted audit records. The next constant is the timeout of
+/// one attempt.
 const BACKLOG_RETRY_DELAY: Duration = Duration::from_secs(1);
 const BACKLOG_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeouts for another manager to return records, and to verify its whole copy.
+/// Timeout for another manager to return audit records. The next constant is its timeout for verifying its whole audit
+/// log.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum bytes of record text in one response to another manager.
@@ -96,8 +99,8 @@ impl AuditLog {
         self.backlog.send_modify(|backlog| backlog.push(event, at));
     }
 
-    /// Saves and commits the backlog until the scope ends. A record appears twice if an attempt with an unknown outcome
-    /// was committed.
+    /// Saves the backlog of uncommitted audit records to disk and commits it through Raft, until the async task is
+    /// cancelled. A record appears twice if an attempt with an unknown outcome was committed.
     async fn commit_backlog(self, files: Option<BacklogFiles>, node: NodeId) {
         let mut changes = self.backlog.subscribe();
         // The backlog that the files hold; `None` after a failed attempt to save it.
@@ -133,7 +136,7 @@ impl AuditLog {
         }
     }
 
-    /// Writes new records to the files until the scope ends.
+    /// Writes new audit records from the cluster state to the audit log files, until the async task is cancelled.
     async fn write(self, files: AuditFiles) {
         let clock = Arc::clone(&self.env.clock);
         let mut views = self.store.watch();
@@ -386,7 +389,8 @@ fn check(files: &AuditFiles, view: &View) -> io::Result<AuditVerification> {
     Ok(found)
 }
 
-/// Returns the flaw for a record that reports the loss of other records.
+/// If an audit record reports that other records were lost, returns a description of that loss for the verification
+/// result.
 fn reported_loss(record: &AuditRecord) -> Option<String> {
     let event = Some(AuditEvent::read(&record.text)).filter(AuditEvent::is_loss)?;
     Some(format!(

@@ -33,7 +33,7 @@ pub struct DumpLoadCommand {
     pub timeout_seconds: u64,
 }
 
-/// A part of a dump, or of the output of the command that loads it.
+/// A chunk of a database dump, or of the output of the command that restores the dump.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DumpOutputChunk {
     /// A part of the dump, or of the command's standard output.

@@ -16,11 +16,11 @@ const MAX_UNCONFIRMED: usize = 32;
 /// that it applied them.
 #[derive(Debug, Default)]
 pub(super) struct AppliedAssignmentsTracker {
-    /// For each unconfirmed message: the Raft log position of its assignments, and the state revision of its shared
-    /// endpoints.
+    /// For each assignment message that the agent has not confirmed: the Raft log position of its assignments, and the
+    /// cluster state revision of the service endpoints that it contains.
     sent: VecDeque<(Position, Revision)>,
-    /// The state revision up to which the last message sent is still complete, because the changes since that message did
-    /// not concern the node.
+    /// The latest cluster state revision for which the last assignment message is still up to date, because later changes
+    /// did not concern the node.
     seen: Revision,
     confirmed: Revision,
     /// Heartbeats that may not have reached the leader yet: when the agent sent them, by its own clock, and when they
@@ -29,8 +29,8 @@ pub(super) struct AppliedAssignmentsTracker {
 }
 
 impl AppliedAssignmentsTracker {
-    /// Records that a message was sent which brings the agent's assignments to the Raft log position `to`, and which has
-    /// the shared endpoints up to `revision`.
+    /// Records that an assignment message was sent to the agent. The message has the assignments as of the Raft log
+    /// position `to`, and the service endpoints as of the cluster state revision `revision`.
     pub(super) fn record_sent(&mut self, to: Position, revision: Revision) {
         if self.sent.len() == MAX_UNCONFIRMED {
             self.sent.pop_back();

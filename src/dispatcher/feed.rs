@@ -22,11 +22,11 @@ use crate::state::{State, View};
 use crate::wire::assignment::encode_shared;
 use crate::wire::node::ManagerAddr;
 
-/// Maximum interval between two updates of the shared endpoints. The removal of an address reaches all nodes well before
-/// its task is stopped (`Timing::drain`).
+/// Maximum interval between two updates of the service endpoints that are sent to all nodes. It is short enough that the
+/// removal of a task's address reaches all nodes well before the task is stopped (`Timing::drain`).
 const MAX_ENDPOINT_INTERVAL: Duration = Duration::from_millis(100);
-/// Minimum interval between two updates of the shared endpoints, since each update makes the nodes change their firewall
-/// rules.
+/// Minimum interval between two updates of the service endpoints that are sent to all nodes, since each update makes the
+/// nodes change their firewall rules.
 const MIN_ENDPOINT_INTERVAL: Duration = Duration::from_millis(20);
 /// Delay after a state snapshot is published, per open agent session. Each snapshot wakes all sessions, so the delay
 /// leaves CPU time for Raft and lets further commits be batched.
@@ -38,7 +38,8 @@ const MAX_DIFFS_PER_NETWORK_SET: usize = 4;
 /// computed in memory.
 const MAX_CACHED_DIFFS: usize = 32;
 
-/// A snapshot of the state, with the data that every session derives from it. Cheap to clone.
+/// A snapshot of the cluster state, with the service endpoints and manager addresses that all agent sessions need. Cheap
+/// to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StateFeedSnapshot {
     pub(crate) view: View,
@@ -50,7 +51,7 @@ pub(crate) struct StateFeedSnapshot {
     diff_cache: Arc<Mutex<VecDeque<CachedEndpointDiff>>>,
 }
 
-/// A cached diff of shared endpoints, which was computed for one session.
+/// A diff of service endpoints that was computed for one agent session and is cached for the others.
 #[derive(Debug)]
 struct CachedEndpointDiff {
     since: Option<SharedAssignments>,
@@ -58,7 +59,7 @@ struct CachedEndpointDiff {
     news: Arc<EndpointUpdate>,
 }
 
-/// A diff of shared endpoints and its encoded form.
+/// A diff of the service endpoints that are sent to agents, with its encoded form.
 #[derive(Debug)]
 pub(crate) struct EndpointUpdate {
     pub(crate) news: SharedAssignmentDiff,
@@ -66,8 +67,8 @@ pub(crate) struct EndpointUpdate {
 }
 
 impl StateFeedSnapshot {
-    /// Returns the diff from the shared endpoints `since`, which a session has already sent, to the current shared
-    /// endpoints `others`. The result is cached for other sessions.
+    /// Returns the diff between the service endpoints that an agent session has already sent (`since`) and the current
+    /// ones (`others`). The result is cached for other sessions.
     pub(crate) fn endpoint_update(
         &self,
         others: &SharedAssignments,

@@ -9,7 +9,8 @@ use crate::env::Env;
 use crate::leader::ServiceLoadTable;
 use crate::raft::{Store, while_leading};
 
-/// Interval between two measurements. The planner estimates the usage of tasks that were scheduled since.
+/// Interval between two measurements of the nodes' resource usage. The scheduler estimates the usage of tasks that were
+/// placed after the last measurement.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// While this manager is the leader, periodically records the resource usage of all nodes for the planner. Runs until the

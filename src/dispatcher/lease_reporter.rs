@@ -16,9 +16,11 @@ use crate::env::{Env, Instant, Outcome, Scope};
 use crate::leader::{LeaseRenewal, LeaseResponse, LeaseSender};
 use crate::wire::node::Heartbeat;
 
-/// A closed session is reported for this many lease durations, so that the report also reaches a new leader.
+/// How long a closed agent session is still reported to the leader, in multiples of the node lease duration, so that a
+/// new leader also gets the report.
 const CLOSED_SESSION_RETENTION_LEASES: u32 = 8;
-/// Interval between batches while a task is draining: the leader's responses show when the task may stop.
+/// Interval between lease renewal reports to the leader while a task is being removed from load balancing. The leader's
+/// responses show when the task may stop.
 const DRAIN_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +35,8 @@ struct SessionLease {
     drains: bool,
 }
 
-/// Reports the leases of this manager's sessions to the leader. Cheap to clone.
+/// Reports to the leader the liveness leases (heartbeats) of the nodes whose agents are connected to this manager. Cheap
+/// to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseReporter {
     inner: Arc<Inner>,
@@ -96,7 +99,7 @@ impl LeaseReporter {
         }
     }
 
-    /// Records whether a task of the node is draining.
+    /// Records whether a task of the node is waiting to be removed from load balancing before it stops.
     pub(crate) fn drain(&self, node: NodeId, session: SessionId, heartbeat: &Heartbeat) {
         let mut table = self.inner.table();
         if let Some(lease) = table.get_mut(&node).filter(|lease| lease.session == session) {

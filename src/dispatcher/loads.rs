@@ -15,7 +15,7 @@ use crate::leader::{ServiceLoadTable, autoscaled_services};
 use crate::raft::{Store, while_leading};
 use crate::state::State;
 
-/// Interval between two measurements.
+/// Interval between two measurements of the load of autoscaled services.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// While this manager is the leader, periodically records the load of autoscaled services for the planner. Runs until the
@@ -66,7 +66,7 @@ async fn sample_services(env: &Env, store: &Store, usage: &UsageBroker, loads: &
     }
 }
 
-/// Whether a task handles a share of the load.
+/// Whether a task handles a share of its service's load, and therefore counts for autoscaling.
 fn serves(task: &Task) -> bool {
     task.desired == TaskState::Running && task.status.state == TaskState::Running
 }

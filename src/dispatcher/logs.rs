@@ -295,7 +295,7 @@ impl LogBroker {
         }
     }
 
-    /// Ends a node's log stream in each subscription for which the predicate `of` is true.
+    /// Ends a node's log stream in the log subscriptions that the given predicate selects.
     fn end_node_stream(
         &self,
         readers: &mut LogReaders,

@@ -99,7 +99,8 @@ pub(crate) struct SessionContext {
     pub(crate) audit: AuditLog,
 }
 
-/// The dispatcher of this manager. Cheap to clone.
+/// The dispatcher, which serves the agents that are connected to this manager: it sends them task assignments and
+/// receives their status reports. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Dispatcher {
     shared: Arc<SessionContext>,
@@ -112,7 +113,8 @@ pub struct Settings {
     pub node: NodeId,
     /// Timeouts and intervals of the cluster.
     pub timing: Timing,
-    /// Opens connections to other managers, for the logs and usage of their agents' tasks.
+    /// Opens connections to other managers, to fetch task logs and resource usage from the agents that are connected to
+    /// them.
     pub dial: DialManager,
     /// Where the audit log is stored; with `None`, only the newest records are available.
     pub audit: Option<AuditStorage>,

@@ -23,8 +23,9 @@ const MAX_HOSTNAME_BYTES: usize = 255;
 const MAX_ADDRESSES: usize = 64;
 /// Maximum number of a node's alarms that are stored.
 const MAX_ALARMS: usize = 16;
-/// How many times a session writes its description again after it was overwritten in the state. Without a limit, two
-/// machines with one identity, such as copies of a disk, would overwrite each other's description indefinitely.
+/// How many times an agent session writes its node description again after the description was overwritten in the cluster
+/// state. Without a limit, two machines with one identity, such as copies of a disk, would overwrite each other's
+/// description indefinitely.
 const MAX_DESCRIPTION_REWRITES: u32 = 3;
 
 /// An agent's description of its machine.
@@ -65,7 +66,7 @@ impl NodeReport {
         change
     }
 
-    /// The change that records the description; `None` if the state has it already.
+    /// Returns the state change that stores the node description; `None` if the cluster state has it already.
     pub(super) fn change(
         &self,
         known: Option<&Node>,
@@ -120,7 +121,7 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     known
 }
 
-/// Decodes and cleans a description.
+/// Decodes and sanitizes the node description that an agent has sent.
 pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     if json.len() > MAX_DESCRIPTION_BYTES {
         let text = format!("a node description must be at most {MAX_DESCRIPTION_BYTES} bytes");

@@ -67,16 +67,18 @@ pub(super) struct AgentSession {
     reports: u64,
     sent: Option<Assignments>,
     confirmations: AppliedAssignmentsTracker,
-    /// Whether a task of the node is draining.
+    /// Whether a task of the node is waiting to be removed from load balancing before it stops.
     drains: bool,
-    /// Whether the agent supports endpoint updates that are encoded once for all nodes, including incremental changes to
-    /// the endpoints of a DNS name.
+    /// Whether the agent supports the newer format of service endpoint updates, which is incremental and is encoded once
+    /// for all nodes.
     takes_shared: bool,
     managers: Arc<[ManagerAddr]>,
     role_sent: Option<Role>,
     trust: TrustBundleSync,
-    /// The agent's latest description of its machine. The field `amended` has the node's revision and the cluster's data
-    /// format version at which it was last compared with the cluster state.
+    /// The latest node description that the agent has reported.
+    ///
+    /// The field `amended` has the node's revision and the cluster's data format version at which the description was
+    /// last compared with the cluster state.
     reported: Option<NodeReport>,
     amended: (Revision, Format),
     acked: u64,
@@ -358,9 +360,10 @@ impl AgentSession {
         }
     }
 
-    /// Drops the lease of an agent that has missed heartbeats, without reporting its session as closed. The agent's host
-    /// may have failed together with the leader. A closed session would tell the new leader that only the agent is
-    /// restarting, so the node's tasks would be replaced later.
+    /// Stops renewing the node's lease if its agent has missed heartbeats, without reporting the session as closed.
+    ///
+    /// The agent's host may have failed together with the leader. A closed session would tell the new leader that only
+    /// the agent is restarting, so the node's tasks would be replaced later.
     fn drop_if_unresponsive(&self) {
         let silent_for = self.shared.env.clock.instant().since(self.last_seen);
         if silent_for > self.shared.timing.agent_heartbeat * 2 {
@@ -450,7 +453,7 @@ impl AgentSession {
         Ok(())
     }
 
-    /// Applies the bugs that a test has injected to a diff.
+    /// Corrupts an assignment diff if a test has switched on a deliberate bug (fault injection).
     fn with_injected_bugs(&self, mut diff: AssignmentDiff, state: &State) -> AssignmentDiff {
         let faults = self.shared.env.faults;
         if faults.has(InjectedBug::SecretToAll) && !diff.is_empty() {

@@ -12,8 +12,8 @@ use crate::env::{Env, Failpoint, Scope};
 use crate::raft::{ProposeError, Store};
 use crate::state::Change;
 
-/// Length of the queue of reports behind the proposal in flight; a session waits when the queue is
-/// full.
+/// Maximum number of agents' status reports that are queued while a Raft proposal is in flight. An agent session waits
+/// when the queue is full.
 const QUEUE_CAPACITY: usize = 4_096;
 /// Maximum number of changes in one proposal: about 200 bytes each, well below the soft limit of a log entry.
 const MAX_BATCH_SIZE: usize = 400;

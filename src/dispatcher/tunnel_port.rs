@@ -14,12 +14,13 @@ use crate::transport::Tunnel;
 use crate::wire::node::line_request::Kind;
 use crate::wire::node::{LineRequest, TunnelPortCheck};
 
-/// The timeout for a node's report. The node sends and receives datagrams for two seconds.
+/// The timeout for a node's report on its WireGuard port connectivity check. The node sends and receives datagrams for
+/// two seconds.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeTunnels {
-    /// Runs the check on these nodes at the same time, and returns the reports of those that have taken part. A node
-    /// that is unreachable or runs an older release has no report.
+    /// Makes the given nodes check concurrently that they reach each other on the WireGuard port, and returns their
+    /// reports. A node that is unreachable or runs an older release has no report.
     pub async fn check_tunnel_port(
         &self,
         env: &Env,

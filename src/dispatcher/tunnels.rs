@@ -156,7 +156,7 @@ impl NodeTunnels {
         is_newest && agents.remove(&node).is_some()
     }
 
-    /// The nodes whose agents are connected to this manager and support the data format version `feature`.
+    /// Returns the nodes whose agents are connected to this manager and support the given data format version.
     pub(super) fn connected(&self, feature: Format) -> Vec<NodeId> {
         let registry = self.registry();
         let able = registry.agents.iter().filter(|(_, agent)| agent.format.has(feature));

@@ -133,7 +133,7 @@ impl UsageBroker {
         asked.filter(is_told).collect()
     }
 
-    /// Decodes a reading, and accepts only data of the reporting node and its own tasks.
+    /// Decodes a resource usage sample from an agent, and accepts only data of the reporting node and its own tasks.
     fn reading(&self, node: NodeId, report: UsageReport) -> Option<NodeUsage> {
         let message = types::NodeUsage { node: node.to_bytes().to_vec().into(), ..report.reading? };
         let mut reading = NodeUsage::try_from(message).ok()?;

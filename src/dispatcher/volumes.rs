@@ -25,7 +25,7 @@ use crate::wire::node::{
     VolumeSnapshot, VolumeSource, VolumeSupersession, VolumeTarget,
 };
 
-/// Capacity of the queue of reports from the two nodes.
+/// Capacity of the queue of reports from the source and target nodes of a volume transfer.
 const QUEUE_CAPACITY: usize = 16;
 
 /// A request to transfer a volume from one node to another.
@@ -37,9 +37,10 @@ pub struct TransferRequest {
     pub from: NodeId,
     /// The node that gets a copy.
     pub to: NodeId,
-    /// The ID of the data set (one history of writes to a volume) that the volume holds, if it is known.
+    /// The ID that all copies of the volume's data share across nodes (its data set), if it is known.
     pub data_set: Option<DataSet>,
-    /// Whether an existing volume of this name on the target node counts as an outdated copy if it has no marker file.
+    /// Whether an existing volume of this name on the target node is treated as an outdated copy if it lacks the marker
+    /// file that records a copy's status.
     pub is_target_superseded: bool,
     /// Images that the target needs for the services that move with the volume, each with its registry credentials.
     pub images: Vec<(String, Option<RegistryAuth>)>,
@@ -56,7 +57,7 @@ pub enum TransferPassKind {
     Last,
 }
 
-/// The role of a finished copy: standby or active.
+/// Whether the target node's copy of a volume is a standby copy or the active one after a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeCopyRole {
     /// The copy is a standby copy of the original; no container starts on it.
@@ -99,7 +100,7 @@ pub struct BackupOptions {
     pub keep: String,
     /// The credentials of the object store; empty to use those of the node.
     pub credentials: Bytes,
-    /// The ID of the data set (one history of writes to a volume) that the volume holds, if the cluster tracks it.
+    /// The ID that all copies of the volume's data share across nodes (its data set), if the cluster tracks the volume.
     pub data_set: Option<DataSet>,
     /// The service in whose container the commands run; empty for the one that writes the volume.
     pub service: String,
@@ -118,7 +119,8 @@ pub struct RestoreOptions {
     pub passphrase: Bytes,
     /// The credentials of the object store, as in [`BackupOptions::credentials`]; empty to use those of the node.
     pub credentials: Bytes,
-    /// A file on the node with the passphrase, used if `passphrase` is empty; may be empty itself.
+    /// The path of a file on the node that contains the backup's passphrase, used if no passphrase is given directly;
+    /// empty if there is none.
     pub passphrase_file: String,
 }
 
@@ -404,8 +406,8 @@ async fn archive_of(tunnel: &mut Tunnel) -> Result<VolumeArchive, TunnelError> {
 }
 
 impl VolumeTransfer {
-    /// If the target node already had other data under the volume's name: the name of the new volume to which it has
-    /// moved that data.
+    /// Returns the name of the volume to which the target node has moved unrelated data that it already had under the
+    /// transferred volume's name, if any.
     #[must_use]
     pub fn kept(&self) -> Option<&str> {
         self.kept.as_deref()

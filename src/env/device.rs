@@ -17,8 +17,9 @@ use super::{files, journaled};
 
 /// The storage that holds a manager's directory. All methods block.
 pub trait StorageDevice: Send + Sync + Debug + 'static {
-    /// Opens or creates the Raft log in a directory, and reads the whole log once to find damage. If the journal and the
-    /// database hold copies of the log that differ, `is_complete` decides which copy is used.
+    /// Opens or creates the Raft log in a directory, and reads the whole log once to find damage. The sled format keeps
+    /// two copies of the log (a write-ahead journal and a database); if they differ, `is_complete` decides which one is
+    /// used.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -246,8 +247,8 @@ impl StorageDevice for SystemDevice {
         std::process::abort()
     }
 
-    /// Panics instead of aborting: a unit test that has passed removes the directory while members
-    /// still write, and an abort would hide the test's result.
+    /// Panics instead of aborting the process, for unit tests. A test that has passed removes its directory while Raft
+    /// members still write to it, and an abort would hide the test's result.
     #[cfg(test)]
     fn end_process(&self) -> ! {
         panic!("the process ends here")

@@ -45,7 +45,7 @@ pub struct LogRecord {
 /// calls, can be read at once, and are durable after the next [`Self::barrier`] (a disk sync). After an error, except one
 /// of `scan` or `meta`, the storage is in an unknown state and the process must end.
 pub trait LogDisk: Send + Sync + Debug + 'static {
-    /// Adds records, either all or none.
+    /// Appends Raft log records atomically: either all or none.
     ///
     /// # Errors
     /// On an I/O error of the device.
@@ -95,14 +95,14 @@ pub trait LogDisk: Send + Sync + Debug + 'static {
     fn size(&self) -> u64;
 }
 
-/// A predicate that checks whether a copy of a log has every entry that was ever acknowledged, as far as its reader can
-/// tell.
+/// A predicate that checks whether a stored copy of the Raft log still contains every entry that this member has
+/// acknowledged, as far as that can be determined.
 pub type LogCompletenessCheck<'a> = &'a dyn Fn(&dyn LogDisk) -> bool;
 
 /// The on-disk storage format of the Raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogStorageFormat {
-    /// A sled database behind a journal (see `journaled`).
+    /// A sled database with a write-ahead journal (see `journaled`).
     #[default]
     Sled,
     /// Append-only files that each hold a part of the log (see `segments`).
@@ -137,7 +137,7 @@ impl std::str::FromStr for LogStorageFormat {
 #[error("{0:?} is not a Raft log storage format: expected sled or segments")]
 pub struct UnknownLogFormat(String);
 
-/// The error for a log that cannot be opened.
+/// The error for a Raft log that cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process uses the log.
@@ -350,15 +350,17 @@ pub fn open_probed(dir: &Path) -> Result<SledDisk, OpenError> {
 type DatabaseOpenResultSender = mpsc::Sender<Result<SledDisk, OpenError>>;
 
 const PROBE_THREAD_NAME: &str = "raft-probe";
-/// The channel for the result of the running [`open_probed`] call, through which the panic hook reports a panic of sled.
-/// A check that has panicked never finishes.
+/// The channel through which the panic hook reports a sled panic to the caller of [`open_probed`], which checks a
+/// database for damage. It is needed because a check that has panicked never returns.
 static RUNNING_PROBE: Mutex<Weak<DatabaseOpenResultSender>> = Mutex::new(Weak::new());
 
 fn probe() -> MutexGuard<'static, Weak<DatabaseOpenResultSender>> {
     RUNNING_PROBE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Handles a panic that a damaged sled database causes; a panic hook that ends the process must call this function first.
+/// Turns a panic that a damaged sled database causes into an error of [`open_probed`]. A panic hook that ends the process
+/// must call this function first.
+///
 /// If the panic comes from [`open_probed`] (its own thread, or a thread of sled while it runs), the caller of
 /// `open_probed` gets an error and this function never returns: the thread sleeps until the process ends, and keeps its
 /// part of the unusable database.
@@ -412,8 +414,8 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 pub(crate) mod tests {
     use super::*;
 
-    /// Opens a disk that was closed a moment ago: sled's threads release the lock a little later
-    /// than the last handle (`raft` also waits for this at start).
+    /// Opens Raft log storage that was closed a moment ago, with retries: sled's threads release the file lock shortly
+    /// after the last handle is dropped (`raft` also waits for this at start).
     pub(crate) fn open_with_retries<D>(
         open: impl Fn() -> Result<D, OpenError>,
     ) -> Result<D, OpenError> {

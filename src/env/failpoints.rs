@@ -47,11 +47,11 @@ macro_rules! points {
 }
 
 points! {
-    /// Entries have arrived; none is written.
+    /// Raft log entries have arrived, and none of them is written yet.
     RaftBeforeAppend = "raft.before_append",
     /// Entries are written, but not durable.
     RaftAfterAppend = "raft.after_append",
-    /// A vote is written, but not durable.
+    /// A Raft vote is written, but not synced to disk.
     RaftVote = "raft.vote",
     /// Raft log records are written; the disk sync that makes them durable has not begun.
     RaftBeforeBarrier = "raft.before_barrier",
@@ -63,11 +63,11 @@ points! {
     /// The separately stored index of the last durable entry (`raft/floor`) is lowered; the Raft log is not truncated
     /// yet.
     RaftTruncate = "raft.truncate",
-    /// The purge point is durable; the purged entries still exist.
+    /// The index up to which the Raft log is purged is saved on disk; the purged entries are not deleted yet.
     RaftPurge = "raft.purge",
     /// A snapshot is encoded, but not written.
     RaftSnapshot = "raft.snapshot",
-    /// A snapshot from the leader is written; the state is still the old one.
+    /// A Raft snapshot from the leader is written to disk, but not loaded into the state machine yet.
     RaftInstall = "raft.install",
     /// A leader has created an entry; openraft has not received the entry yet.
     ProposerBefore = "proposer.before_write",
@@ -77,7 +77,7 @@ points! {
     DispatcherCommit = "dispatcher.commit",
     /// A new node is recorded; its certificate is not sent yet.
     CaIssue = "ca.issue",
-    /// Assignments are in the agent's journal; the agent has not acted on them yet.
+    /// The agent has saved new task assignments to its journal on disk, and has not acted on them yet.
     AgentAfterLedger = "agent.after_ledger",
     /// The files of a task are written; its container is not created yet.
     AgentBeforeCreate = "agent.before_create",
@@ -85,7 +85,7 @@ points! {
     AgentAfterCreate = "agent.after_create",
     /// A container is started, but not reported.
     AgentAfterStart = "agent.after_start",
-    /// A container of an earlier agent process is found, but not adopted yet.
+    /// A restarted agent has found an existing container, but has not resumed managing it yet.
     AgentAdopt = "agent.adopt",
     /// A container is removed; its files still exist.
     AgentAfterRemove = "agent.after_remove",
@@ -108,7 +108,7 @@ pub struct Failpoints {
 struct FailpointRule {
     point: Failpoint,
     effect: FailpointEffect,
-    /// The hit at which the effect happens; every hit if absent.
+    /// The number of the hit (pass through the failpoint) at which the effect happens; `None` for every hit.
     nth: Option<u32>,
     hits: AtomicU32,
 }

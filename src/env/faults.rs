@@ -22,15 +22,15 @@ pub enum InjectedBug {
     ReadWithoutQuorum,
     /// A new leader reports its state as up to date before it has applied an entry of its own term.
     LeaderTooEarly,
-    /// The result of applying an entry depends on the member.
+    /// Applying the same Raft log entry gives different results on different members.
     ApplyDiverges,
     /// Some events are not delivered.
     EventLost,
-    /// A proposal with an unknown outcome is reported as not written.
+    /// A Raft proposal whose outcome is unknown is wrongly reported as not written.
     UnknownIsRefused,
     /// A leader that is too impaired to lead does not step down.
     UnfitLeaderStays,
-    /// An agent does not report the position of its assignments, and accepts older ones.
+    /// An agent does not report the Raft log position of its task assignments, and accepts outdated assignments.
     StaleAssignments,
     /// An agent acts on assignments that are not on its disk yet.
     JournalNotSynced,
@@ -46,7 +46,7 @@ pub enum InjectedBug {
     SecretToAll,
     /// DNS names still resolve to tasks that have ended.
     EndpointsKept,
-    /// An update replaces all tasks at once, whatever its policy says.
+    /// A rolling update replaces all tasks at once, ignoring the service's update configuration.
     UpdateAtOnce,
     /// Nodes are not notified that their role has changed.
     RoleChangeNotSent,
@@ -55,9 +55,10 @@ pub enum InjectedBug {
 }
 
 impl InjectedBug {
-    /// Bugs of the replicated store that the simulation must find. Two others are found elsewhere:
-    /// `FloorIgnored` with damaged directories (`tests/power`), `UnfitLeaderStays` with impaired
-    /// leaders (`tests/sim/fitness`).
+    /// The injected bugs of the Raft store that the simulation tests must detect.
+    ///
+    /// Two others are found elsewhere: `FloorIgnored` with damaged directories (`tests/power`), `UnfitLeaderStays` with
+    /// impaired leaders (`tests/sim/fitness`).
     pub const RAFT: [Self; 9] = [
         Self::AckBeforeBarrier,
         Self::VoteNotWritten,
@@ -109,7 +110,8 @@ impl Faults {
         cfg!(debug_assertions) && self.bug == Some(bug)
     }
 
-    /// Failpoints from the environment, counted until the process ends.
+    /// Creates faults with the failpoints that an environment variable configures. Their hits are counted until the
+    /// process ends.
     #[must_use]
     pub fn armed(points: Failpoints) -> Self {
         Self { bug: None, points: Some(Box::leak(Box::new(points))) }

@@ -67,7 +67,7 @@ pub(super) fn open(
     }
 }
 
-/// Opens a log whose journal can be read.
+/// Opens a Raft log whose write-ahead journal is readable.
 fn with_journal(
     dir: &Path,
     journal: SegmentDisk,
@@ -103,7 +103,7 @@ fn with_journal(
     }
 }
 
-/// Opens a log of which only the database is valid, and creates its journal.
+/// Opens a Raft log from its sled database alone, and creates its write-ahead journal from that database.
 fn with_database(dir: &Path, database: SledDisk) -> Result<Arc<dyn LogDisk>, OpenError> {
     match begin_journal(dir, &database) {
         Ok(journal) => Ok(Arc::new(JournaledDisk::start(
@@ -136,7 +136,7 @@ fn begin_journal(dir: &Path, database: &SledDisk) -> Result<SegmentDisk, OpenErr
     SegmentDisk::open(&path)
 }
 
-/// Copies the records from an index on.
+/// Copies the Raft log records from a given index on from one storage backend to another.
 fn copy(from: &dyn LogDisk, first: u64, to: &dyn LogDisk) -> io::Result<()> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     from.scan(first..=u64::MAX, &mut |record| {
@@ -151,7 +151,7 @@ fn copy(from: &dyn LogDisk, first: u64, to: &dyn LogDisk) -> io::Result<()> {
     to.append(batch)
 }
 
-/// The changes in the journal that are not in the database yet.
+/// The Raft log changes that are in the write-ahead journal but not in the sled database yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct PendingDatabaseChanges {
     /// The first log index from which records must be copied to the database.
@@ -259,7 +259,7 @@ impl PendingChangeQueue {
     }
 }
 
-/// A [`LogDisk`] that writes to a journal, and copies the changes to a database in the background.
+/// Raft log storage that writes to a write-ahead journal, and copies the changes to a sled database in the background.
 #[derive(Debug)]
 struct JournaledDisk {
     journal: Arc<SegmentDisk>,

@@ -51,7 +51,8 @@ pub use token_bucket::{TokenBucket, TokenRate};
 
 use std::sync::Arc;
 
-/// The program's access to the machine, as one value that is cheap to clone.
+/// The process's injectable dependencies on its host: clocks, randomness, storage and machine information, plus injected
+/// faults and metrics. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Env {
     /// The wall clock and the monotonic clock.

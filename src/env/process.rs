@@ -80,8 +80,8 @@ fn sysconf(name: nix::unistd::SysconfVar) -> Option<u64> {
     nix::unistd::sysconf(name).ok().flatten().and_then(|value| u64::try_from(value).ok())
 }
 
-/// Reads `/proc/self/stat`: the fields after the name, which ends at the last bracket and may
-/// contain others.
+/// Parses the content of `/proc/self/stat`. The fields begin after the last closing parenthesis, because the process name
+/// before it may contain parentheses.
 fn parse(stat: &str, ticks: u64, page: u64, boot: u64) -> Option<ProcessUsage> {
     let (_, rest) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = rest.split_whitespace().collect();

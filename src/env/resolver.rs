@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV6};
 
 /// The file with the host's DNS settings.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// The file with the settings behind systemd's stub resolver.
+/// The file in which systemd-resolved lists the upstream DNS servers of its local stub resolver.
 const SYSTEMD_UPSTREAM_CONF: &str = "/run/systemd/resolve/resolv.conf";
 /// Number of name servers that resolver libraries use; further ones are ignored.
 const MAX_SERVERS: usize = 3;
@@ -31,7 +31,7 @@ impl ResolverConfig {
         found
     }
 
-    /// The settings behind systemd's stub resolver; empty on hosts without one.
+    /// The upstream DNS settings of systemd-resolved's local stub resolver; empty on hosts without one.
     #[must_use]
     pub fn behind_stub() -> Self {
         Self::read(SYSTEMD_UPSTREAM_CONF)

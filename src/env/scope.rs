@@ -21,7 +21,7 @@ pub struct Scope {
 /// Supplies the simulated duration of blocking work. In a simulation, the caller sleeps for that time and then does the
 /// work itself, since real threads would make the order of events nondeterministic.
 pub trait SimulatedLatency: Send + Sync + Debug {
-    /// The duration of the next piece of work.
+    /// Returns the simulated duration of the next blocking operation.
     fn next(&self) -> Duration;
 }
 

@@ -41,7 +41,7 @@ const SEGMENT_SIZE: u64 = 4 << 20;
 /// Number of records that [`LogDisk::scan`] looks up at a time.
 const SCAN_BATCH_SIZE: usize = 256;
 
-/// A [`LogDisk`] that stores the Raft log in a series of append-only files (segments).
+/// Raft log storage in a series of append-only files (segments).
 pub struct SegmentDisk {
     dir: PathBuf,
     log: SegmentLogId,
@@ -119,7 +119,8 @@ impl SegmentDisk {
         self.index.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes a frame after the last one and applies the frame's change to the index.
+    /// Appends a frame (one checksummed change) to the active segment file, and applies its change to the in-memory
+    /// index.
     fn put(&self, writer: &mut ActiveSegment, draft: &UnwrittenFrame) -> io::Result<()> {
         self.clear(writer)?;
         let is_full = writer.at + draft.size() as u64 > SEGMENT_SIZE;

@@ -209,8 +209,8 @@ fn open(content: &[u8]) -> Result<(BackupSummary, &[u8], &[u8]), BackupFileError
     Ok((summary, header, chunks))
 }
 
-/// Returns the Raft metadata of the backup's snapshot. It has the state's Raft log position but no members, because a
-/// restored manager starts alone.
+/// Returns the Raft snapshot metadata for a backup. The metadata has the Raft log position of the cluster state but no
+/// members, because a restored manager starts alone.
 fn meta(state: &State) -> SnapshotMeta {
     let at = state.position;
     let id = LogId::from(EntryId { term: at.term, leader: 0, index: at.index });

@@ -68,19 +68,19 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    /// This member is in a group already.
+    /// This member already belongs to a Raft group.
     #[error("this node is already part of a swarm")]
     AlreadyInitialized,
     /// The group's last voter cannot be removed.
     #[error("the last manager cannot be removed; use `swarm leave --force` to end the swarm")]
     LastVoter,
-    /// Only the leader changes the group.
+    /// This member is not the leader, and only the leader can change the Raft group's membership.
     #[error("this manager is not the leader")]
     NotLeader,
     /// Another membership change is in progress.
     #[error("another change of the managers is in progress; try again")]
     Busy,
-    /// openraft refused the change of the group as invalid.
+    /// openraft refused the Raft membership change as invalid.
     #[error("invalid change of the managers: {0}")]
     Membership(String),
     /// The first state of the cluster could not be written.

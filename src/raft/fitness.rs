@@ -14,8 +14,8 @@ use crate::env::{Faults, InjectedBug, Instant};
 const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long committed Raft entries may stay unapplied before the member counts as too unhealthy to lead.
 const APPLY_STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long one run of the leader's planner, or a series of rejected plans, may last before the member counts as too
-/// unhealthy to lead.
+/// How long the leader's planner (orchestrator and scheduler) may make no progress before the member counts as too
+/// unhealthy to lead. No progress means that one run does not finish, or that all proposed changes are rejected.
 const PLAN_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the disk may be full before the member counts as too unhealthy to lead. The delay allows for space being
 /// freed.
@@ -37,7 +37,8 @@ pub enum UnfitReason {
     Disk,
     /// Committed entries are not applied.
     Apply,
-    /// Runs of the leader's planner do not finish, or their plans are always rejected.
+    /// The leader's planner (orchestrator and scheduler) does not finish its runs, or its proposed changes are always
+    /// rejected.
     Plan,
     /// The disk of the log is full.
     DiskFull,
@@ -56,7 +57,7 @@ impl UnfitReason {
     }
 }
 
-/// The role of this member in the group.
+/// The role of this member in the Raft group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum RaftRole {
     /// This member is the leader.
@@ -80,7 +81,8 @@ pub(super) struct MemberHealthSample {
     pub(super) writing: Duration,
     /// How long committed entries have waited without any being applied.
     pub(super) behind: Duration,
-    /// How long the current run of the leader's planner, or a series of rejected plans, has lasted.
+    /// How long the leader's planner (orchestrator and scheduler) has been in its current run, or has had all its
+    /// proposed changes rejected.
     pub(super) planning: Duration,
     pub(super) is_disk_full: bool,
 }
@@ -100,7 +102,7 @@ pub(super) struct LeaderEligibilityDecision {
 #[derive(Debug, Default)]
 pub(super) struct LeaderEligibilityTracker {
     faults: Faults,
-    /// The time at which each reason was last observed.
+    /// The time at which each health problem that prevents leadership was last observed.
     seen: BTreeMap<UnfitReason, Instant>,
     lacking_since: Option<Instant>,
     leaderless_since: Option<Instant>,

@@ -35,7 +35,7 @@ pub(super) struct DurabilityWatermark {
     pub(super) vote: Option<(u64, u64, bool)>,
     /// The last entry of the log.
     pub(super) last: Option<EntryId>,
-    /// The chain hash up to and including the last entry.
+    /// The running hash over all Raft log entries up to and including the last one.
     pub(super) chain: ChainHash,
 }
 

@@ -91,14 +91,14 @@ pub struct ReplicationProgress {
 pub struct RaftMemberHealth {
     /// The member's current term and Raft log indexes.
     pub progress: ReplicationProgress,
-    /// The bytes of entries in the member's log.
+    /// The total size in bytes of the entries in this member's Raft log.
     pub log_bytes: usize,
     /// The free bytes on the file system of the log.
     pub free: u64,
     /// The reason why nothing can be written; `None` while there is enough disk space.
     pub space_error: Option<String>,
-    /// Whether this machine's wall clock has jumped so far that the timestamps of log entries (cluster time) ignore the
-    /// jump.
+    /// Whether this machine's wall clock has made a large jump, which is being ignored when Raft log entries are
+    /// timestamped.
     pub clock_stepped: bool,
     /// The reasons why the member is too unhealthy to be the leader; empty if it is healthy.
     pub unfit_reasons: BTreeSet<UnfitReason>,
@@ -207,23 +207,24 @@ impl Handle {
         }
     }
 
-    /// Records that the leader's planner starts a run, so that a stalled run can be detected.
+    /// Records that the leader's planner (orchestrator and scheduler) starts a run, so that a stalled run can be
+    /// detected.
     pub fn pass_started(&self) {
         self.member.stalls.pass_started();
     }
 
-    /// Records that the run of the leader's planner has finished.
+    /// Records that a run of the leader's planner (orchestrator and scheduler) has finished.
     pub fn pass_finished(&self) {
         self.member.stalls.pass_finished();
     }
 
-    /// Records that the leader's plan was rejected. After a long series of rejections, this member counts as too
-    /// unhealthy to lead.
+    /// Records that the changes that the leader's planner (orchestrator and scheduler) proposed were rejected. After a
+    /// long series of rejections, this member counts as too unhealthy to lead.
     pub fn plan_rejected(&self) {
         self.member.stalls.plan_rejected();
     }
 
-    /// Records that the leader's plan was applied.
+    /// Records that the changes that the leader's planner (orchestrator and scheduler) proposed were applied.
     pub fn plan_applied(&self) {
         self.member.stalls.plan_applied();
     }

@@ -43,8 +43,8 @@ impl std::fmt::Debug for InboundRpcHandler {
     }
 }
 
-/// The time of the leader's last message, and the error for the first message whose data format version is too new for
-/// this release.
+/// Tracks two things about inbound Raft messages: when the leader's last message arrived, and the error for the first
+/// message whose data format version is too new for this release.
 #[derive(Debug)]
 pub(super) struct LeaderContact {
     micros: AtomicU64,
@@ -144,7 +144,8 @@ impl InboundRpcHandler {
         })
     }
 
-    /// Takes over leadership, or lets the member that the request names take over.
+    /// Handles a leadership transfer request: this member takes over if it is the target, and otherwise lets the target
+    /// take over.
     ///
     /// # Errors
     /// [`PeerError`].
@@ -217,8 +218,8 @@ impl InboundRpcHandler {
         PeerError::Refused(error.to_string())
     }
 
-    /// Checks the space for entries, or for a vote if there are none. On a full disk, a member still takes part in
-    /// elections and accepts revocations of access.
+    /// Checks that the disk has space for the given Raft log entries, or for a vote if there are no entries. On a full
+    /// disk, a member still takes part in elections and accepts entries that revoke access.
     fn check_space_for_entries(&self, entries: &[Entry]) -> Result<(), PeerError> {
         let Err(error) = self.check_space() else { return Ok(()) };
         let view = self.local.machine.views().borrow().clone();

@@ -4,7 +4,8 @@ use tokio::sync::watch;
 
 use super::{Leadership, Store};
 
-/// Runs `duty` once in each term in which this manager leads, and passes it the term. Returns when the store has shut down.
+/// Runs the given leader-only async function once in each Raft term in which this manager leads, and passes it the term.
+/// Returns when the store has shut down.
 ///
 /// The duty's future is dropped as soon as the leadership ends, so it must be cancel-safe. A duty that returns earlier is not
 /// started again before the next time that this manager becomes the leader.

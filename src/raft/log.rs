@@ -41,7 +41,7 @@ pub(super) struct Log {
 
 /// The directory, the encryption key and the owner of a Raft log.
 pub(super) struct LogLocation<'a> {
-    /// The directory of the log's durability watermark file (`floor`).
+    /// The directory of the file (`floor`) that records the last entry and vote that the Raft log must contain.
     pub(super) dir: &'a Path,
     /// The key that encrypts the log on the disk.
     pub(super) key: &'a [u8; 32],
@@ -112,12 +112,12 @@ impl Log {
         Ok((Self { shared, writer }, ended))
     }
 
-    /// The stall monitor of the member that this log belongs to.
+    /// Returns the monitor that detects stalled writes to this Raft log.
     pub(super) fn stalls(&self) -> Arc<StallMonitor> {
         Arc::clone(&self.shared.stalls)
     }
 
-    /// The bytes of all entries in the log.
+    /// Returns the total size in bytes of all entries in the Raft log.
     pub(super) fn bytes(&self) -> usize {
         self.shared.memory().bytes
     }

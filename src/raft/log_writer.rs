@@ -38,7 +38,7 @@ pub(super) enum LogWriteJob {
     Committed(Option<LogId>),
 }
 
-/// The purge point: the last entry that was purged, and the chain hash of all entries up to it.
+/// The last entry that was purged from the Raft log, and the running hash over all entries up to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PurgePoint {
     pub(super) stamp: EntryId,
@@ -55,10 +55,11 @@ pub(super) struct RecoveredLog {
     /// The encoded sizes of the entries, by index.
     pub(super) sizes: BTreeMap<u64, usize>,
     chain: ChainHash,
-    /// The chain hash at the last entry that the durability watermark records, if that entry is still in the log.
+    /// The running hash of the Raft log at the last entry that was recorded as durable (the durability watermark), if
+    /// that entry is still in the log.
     at_floor: Option<ChainHash>,
-    /// The first partially written entry after the durability watermark. It was never acknowledged, so it and all later
-    /// entries are not part of the log.
+    /// The first partially written entry after the last entry that was recorded as durable. It was never acknowledged, so
+    /// it and all later entries are not part of the Raft log.
     torn: Option<UnreadableEntry>,
 }
 
@@ -244,7 +245,8 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 
-/// Opens a Raft log and checks it against its durability watermark, or creates an empty log.
+/// Opens a Raft log and checks that it still contains the last entry and vote that were recorded as durable, or creates
+/// an empty log.
 pub(super) fn open(
     env: &Env,
     disk: Arc<dyn LogDisk>,
@@ -295,8 +297,8 @@ pub(super) fn open(
     Ok(OpenedLog { disk, cipher, found, floor, file })
 }
 
-/// Whether a copy of the Raft log in a directory is one that [`open`] would accept. If the directory has no readable
-/// durability watermark, every copy is accepted.
+/// Whether a copy of the Raft log still contains the last entry and vote that were recorded as durable, as [`open`]
+/// requires. If the directory has no readable record of them (durability watermark), every copy is accepted.
 pub(super) fn is_intact(env: &Env, copy: &dyn LogDisk, dir: &Path) -> bool {
     match WatermarkFile::open(&*env.device, &dir.join("floor")) {
         Ok(Some((_, floor))) => recover(env, copy, dir, &floor).is_ok(),

@@ -74,7 +74,7 @@ impl StateMachine {
         self.inner.events.subscribe()
     }
 
-    /// Returns the timestamp (cluster time) of the last applied command.
+    /// Returns the timestamp that the leader gave to the last applied Raft log entry with commands.
     pub(super) fn clock(&self) -> Timestamp {
         self.applied().state.clock
     }
@@ -251,8 +251,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// The differences between two states as events, for subscribers when a snapshot replaces many entries. Several changes
-/// of one object become one event.
+/// Returns the differences between two cluster states as events, which subscribers receive when a Raft snapshot is
+/// installed instead of individual entries. Several changes of one object become one event.
 fn difference(before: &State, after: &State) -> Vec<Event> {
     let event = |kind, object: Object, before: Option<Object>| Event {
         kind,

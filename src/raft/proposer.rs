@@ -31,11 +31,10 @@ const ENTRY_SOFT_LIMIT: usize = 100 << 10;
 const MAX_COMMANDS_PER_ENTRY: usize = 512;
 /// The maximum size of one command, chosen so that a secret or config of 1 MB fits.
 pub(super) const MAX_COMMAND_SIZE: usize = 2 << 20;
-/// The largest jump of the wall clock that the timestamps of log entries (cluster time) follow immediately.
+/// The largest jump of the wall clock that is accepted immediately when Raft log entries are timestamped.
 const MAX_CLOCK_STEP: Duration = Duration::from_secs(1);
-/// How long the wall clock must run steadily after a large jump before the timestamps of log entries (cluster time)
-/// follow it again. The jump may be correct, for example if the machine was suspended or its time synchronisation started
-/// late.
+/// How long the wall clock must run steadily after a large jump before it is used again to timestamp Raft log entries.
+/// The jump may be correct, for example if the machine was suspended or its time synchronisation started late.
 const CLOCK_STABILIZATION_DELAY: Duration = Duration::from_secs(600);
 /// How often a wall clock that has jumped is checked while there are no proposals.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -217,7 +216,8 @@ impl Proposer {
         }
     }
 
-    /// Returns the data format version that the cluster uses once these commands are applied.
+    /// Returns the data format version that the cluster will use once the proposals of the next Raft log entry are
+    /// applied.
     fn format(&self, commands: &[Command]) -> Format {
         let changes = commands.iter().flat_map(|command| &command.changes);
         let raised = changes.filter_map(|change| match change {
@@ -271,22 +271,22 @@ fn propose_error(error: &ClientWriteError<TypeConfig>) -> ProposeError {
     }
 }
 
-/// The clock with which a leader timestamps log entries (cluster time). It never goes back or stands still. It follows a
-/// forward jump of the wall clock only after the wall clock has run steadily for a while.
+/// The clock with which a leader timestamps Raft log entries; its time is called cluster time. It never goes back or
+/// stands still. It follows a forward jump of the wall clock only after the wall clock has run steadily for a while.
 #[derive(Debug, Default)]
 pub(super) struct ClusterClock {
     term: u64,
     wall: Timestamp,
     at: Instant,
-    /// The readings of the wall clock and the monotonic clock when the last jump was detected; `None` once cluster time
-    /// follows the wall clock again.
+    /// The readings of the wall clock and the monotonic clock when the last jump of the wall clock was detected; `None`
+    /// once log entry timestamps follow the wall clock again.
     stepped: Option<(Timestamp, Instant)>,
     is_alarmed: bool,
 }
 
 impl ClusterClock {
-    /// Returns the timestamp of the next log entry in a term. It is never earlier than `applied`, which is the time of
-    /// the newest applied entry or of the leader's plan.
+    /// Returns the timestamp for the next Raft log entry. It is never earlier than `applied`: the time of the newest
+    /// applied entry, or the time at which the leader computed the proposed changes.
     pub(super) fn stamp(&mut self, env: &Env, term: u64, applied: Timestamp) -> Timestamp {
         let (wall, at) = (env.clock.now(), env.clock.instant());
         if self.term != term {

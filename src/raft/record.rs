@@ -30,9 +30,9 @@ const RAW_HEADER_LEN: usize = 1 + 32 + 8 + 8;
 #[derive(Debug)]
 pub(super) struct RawEntry {
     pub(super) stamp: EntryId,
-    /// The chain hash of the entries before this one.
+    /// The running hash over all Raft log entries before this one.
     pub(super) before: ChainHash,
-    /// The chain hash up to and including this entry.
+    /// The running hash over all Raft log entries up to and including this one.
     pub(super) chain: ChainHash,
     ciphertext: Vec<u8>,
 }
@@ -98,7 +98,8 @@ impl EntryCipher {
         Self { key: EncryptionKey::new(key).derive(b"swarm raft log"), entropy, check }
     }
 
-    /// Encrypts an encoded entry; returns its records and the chain hash up to it.
+    /// Encrypts an encoded Raft log entry. Returns the records (chunks) in which it is stored, and the running hash of
+    /// the log up to this entry.
     pub(super) fn write(
         &self,
         before: &ChainHash,
@@ -285,8 +286,8 @@ fn associated_data(stamp: EntryId) -> [u8; 24] {
 pub(super) mod tests {
     use super::*;
 
-    /// The records of an entry moved to another index, in the next format, as a newer release
-    /// writes them.
+    /// Test helper that rewrites the stored records of a Raft log entry with another index and the next format version,
+    /// as if a newer release had written them.
     pub(in crate::raft) fn in_newer_format(records: &[LogRecord], index: u64) -> Vec<LogRecord> {
         let mut raw: Vec<u8> =
             records.iter().flat_map(|it| &it.bytes[RECORD_HEADER_LEN..]).copied().collect();

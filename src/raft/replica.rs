@@ -111,7 +111,8 @@ impl LocalReplica {
         }
     }
 
-    /// Finds the leader and proposes there; tries again as long as nothing can have been written.
+    /// Finds the Raft leader and sends it the proposal. Retries only after failures that certainly wrote nothing to the
+    /// log.
     async fn propose_at_leader(
         &self,
         request: Option<RequestId>,

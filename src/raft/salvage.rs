@@ -27,8 +27,8 @@ use crate::domain::{Position, Timestamp};
 use crate::env::{Env, Scope};
 use crate::state::{self, Change, Command, State, View};
 
-/// The distance between two epochs, in Raft terms. An epoch is the first term of a group that a restore or recovery
-/// creates; the distance is so large that no group reaches the next epoch through elections.
+/// The step between the initial Raft terms (epochs) of groups that a restore or recovery creates. It is so large that an
+/// old group cannot reach the next epoch through elections.
 const EPOCH_STEP: u64 = 1 << 20;
 /// The number of Raft log indexes that a restore or recovery skips, so that the revisions and Raft IDs of lost entries
 /// are not reused.

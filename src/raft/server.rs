@@ -128,7 +128,7 @@ impl Proposals for RaftRpc {
     }
 }
 
-/// Translates an error into a gRPC status, which `link` translates back.
+/// Converts the error of a Raft request into a gRPC status, which the calling member converts back (`link`).
 fn status(error: PeerError) -> Status {
     match error {
         PeerError::Refused(message) => Status::failed_precondition(message),

@@ -26,7 +26,8 @@ const AMPLE_FREE_BYTES: u64 = 2 << 30;
 const RELEASE_BALLAST_BELOW: u64 = 16 << 20;
 const RESTORE_BALLAST_ABOVE: u64 = 256 << 20;
 const BALLAST_SIZE: u64 = 32 << 20;
-/// The free bytes below which not even a revocation is accepted. They leave room for a new segment of the log.
+/// The free disk space, in bytes, below which even Raft log entries that revoke access are refused. It leaves room for a
+/// new segment file of the log.
 const MIN_FREE_BYTES_FOR_REVOCATIONS: u64 = 6 << 20;
 const REVOCATION_BALLAST_SIZE: u64 = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,8 +66,9 @@ impl DiskSpaceMonitor {
         self.space_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether a revocation of access or a vote can be written although other writes are refused. Releases the ballast
-    /// files one by one if necessary, which blocks the caller briefly.
+    /// Whether a Raft vote or an entry that revokes access can be written although the disk is too full for other writes.
+    /// If necessary, frees space by deleting the ballast files (reserved disk space) one by one, which blocks the caller
+    /// briefly.
     pub(super) fn make_room_for_revocation(&self) -> bool {
         let has_room = || {
             let free = self.device.free_space(&self.dir);

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::fitness::UnfitReason;
 use crate::env::{Clock, Instant};
 
-/// Tracks how long a Raft member's log writes, planner runs and series of rejected plans last, to detect stalls.
+/// Detects a stalled Raft member. It tracks how long log writes take, and how long the leader's planner (orchestrator and
+/// scheduler) has made no progress.
 #[derive(Debug)]
 pub(super) struct StallMonitor {
     clock: Arc<dyn Clock>,
@@ -22,7 +23,8 @@ struct StallState {
     /// has none.
     writing_since: Option<Instant>,
     pass_since: Option<Instant>,
-    /// The times of the first and the last rejection in a series of rejected plans.
+    /// The times of the first and the last of consecutive rejections of the changes that the leader's planner
+    /// (orchestrator and scheduler) proposed.
     refused: Option<(Instant, Instant)>,
     has_stepped: bool,
     unfit_reasons: BTreeSet<UnfitReason>,
@@ -59,18 +61,18 @@ impl StallMonitor {
         self.state().writing_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// Records that the leader's planner starts a run.
+    /// Records that the leader's planner (orchestrator and scheduler) starts a run.
     pub(super) fn pass_started(&self) {
         let now = self.clock.instant();
         self.state().pass_since = Some(now);
     }
 
-    /// Records that the run of the leader's planner has finished.
+    /// Records that a run of the leader's planner (orchestrator and scheduler) has finished.
     pub(super) fn pass_finished(&self) {
         self.state().pass_since = None;
     }
 
-    /// Records that the leader's plan was rejected.
+    /// Records that the changes that the leader's planner (orchestrator and scheduler) proposed were rejected.
     pub(super) fn plan_rejected(&self) {
         let now = self.clock.instant();
         let mut state = self.state();
@@ -78,12 +80,14 @@ impl StallMonitor {
         state.refused = Some((first, now));
     }
 
-    /// Records that the leader's plan was applied, or that another leadership term begins.
+    /// Records that the changes that the leader's planner (orchestrator and scheduler) proposed were applied, or that a
+    /// new leadership term begins.
     pub(super) fn plan_applied(&self) {
         self.state().refused = None;
     }
 
-    /// Returns the duration of the planner's current run or of the current series of rejected plans, whichever is longer.
+    /// Returns how long the leader's planner (orchestrator and scheduler) has made no progress: the duration of its
+    /// current run or of its current series of rejected proposals, whichever is longer.
     pub(super) fn planning(&self) -> Duration {
         let now = self.clock.instant();
         let state = self.state();
@@ -92,17 +96,17 @@ impl StallMonitor {
         pass.max(row)
     }
 
-    /// Records that the wall clock has jumped so far that the timestamps of log entries (cluster time) ignore the jump.
+    /// Records that the wall clock has made a large jump, which is being ignored when Raft log entries are timestamped.
     pub(super) fn set_clock_stepped(&self) {
         self.state().has_stepped = true;
     }
 
-    /// Records that cluster time follows the wall clock.
+    /// Records that the timestamps of Raft log entries follow the wall clock again.
     pub(super) fn clear_clock_stepped(&self) {
         self.state().has_stepped = false;
     }
 
-    /// Whether the wall clock has jumped so far that the timestamps of log entries (cluster time) ignore the jump.
+    /// Whether the wall clock has made a large jump, which is being ignored when Raft log entries are timestamped.
     pub(super) fn has_stepped(&self) -> bool {
         self.state().has_stepped
     }

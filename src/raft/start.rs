@@ -99,7 +99,8 @@ async fn elect_if_alone(raft: &Raft, me: RaftId) {
     }
 }
 
-/// The receiving ends of the queues, and the channels that the member's async tasks publish to.
+/// The channel ends that a Raft member's background tasks take at startup: receivers of their work queues, and senders
+/// for the state that they publish.
 struct MemberChannels {
     proposals: mpsc::Receiver<Proposal>,
     reads: mpsc::Receiver<ReadWaiter>,
@@ -242,8 +243,8 @@ async fn compact(raft: Raft, log: Log, env: Env, limit: usize) {
     }
 }
 
-/// The configuration of openraft. `heartbeater` sends the heartbeats; `heartbeat_interval` only
-/// sets the pace of openraft's timers, which are checked five times per interval.
+/// Builds openraft's configuration. This crate sends the Raft heartbeats itself (`heartbeater`), so `heartbeat_interval`
+/// only sets the pace of openraft's timers, which are checked five times per interval.
 ///
 /// A restarted leader must be elected again (`enable_leader_restore`): followers may have committed
 /// entries that it sent them and lost itself in a power cut. In its old term it would give the same

@@ -37,7 +37,8 @@ pub enum ProposeError {
     /// The deadline passed; the proposal may still take effect. A retry with the same ids is safe.
     #[error("the outcome is unknown: the deadline passed; repeating the same request is safe")]
     Unknown,
-    /// This manager is not the leader, or no longer; only for the leader's own proposals.
+    /// This manager is not the leader, or no longer. Only proposals that must not be forwarded to another manager fail
+    /// this way.
     #[error("this manager is not the leader")]
     NotLeader,
     /// The leader's disk has too little space to accept a proposal.
@@ -90,7 +91,8 @@ pub(super) enum ProposalForwarding {
     OnlyInTerm {
         /// The term in which this manager must lead.
         term: u64,
-        /// The cluster time that the leader planned with; the time of the entry is not earlier.
+        /// The time at which the leader computed the proposed changes. The timestamp of the Raft log entry is not
+        /// earlier.
         at: Timestamp,
     },
 }
@@ -144,8 +146,8 @@ impl Store {
         self.replica.propose(request, changes, ProposalForwarding::ToLeader, deadline).await
     }
 
-    /// Proposes changes only if this manager leads in `term`, as the leader's plans require. The
-    /// time of the entry is `at`, the time of the plan, or later.
+    /// Proposes changes only if this manager is the leader in the given Raft term, as the orchestrator's and scheduler's
+    /// changes require. The log entry's timestamp is no earlier than `at`, the time at which the changes were computed.
     ///
     /// # Errors
     /// `NotLeader` if this manager does not lead in `term`, and nothing was written; else as

@@ -13,7 +13,7 @@ use crate::domain::{Format, NodeId};
 use crate::state::{Command, Outcome};
 
 openraft::declare_raft_types!(
-    /// The types of our Raft group.
+    /// The type configuration that openraft is instantiated with.
     pub TypeConfig:
         D = Batch,
         R = CommandOutcomes,
@@ -33,7 +33,8 @@ pub(super) type StoredMembership = StoredMembershipOf<TypeConfig>;
 pub(super) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 pub(super) type Snapshot = SnapshotOf<TypeConfig, bytes::Bytes>;
 
-/// The commands of one log entry: the proposals that queued while the previous entry was replicated.
+/// The state machine commands of one Raft log entry: the proposals that were queued while the previous entry was
+/// replicated.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
     /// The data format version that the cluster uses once the commands are applied. A manager that does not support it

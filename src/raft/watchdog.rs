@@ -29,7 +29,8 @@ pub(super) struct LeaderHealthWatchdog {
     stalls: Arc<StallMonitor>,
     space: Arc<DiskSpaceMonitor>,
     fitness: LeaderEligibilityTracker,
-    /// The last applied entry, and since when committed entries after it have waited.
+    /// The index of the last applied Raft log entry, and the time since which later committed entries have been waiting
+    /// to be applied.
     behind: Option<(u64, Instant)>,
     /// Whether this member may campaign for leadership; `FastFailover` reads this flag.
     may_campaign: Arc<AtomicBool>,

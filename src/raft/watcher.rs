@@ -34,7 +34,7 @@ use crate::env::{Env, InjectedBug, Instant, LeadershipChange};
 /// up.
 const UNSETTLED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between two checks of the Raft group while it has an established leader and no learners. It can be long
-/// because health faults take seconds to show (`fitness`), and an unresponsive leader is detected by a separate timeout.
+/// because a member's health problems take seconds to show, and an unresponsive leader is detected by a separate timeout.
 const SETTLED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The margin added to a timeout, so that the next check finds it expired.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(1);
@@ -257,7 +257,8 @@ impl FastFailover {
         }
     }
 
-    /// Campaigns after the leader's process has ended. The members take turns by rank.
+    /// Starts Raft elections after the leader's process has ended. The remaining voters take turns in the order of their
+    /// Raft IDs.
     async fn campaign(&self, dead: RaftId) {
         let Some(rank) = self.rank(dead) else { return };
         tracing::warn!(leader = %dead, rank, "the leader's process has ended");
@@ -304,9 +305,10 @@ impl FastFailover {
     }
 }
 
-/// Whether the Raft group is stable, so that only a role change or an unresponsive member can change the published leader
-/// and members. That requires a known leader, which must be ready if it is this member, and no learners. openraft
-/// publishes the metrics after the roles, so a difference between the two means that they are about to change.
+/// Whether the Raft group is stable: it has a known leader (which must be ready if it is this member) and no learners.
+///
+/// Then only a role change or an unresponsive member can change the published leader and members. openraft publishes the
+/// metrics after the roles, so a difference between the two means that they are about to change.
 fn is_settled(
     roles: &ServerMetrics,
     metrics: &Metrics,

@@ -337,8 +337,8 @@ impl ConnectionLimiter {
         });
     }
 
-    /// Closes a connection once this node trusts no root of the peer's certificate any more. A peer
-    /// that has renewed its certificate connects again.
+    /// Closes a connection once the root CA of the peer's certificate is no longer trusted by this node. A peer that has
+    /// renewed its certificate connects again.
     fn close_when_untrusted(&self, tls: &TlsStream<TcpStream>, token: CancellationToken) {
         let presented = tls.get_ref().1.peer_certificates().unwrap_or_default();
         let chain: Vec<_> = presented.iter().map(|der| der.clone().into_owned()).collect();
@@ -362,8 +362,8 @@ impl ConnectionLimiter {
         });
     }
 
-    /// Closes the connections of removed nodes, and those that a former manager opened with its
-    /// manager's certificate, open streams included.
+    /// Closes the connections of removed nodes, and the connections that demoted managers opened with a manager
+    /// certificate. Their open streams end too.
     async fn sweep(&self) {
         loop {
             let clock = &self.server_config.env.clock;
@@ -393,8 +393,8 @@ impl ConnectionLimiter {
     }
 }
 
-/// A connection's entry in the connection limit for anonymous peers or for cluster members. It is held while the
-/// connection is open.
+/// The permit that an open connection holds against a connection limit: either the limit for anonymous peers or the one
+/// for cluster members.
 enum HeldConnectionPermit {
     Anonymous { _slot: ConnectionSlot<IpAddr> },
     Member { _slot: ConnectionSlot<NodeIdentity> },

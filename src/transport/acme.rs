@@ -23,14 +23,15 @@ use crate::env::Env;
 
 /// The timeout of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum number of pages that are read from an account's order list, and of its newest orders that are inspected.
+/// Limits the search of an ACME account's orders: at most this many pages of the order list are read, and at most this
+/// many of the newest orders are inspected.
 const MAX_LISTED_ORDERS: usize = 100;
 
 #[derive(Clone, Debug)]
 struct AcmeHttpClient {
     env: Env,
     roots: Vec<&'static str>,
-    /// The last response.
+    /// The last HTTP response from the ACME server.
     last: Arc<Mutex<Option<Response<Bytes>>>>,
 }
 
@@ -44,7 +45,8 @@ impl AcmeHttpClient {
         std::mem::replace(&mut self.last.lock().unwrap_or_else(PoisonError::into_inner), response)
     }
 
-    /// Fetches any resource of an account that uses this client, and the URL of its next page.
+    /// Fetches a resource from the ACME server with an account that uses this HTTP client. Returns it with the URL of its
+    /// next page, if any.
     async fn read(&self, account: &Account, url: &str) -> Option<(Value, Option<String>)> {
         self.replace_last(None);
         // The library signs such a request only for orders, and discards responses that are not orders.

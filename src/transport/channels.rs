@@ -92,7 +92,7 @@ impl Drop for ManagerAddressOverride {
     }
 }
 
-/// The managers' alternative addresses, by the address that the cluster's state has.
+/// Maps a manager's address as recorded in the cluster state to the address that is dialled instead.
 pub(super) type AddressOverrides = Arc<Mutex<BTreeMap<SocketAddr, SocketAddr>>>;
 
 struct PooledChannel {

@@ -41,7 +41,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 /// and all common tunnels can carry.
 const MAX_SEGMENT_SIZE: u32 = 1_220;
 
-/// Opens connections to one manager address and tracks their state. Only the newest connection counts.
+/// Opens connections to one manager address, and tracks the state of the newest connection.
 #[derive(Debug)]
 pub(super) struct Dialer {
     addr: SocketAddr,

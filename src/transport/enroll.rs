@@ -40,7 +40,7 @@ pub struct EnrollRequest {
     pub token: String,
     /// The managers' addresses, in the order in which to try them.
     pub managers: Vec<SocketAddr>,
-    /// Whether the node accepts tasks at once.
+    /// The availability (active, pause or drain) with which the node joins.
     pub availability: Availability,
 }
 
@@ -105,7 +105,7 @@ pub enum EnrollError {
     ClockSkew {
         /// The address of the manager.
         addr: SocketAddr,
-        /// How the times differ.
+        /// The certificate validity error, which describes how the two clocks differ.
         error: IdentityError,
     },
     /// This machine cannot generate a key.

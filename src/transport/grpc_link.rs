@@ -34,7 +34,8 @@ pub struct GrpcManagerLink {
 }
 
 impl GrpcManagerLink {
-    /// A link that uses a channel pool; `scope` owns the async tasks of its sessions.
+    /// Creates the agent's gRPC connection to the managers from a channel pool; `scope` owns the async tasks of its
+    /// sessions.
     #[must_use]
     pub const fn new(channels: Channels, env: Env, scope: Scope) -> Self {
         Self { channels, env, scope }

@@ -31,8 +31,8 @@ use crate::env::{Clock, Instant};
 /// How long the server keeps a request stream open. The limit forces a new authorization, because the client's
 /// certificate may have expired or its manager may have been demoted since the stream was opened.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(60);
-/// How long unary calls are used for a node that lacks the stream, before the stream is tried again: the node may have
-/// been upgraded.
+/// How long unary gRPC calls are used for a node that does not support the streaming call. Streaming is then tried again,
+/// because the node may have been upgraded.
 const UNARY_FALLBACK_DURATION: Duration = Duration::from_secs(10);
 
 /// The requests that are sent over a stream.

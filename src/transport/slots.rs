@@ -41,7 +41,8 @@ impl<K: Ord + Copy> ConnectionSlots<K> {
         Self { taken, total, per_key, parent: parent.clone() }
     }
 
-    /// Takes a slot. If none is free, the oldest slot of the key with the most slots is cancelled.
+    /// Takes a slot for a new connection. If the limit is reached, evicts the oldest connection of the key (such as an IP
+    /// address) that has the most connections.
     pub(crate) fn enter(&self, key: K) -> ConnectionSlot<K> {
         let mut taken = lock(&self.taken);
         if taken.keys.get(&key).is_some_and(|held| held.len() >= self.per_key) {
@@ -59,7 +60,7 @@ impl<K: Ord + Copy> ConnectionSlots<K> {
         ConnectionSlot { taken: Arc::clone(&self.taken), number, token }
     }
 
-    /// Cancels all slots of a key.
+    /// Evicts all connections of a key, such as an IP address or a node.
     pub(super) fn evict(&self, key: K) {
         let mut taken = lock(&self.taken);
         while taken.keys.contains_key(&key) {
@@ -67,7 +68,7 @@ impl<K: Ord + Copy> ConnectionSlots<K> {
         }
     }
 
-    /// The keys that hold slots.
+    /// Returns the keys (such as IP addresses or nodes) that have open connections.
     pub(super) fn keys(&self) -> Vec<K> {
         lock(&self.taken).keys.keys().copied().collect()
     }

@@ -16,7 +16,8 @@ use crate::env::Scope;
 /// The buffer size in each direction.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A byte stream through another node. At its end, a read fails unless the other side has closed it cleanly.
+/// A byte stream over a tunnel to another node. If the other side does not close the tunnel cleanly, reads return an
+/// error instead of end-of-file.
 #[derive(Debug)]
 pub struct TunnelStream {
     pipe: DuplexStream,

@@ -34,7 +34,8 @@ impl AuditBacklog {
         self.records.is_empty() && !self.has_lost_records
     }
 
-    /// Adds the record of an event. It gets the value `RequestedAt`, because a record's own time is that of its commit.
+    /// Adds the audit record of an event to the backlog. The record gets the attribute `RequestedAt` with the time of the
+    /// event, because a record's own timestamp is that of its commit.
     pub(super) fn push(&mut self, mut event: AuditEvent, at: Timestamp) {
         if self.records.len() >= CAPACITY {
             self.has_lost_records = true;
@@ -64,7 +65,7 @@ impl AuditBacklog {
         self.records.drain(..count);
     }
 
-    /// Describes the backlog for the verification of the audit log.
+    /// Returns the problems that the verification of the audit log reports for the backlog: uncommitted and lost records.
     pub(super) fn flaws(&self) -> Vec<String> {
         let waiting = (!self.records.is_empty()).then(|| {
             format!(
@@ -89,7 +90,7 @@ impl BacklogFiles {
         self.storage.dir.join("backlog")
     }
 
-    /// The file that exists while the saved backlog lacks records.
+    /// The path of the marker file whose existence shows that audit records are missing from the saved backlog.
     fn marker(&self) -> PathBuf {
         self.storage.dir.join("backlog-incomplete")
     }

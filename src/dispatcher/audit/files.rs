@@ -124,7 +124,7 @@ impl AuditFiles {
         Ok((found, true))
     }
 
-    /// Runs a function on the tail of the log, which is located on first use.
+    /// Runs a function on the end of the audit log (its last record and open file), which is looked up on first use.
     fn with_tail<T>(&self, work: impl FnOnce(&mut AuditTail) -> io::Result<T>) -> io::Result<T> {
         let mut tail = self.lock();
         if tail.is_none() {
@@ -153,7 +153,7 @@ impl AuditFiles {
         self.with_tail(|tail| Ok(tail.last.clone()))
     }
 
-    /// Makes the next write locate the tail of the log again.
+    /// Discards the cached end of the audit log, so that the next write looks it up in the files again.
     pub(super) fn invalidate_tail(&self) {
         *self.lock() = None;
     }

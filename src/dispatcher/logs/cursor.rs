@@ -14,7 +14,7 @@ use crate::wire::node::{LogMessage, LogOptions};
 /// Maximum number of times that missing logs are requested again, after 1, 2, 4 and 8 s. Within that time an agent finds
 /// another manager or restarts, or its tasks are replaced.
 const MAX_RETRIES: u32 = 4;
-/// The delays between the checks of a log reader with `--follow`.
+/// The backoff between checks for missing task logs, for a log reader with `--follow`.
 const RETRY_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(1), Duration::from_secs(8));
 /// How long a log reader without `--follow` waits for the agent of a task, which may have to reconnect to a manager.
@@ -27,7 +27,7 @@ pub(super) struct LogCursor {
     open: BTreeMap<TaskId, TaskLogReadProgress>,
     /// For tasks of which no line was read yet: the timestamp after which log lines count as new.
     from: u64,
-    /// Whether the stream of a task was interrupted since the last request; which task is unknown.
+    /// Whether the log stream of any task was interrupted since the logs were last requested.
     pub(super) is_interrupted: bool,
     /// When to check for missing logs, and how many checks were scheduled since the last interruption.
     pub(super) due: Option<Instant>,
@@ -111,8 +111,8 @@ impl LogCursor {
         self.is_interrupted = false;
     }
 
-    /// Splits off the tasks that no agent has responded for, so that they are requested separately or abandoned while the
-    /// other tasks continue.
+    /// Moves the tasks whose agents have not responded to the log request into a separate cursor. Their logs can then be
+    /// requested again or given up, while the other tasks' logs continue.
     pub(super) fn split_off(&mut self) -> Option<Self> {
         self.due = None;
         let all = std::mem::take(&mut self.open).into_iter();

@@ -5,7 +5,7 @@ use crate::dispatcher::fuzz::{agent, alone};
 use crate::dispatcher::{Dispatcher, SessionContext};
 
 impl Dispatcher {
-    /// A dispatcher of which only the tunnels work.
+    /// Creates a dispatcher for tests that supports only tunnels to nodes.
     pub(crate) fn simulated(env: &Env, store: &Store, scope: &Scope) -> Self {
         let ended = Scope::root("ended");
         ended.cancel();
@@ -31,7 +31,7 @@ impl SimulatedSession {
         Self { tunnels: tunnels.clone(), node, messages }
     }
 
-    /// The next request, with the tunnel for its response.
+    /// Waits for a manager's next tunnel request, and returns it with the tunnel on which to respond.
     pub(crate) async fn next(&mut self) -> Option<(LineRequest, Tunnel)> {
         loop {
             let Some(ToAgent::Line(call)) = self.messages.recv().await?.ok()?.kind else {

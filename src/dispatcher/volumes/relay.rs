@@ -7,8 +7,8 @@ use crate::transport::{TunnelError, TunnelReceiver, TunnelSender};
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{VolumeEnd, VolumeFrame};
 
-/// Relays the frames of one node to the other, and delivers those meant for the manager to it. The end of the node's
-/// frames is reported as the end of the transfer.
+/// Relays the frames of a volume transfer from one node to the other, except control frames, which go to this manager.
+/// When the node's stream ends, the end of the transfer is reported.
 pub(super) async fn relay_frames(
     node: String,
     mut from: TunnelReceiver,

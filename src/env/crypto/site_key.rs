@@ -4,7 +4,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-/// Checks the key in a PEM text against the first certificate there.
+/// Checks that the private key in a PEM bundle matches the bundle's first certificate.
 ///
 /// # Errors
 /// A message that says what is wrong, and how to fix it.

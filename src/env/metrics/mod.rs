@@ -18,7 +18,8 @@ label! {
     ProposalOutcome "outcome" {
         /// The proposal was committed and applied.
         Applied = "taken",
-        /// The proposal was committed, but a condition or a rule of the state refused it.
+        /// The Raft proposal was committed, but the state machine rejected it because a precondition or a validation
+        /// failed.
         Rejected = "rejected",
         /// The proposal was not written: no leadership, or no space.
         Refused = "refused",
@@ -123,11 +124,12 @@ pub struct Metrics {
     pub raft_leadership_terms: MetricFamily<LeadershipChange, Counter>,
     /// Changes of the leader or the term that this manager has seen.
     pub raft_leader_changes: Counter,
-    /// Duration of each run of the planner.
+    /// Duration of each run of the planner, the leader's orchestration and scheduling loop.
     pub plan_pass: Histogram,
     /// Number of state changes that the planner has proposed.
     pub plan_changes: Counter,
-    /// Plans that were refused because the state had changed meanwhile.
+    /// Sets of changes from the leader's planner (orchestrator and scheduler) that were rejected because the cluster
+    /// state had changed meanwhile.
     pub plan_overtaken: Counter,
     /// Agent sessions that were opened on this manager.
     pub sessions_opened: Counter,
@@ -137,7 +139,7 @@ pub struct Metrics {
     pub assignments_sent: Counter,
     /// Reports (task statuses, node descriptions) received from agents.
     pub reports: Counter,
-    /// Batches of leases sent to the leader.
+    /// Batches of node lease renewals that were sent to the leader, by outcome.
     pub lease_batches: MetricFamily<Outcome, Counter>,
     /// Sessions of this node's agent that ended.
     pub agent_sessions_lost: Counter,
@@ -155,7 +157,7 @@ pub struct Metrics {
     pub overlay_operations: Counter,
     /// Cluster networks that this node takes part in.
     pub overlay_networks: Gauge,
-    /// Addresses of other nodes and their tasks in this node's kernel.
+    /// Number of addresses of other nodes and their tasks that the overlay network has configured in this node's kernel.
     pub overlay_neighbours: Gauge,
     /// Time of requests to the API.
     pub api: MetricFamily<ApiRequestClass, Histogram>,

@@ -38,7 +38,8 @@ pub(super) struct SegmentHeader {
     pub(super) number: u64,
     /// The sequence number of the segment's first frame.
     pub(super) first: u64,
-    /// The file offset at which the checkpoint ends: the frames with metadata that were written together with the header.
+    /// The file offset at which the segment's checkpoint ends. The checkpoint consists of the log's metadata, which is
+    /// repeated after the header of each segment file.
     pub(super) checkpoint: u64,
 }
 
@@ -132,7 +133,7 @@ pub(super) enum RaftLogFileChange {
     Truncate(Option<u64>),
     /// All records up to an index were removed, and the segments before `oldest` are not needed.
     Purge { upto: u64, oldest: u64 },
-    /// A named value was set.
+    /// A named metadata value, such as the Raft vote, was set.
     Meta { name: String, value: Vec<u8> },
     /// The log continues in the next segment.
     Seal,

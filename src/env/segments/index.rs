@@ -39,7 +39,7 @@ impl SegmentIndex {
         self.segments.insert(number, OpenSegment { file, live: 0 });
     }
 
-    /// Applies the change that a frame describes.
+    /// Updates the in-memory index with one change to the Raft log that a segment file records.
     pub(super) fn apply(&mut self, segment: u64, change: RaftLogFileChange) {
         match change {
             RaftLogFileChange::Records(pieces) => {
