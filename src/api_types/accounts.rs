@@ -12,7 +12,8 @@ pub(crate) struct AccountResponse {
     /// Whether this is a service account rather than a person's.
     pub(crate) program: bool,
     pub(crate) disabled: bool,
-    /// Whether a restore or recovery has disabled the account, and no admin has reviewed it since.
+    /// Whether the account was disabled when the cluster was restored from a backup or recovered from a loss of quorum,
+    /// and no admin has reviewed the account since.
     #[serde(default)]
     pub(crate) suspended: bool,
     pub(crate) grants: Vec<RoleGrant>,
@@ -28,9 +29,9 @@ pub(crate) struct KeyResponse {
     pub(crate) kind: KeyKind,
     pub(crate) from: String,
     pub(crate) until: String,
-    /// Whether the key has expired.
+    /// Whether the token or client certificate has expired.
     pub(crate) ended: bool,
-    /// Whether the key is still valid, but should be replaced.
+    /// Whether the token or client certificate is still valid, but expires soon and should be replaced.
     #[serde(default)]
     pub(crate) expires_soon: bool,
 }
@@ -64,12 +65,12 @@ pub(crate) struct UpdateAccountRequest {
     pub(crate) revoke: Option<RoleGrant>,
 }
 
-/// The body of `POST /x/v1/users/{name}/keys`.
+/// The body of `POST /x/v1/users/{name}/keys`, which issues a token or client certificate for an account.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(crate) struct IssueKeyRequest {
     pub(crate) kind: KeyKind,
-    /// The lifetime of the key; `None` for the default.
+    /// The lifetime of the token or client certificate, in seconds; `None` for the default.
     pub(crate) seconds: Option<u64>,
     /// A host name or address that clients will use to connect to the managers.
     pub(crate) address: Option<String>,
@@ -107,7 +108,7 @@ pub(crate) struct RemoteApiAccessDetails {
     pub(crate) port: u16,
 }
 
-/// The response to `GET /x/v1/users/{name}/may`.
+/// The response to `GET /x/v1/users/{name}/may`: whether the account is authorized to make a given API request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct AuthorizationResponse {
@@ -126,12 +127,13 @@ pub(crate) struct ProviderResponse {
     /// The OIDC client ID.
     pub(crate) client: String,
     pub(crate) grants: Vec<ClaimGrant>,
-    /// Whether a restore or recovery has suspended the provider's logins.
+    /// Whether logins through the identity provider were suspended when the cluster was restored from a backup or
+    /// recovered from a loss of quorum.
     #[serde(default)]
     pub(crate) suspended: bool,
 }
 
-/// The body of `POST /x/v1/providers`.
+/// The body of `POST /x/v1/providers`, which adds an OIDC identity provider.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(crate) struct CreateProviderRequest {
@@ -151,7 +153,7 @@ pub(crate) struct CreateProviderRequest {
     pub(crate) address: Option<String>,
 }
 
-/// The response to `POST /x/v1/providers`.
+/// The response to `POST /x/v1/providers`, which adds an OIDC identity provider.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CreatedProvider {
@@ -160,7 +162,7 @@ pub(crate) struct CreatedProvider {
     pub(crate) connection: RemoteApiAccessDetails,
 }
 
-/// The body of `POST /x/v1/providers/{name}/update`.
+/// The body of `POST /x/v1/providers/{name}/update`, which changes an OIDC identity provider.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(crate) struct UpdateProviderRequest {
@@ -174,7 +176,7 @@ pub(crate) struct UpdateProviderRequest {
     pub(crate) grant: Option<ClaimGrant>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revoke: Option<ClaimGrant>,
-    /// Whether to end the provider's suspension.
+    /// Whether to allow logins through a suspended identity provider again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) enable: bool,
 }

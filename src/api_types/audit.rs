@@ -24,7 +24,7 @@ pub(crate) struct AuditRecordResponse {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "PascalCase")]
 pub(crate) enum VerificationResponse {
-    /// The manager has checked its records from `first` to `last`.
+    /// The manager has checked the integrity of its audit records with the sequence numbers `first` to `last`.
     Checked { manager: String, first: u64, last: u64, flaws: Vec<String> },
     /// The manager is unreachable, or cannot read its log.
     Failed { manager: String, error: String },

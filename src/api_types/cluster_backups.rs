@@ -51,13 +51,14 @@ pub(crate) struct BackupFileSummary {
     pub(crate) created: String,
     #[serde(rename = "ClusterID")]
     pub(crate) cluster: String,
-    /// The index of the last log entry in the backup.
+    /// The index of the last Raft log entry in the backup.
     pub(crate) index: u64,
     pub(crate) nodes: usize,
     pub(crate) services: usize,
 }
 
-/// The response to `POST /x/v1/recover`.
+/// The response to `POST /x/v1/recover`, which recovers a cluster from a loss of quorum by making one manager its only
+/// manager.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RecoverResponse {
@@ -76,7 +77,7 @@ pub(crate) struct RecoverResponse {
     pub(crate) tasks: usize,
 }
 
-/// A manager that a recovery removes from the cluster.
+/// A manager that is removed when the cluster is recovered from a loss of quorum.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RemovedManager {

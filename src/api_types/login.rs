@@ -25,11 +25,11 @@ pub(crate) struct LoginRequest {
 pub(crate) struct LoginResponse {
     /// The name of the account.
     pub(crate) name: String,
-    /// The secret that the page must send with its session cookie.
+    /// The secret that the dashboard's web page must send in addition to its session cookie.
     pub(crate) page: String,
 }
 
-/// The response to `POST /x/v1/token`.
+/// The response to `POST /x/v1/token`: an API token and its expiry time.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ExchangedToken {
@@ -38,7 +38,7 @@ pub(crate) struct ExchangedToken {
     pub(crate) until: String,
 }
 
-/// The response to `GET /x/v1/me`.
+/// The response to `GET /x/v1/me`: the name and role grants of the authenticated caller.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CallerResponse {

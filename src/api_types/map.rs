@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::Labels;
 
-/// Objects by ID. A removed object is `None`.
+/// The nodes, services or tasks in an update of the live cluster overview, by ID. A removed object is `None`.
 pub(crate) type ClusterMapRows<T> = BTreeMap<String, Option<T>>;
 
-/// A message with either all objects or only the changed ones. A keepalive message has no fields.
+/// A message in the stream of the live cluster overview (`GET /x/v1/map`), with either all nodes, services and tasks or
+/// only the changed ones. A keepalive message has no fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ClusterMapUpdate {
@@ -30,7 +31,7 @@ pub(crate) struct ClusterMapUpdate {
     pub(crate) whole: bool,
 }
 
-/// A node in the cluster map.
+/// A node, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ClusterMapNode {
@@ -45,14 +46,14 @@ pub(crate) struct ClusterMapNode {
     pub(crate) labels: Labels,
 }
 
-/// A service in the cluster map.
+/// A service, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ClusterMapService {
     pub(crate) name: String,
     pub(crate) mode: String,
     pub(crate) replicas: Option<u64>,
-    /// The image, or the addresses of an external service.
+    /// The service's image. For an external service, which runs outside the cluster, this holds its addresses instead.
     pub(crate) image: String,
     pub(crate) running: u64,
     pub(crate) wanted: u64,
@@ -62,9 +63,9 @@ pub(crate) struct ClusterMapService {
     /// The reason why the service has not converged.
     pub(crate) reason: String,
     pub(crate) failing: bool,
-    /// The state of the last update.
+    /// The state of the service's last rolling update.
     pub(crate) update: Option<String>,
-    /// The message of the last update.
+    /// The status message of the service's last rolling update.
     pub(crate) message: Option<String>,
     pub(crate) ports: Vec<String>,
     pub(crate) networks: Vec<String>,
@@ -73,7 +74,7 @@ pub(crate) struct ClusterMapService {
     pub(crate) instances: Vec<ClusterMapExternalInstance>,
 }
 
-/// An instance of an external service in the cluster map.
+/// An instance of a service that runs outside the cluster, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ClusterMapExternalInstance {
@@ -82,7 +83,7 @@ pub(crate) struct ClusterMapExternalInstance {
     pub(crate) message: String,
 }
 
-/// A firing alert in the cluster map.
+/// A firing alert, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ClusterMapAlert {
@@ -91,7 +92,7 @@ pub(crate) struct ClusterMapAlert {
     pub(crate) text: String,
 }
 
-/// A task in the cluster map.
+/// A task, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ClusterMapTask {

@@ -29,16 +29,16 @@ pub(crate) struct AddRuleRequest {
     pub(crate) rule: String,
 }
 
-/// The response to `GET /x/v1/network/test`.
+/// The response to `GET /x/v1/network/test`: whether the network policy allows a given connection.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct PolicyTestResponse {
     pub(crate) permitted: bool,
-    /// The rule or default that decides.
+    /// The network policy rule, or the default, that allows or denies the connection.
     pub(crate) reason: String,
 }
 
-/// The response to `GET /x/v1/network/refused`.
+/// The response to `GET /x/v1/network/refused`: the connections that the network policy has denied.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct DeniedConnectionsResponse {

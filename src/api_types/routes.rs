@@ -51,7 +51,7 @@ pub(crate) struct RouteCertificate {
     pub(crate) next_try: Option<String>,
 }
 
-/// The requests of the last minute.
+/// Metrics of the HTTP requests that the reverse proxy has handled for a route or backend in the last minute.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RequestMetrics {

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The response to `GET /x/v1/services/{id}/room`.
+/// The response to `GET /x/v1/services/{id}/room`: how many tasks of the service the cluster has capacity for.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CapacityResponse {
@@ -12,7 +12,7 @@ pub(crate) struct CapacityResponse {
     pub(crate) room: u64,
 }
 
-/// The response to `GET /x/v1/services/{id}/explain`.
+/// The response to `GET /x/v1/services/{id}/explain`, which explains the placement of the service's tasks on the nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ExplainResponse {
@@ -39,13 +39,13 @@ pub(crate) struct NodePlacement {
     pub(crate) tasks: Vec<String>,
     /// The number of additional tasks that fit on the node.
     pub(crate) room: u64,
-    /// The reasons why the node is unsuitable.
+    /// The reasons why the service's tasks cannot be scheduled on the node.
     pub(crate) reasons: Vec<String>,
-    /// The tasks whose data is on the node.
+    /// The service's tasks whose volume data is stored on the node.
     pub(crate) data: Vec<String>,
 }
 
-/// The response of `/x/v1/rebalance`.
+/// The response of `/x/v1/rebalance`: the task moves that rebalance the nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RebalanceResponse {
@@ -61,7 +61,7 @@ pub(crate) struct PlannedTaskMoveRow {
     pub(crate) to: String,
 }
 
-/// The response to `GET /x/v1/ports/{id}/{port}`.
+/// The response to `GET /x/v1/ports/{id}/{port}`: the task that port forwarding would connect to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ForwardTarget {

@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use crate::domain::service::autoscale::Autoscale;
 
-/// The largest request body. The client does not check a larger deployment in advance.
+/// The maximum size, in bytes, of a request for the dry run of a stack deployment. The client skips the dry run for a
+/// larger deployment.
 pub(crate) const MAX_CHECK_BYTES: usize = 16 << 20;
 
 /// The changes of a deployment, in the order in which the client would make them.
@@ -24,7 +25,8 @@ pub(crate) struct DeployStep {
     pub(crate) change: DeployChange,
 }
 
-/// What a step does to its object. A JSON value is the request body of Docker's route for that change.
+/// The change that one step of a stack deployment makes to a network, secret, config or service. A JSON value in a
+/// variant is the body of the Docker API request that makes the change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum DeployChange {
     CreateNetwork(Value),
@@ -51,7 +53,7 @@ pub(crate) struct DeployCheckResponse {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct StepRejection {
-    /// The name of the step's object.
+    /// The name of the network, secret, config or service that the rejected step would change.
     pub(crate) name: String,
     pub(crate) message: String,
 }

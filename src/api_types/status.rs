@@ -32,7 +32,8 @@ pub(crate) struct StatusResponse {
     pub(crate) raft: Option<RaftStatus>,
     pub(crate) backups: Option<BackupSchedule>,
     pub(crate) cluster: Option<ClusterStatus>,
-    /// Daemons that predate state format 2 omit this field.
+    /// The pending upgrade of the cluster state's data format, if any. Daemons that predate format version 2 omit this
+    /// field.
     pub(crate) upgrade: Option<FormatUpgradeStatus>,
     pub(crate) alarms: Vec<StatusAlarm>,
 }
@@ -45,7 +46,7 @@ pub(crate) struct RaftStatus {
     /// The address of the leader.
     pub(crate) leader: Option<String>,
     pub(crate) is_leader: bool,
-    /// The state format in use.
+    /// The data format version of the cluster state that is in use.
     pub(crate) format: u32,
     pub(crate) applied: AppliedLogPosition,
 }
@@ -58,26 +59,27 @@ pub(crate) struct AppliedLogPosition {
     pub(crate) index: u64,
 }
 
-/// A pending upgrade of the state format.
+/// A pending upgrade of the cluster state's data format to a newer version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct FormatUpgradeStatus {
-    /// The format in use.
+    /// The data format version that the cluster state uses now.
     pub(crate) used: u32,
-    /// The newest format that this daemon supports.
+    /// The newest data format version of the cluster state that this daemon supports.
     pub(crate) known: u32,
-    /// The managers that block the upgrade. Only the leader knows them.
+    /// The managers that block the upgrade of the data format. Only the leader reports them.
     pub(crate) waits_for: Option<Vec<ManagerBlockingUpgrade>>,
 }
 
-/// A manager that blocks an upgrade of the state format.
+/// A manager that blocks an upgrade of the cluster state's data format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ManagerBlockingUpgrade {
     pub(crate) node: String,
     #[serde(rename = "ID")]
     pub(crate) id: String,
-    /// The newest format that the manager supports; `None` if it is unreachable.
+    /// The newest data format version of the cluster state that the manager supports; `None` if the manager is
+    /// unreachable.
     pub(crate) knows: Option<u32>,
 }
 
@@ -91,11 +93,11 @@ pub(crate) struct ClusterStatus {
     pub(crate) nodes: NodeCounts,
     pub(crate) services: ServiceCounts,
     pub(crate) tasks: TaskCounts,
-    /// Daemons that predate state format 4 omit this field.
+    /// The status of encryption in the cluster, as text. Daemons that predate data format version 4 omit this field.
     pub(crate) encryption: Option<String>,
     /// The first few services that have not converged.
     pub(crate) behind: Vec<UnconvergedService>,
-    /// Daemons that predate state format 3 omit this field.
+    /// Advice to the operator about individual services. Daemons that predate data format version 3 omit this field.
     #[serde(default)]
     pub(crate) hints: Vec<StatusHint>,
     /// The number of further hints, which are not listed; absent if there are none.
@@ -103,7 +105,7 @@ pub(crate) struct ClusterStatus {
     pub(crate) omitted_hints: Option<usize>,
 }
 
-/// The reason why running tasks of a service cannot take the requests of its route.
+/// The reason why the reverse proxy cannot forward the requests of a service's route to its running tasks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct RouteFailure {
@@ -161,7 +163,7 @@ pub(crate) struct UnconvergedService {
     pub(crate) reason: String,
 }
 
-/// Advice about a service.
+/// A line of advice to the operator about one service, as part of the cluster's status.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct StatusHint {

@@ -12,7 +12,7 @@ pub(crate) struct UsageResponse {
     pub(crate) tasks: Vec<TaskReadings>,
     /// The names of the nodes that did not respond.
     pub(crate) silent: Vec<String>,
-    /// `GET /api/metrics/{id}` omits this field.
+    /// The request rate of each service. `GET /api/metrics/{id}` omits this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) services: Option<Vec<ServiceRequestRate>>,
 }
@@ -56,7 +56,7 @@ pub(crate) struct UsageReading {
     pub(crate) values: UsageValues,
 }
 
-/// The values of a reading. Memory and PIDs are current values; times and I/O are cumulative.
+/// The values of one resource usage sample. Memory and PIDs are current values; times and I/O are cumulative.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct UsageValues {
@@ -82,7 +82,8 @@ pub(crate) struct ServiceRequestRate {
     pub(crate) requests_per_second: f64,
 }
 
-/// The response to `GET /x/v1/usage/bills`.
+/// The response to `GET /x/v1/usage/bills`: the CPU time, memory and network traffic that services have used over a
+/// period.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CumulativeUsageResponse {
@@ -106,7 +107,7 @@ pub(crate) struct CumulativeUsageRow {
     pub(crate) sent_bytes: u64,
 }
 
-/// The response to `GET /x/v1/usage/links`.
+/// The response to `GET /x/v1/usage/links`: the numbers of connections between services.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ServiceConnectionsResponse {

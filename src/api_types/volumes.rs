@@ -13,17 +13,18 @@ pub(crate) struct ApiVolume {
     pub(crate) node: String,
     pub(crate) hostname: String,
     pub(crate) name: String,
-    /// The service slots whose data the volume holds.
+    /// The service replicas (slots) whose data the volume holds.
     pub(crate) services: Vec<String>,
     pub(crate) last_use: Option<String>,
     pub(crate) state: String,
-    /// `current`, `standby`, `superseded` or `incomplete`; `None` if the cluster does not track the data.
+    /// The role of this copy of the volume: `current`, `standby`, `superseded` or `incomplete`; `None` if the cluster
+    /// does not track the volume's data.
     #[serde(default)]
     pub(crate) standing: Option<String>,
-    /// The service slots that are pinned to the volume's node.
+    /// The service replicas (slots) that are pinned to the volume's node.
     #[serde(default)]
     pub(crate) tied: Vec<String>,
-    /// For a copy that is not current, the point in time that its data reflects.
+    /// For a standby or outdated copy of a volume, the point in time that its data reflects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) as_of: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,7 +48,7 @@ pub(crate) struct VolumeBackupStatus {
     pub(crate) error: String,
 }
 
-/// The state of a volume's standby copy.
+/// The state of a volume's standby copy, which is kept on another node and synced periodically.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct StandbyCopyStatus {
@@ -71,19 +72,19 @@ pub(crate) struct UnusedVolume {
     pub(crate) hostname: Option<String>,
     pub(crate) name: String,
     pub(crate) anonymous: bool,
-    /// The service slots whose data the volume held.
+    /// The service replicas (slots) whose data the volume held.
     pub(crate) services: Vec<String>,
     /// The size on disk in bytes, if it is known.
     pub(crate) size: Option<u64>,
 }
 
-/// The body of `POST /x/v1/volumes/detach` and `/use`.
+/// The body of `POST /x/v1/volumes/detach` and `POST /x/v1/volumes/use`, which names the volume to act on.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct VolumeSelection {
     /// `NAME` or `NODE/NAME`.
     pub(crate) volume: String,
-    /// Further copies on the same node, for `use`.
+    /// For `POST /x/v1/volumes/use`: further volume copies on the same node that also become the current copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) with: Vec<String>,
 }
@@ -131,13 +132,14 @@ pub(crate) struct ListedBackup {
     pub(crate) time: String,
     /// The size in bytes.
     pub(crate) size: u64,
-    /// The format of its content.
+    /// The format of the backup's content.
     pub(crate) kind: BackupKind,
     /// The host name of the node that made the backup; `None` for backups of earlier releases.
     pub(crate) node: Option<String>,
-    /// The data set (one history of writes to a volume) that the backup holds; `None` if it was not tracked.
+    /// Identifies the lineage of the volume data in the backup (one history of writes to a volume); `None` if it was not
+    /// tracked.
     pub(crate) data_set: Option<DataSet>,
-    /// Whether the volume has this data set (one history of writes to a volume) now.
+    /// Whether the backup is of the same lineage (one history of writes) as the data that the volume holds now.
     pub(crate) current: bool,
 }
 
@@ -145,13 +147,13 @@ pub(crate) struct ListedBackup {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "Step", rename_all = "lowercase", rename_all_fields = "PascalCase")]
 pub(crate) enum VolumeProgressEvent {
-    /// A move was checked and can begin.
+    /// The planned move of a volume has passed its checks and can begin.
     Planned(MovePlan),
     /// The operation continues, but the user should read this message.
     Warning { message: String },
-    /// The data is being copied while its services run.
+    /// The volume's data is being copied while the services that use it keep running.
     Copying(TransferProgress),
-    /// The last changes are being copied while its services are stopped.
+    /// The last changes to the volume are being copied while the services that use it are stopped.
     Finishing(TransferProgress),
     /// A transfer was interrupted and is retried.
     Interrupted { message: String },
@@ -167,9 +169,9 @@ pub(crate) enum VolumeProgressEvent {
     Copied,
     /// This backup will be restored.
     Selected { file: String },
-    /// A base64-encoded part of a dump, or of the standard output of the command that loads it.
+    /// A base64-encoded chunk of a database dump, or of the standard output of the command that loads the dump.
     Stdout { data: String },
-    /// A base64-encoded part of the standard error of the command that loads a dump.
+    /// A base64-encoded chunk of the standard error of the command that loads a database dump.
     Stderr { data: String },
     /// The backup is being unpacked next to the volume.
     Unpacking,
@@ -179,7 +181,7 @@ pub(crate) enum VolumeProgressEvent {
     Done,
     /// The operation failed.
     Failed { error: String },
-    /// A step of a newer daemon, which the client ignores.
+    /// A progress event that only a newer daemon defines, and that this client ignores.
     #[serde(other)]
     Unknown,
 }
@@ -194,11 +196,11 @@ pub(crate) struct MovePlan {
     pub(crate) services: Vec<String>,
 }
 
-/// The progress of one pass over a volume's data, in bytes.
+/// The progress of one copy pass of a volume transfer, in bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct TransferProgress {
-    /// The bytes that were compared so far.
+    /// The bytes of the volume that have been compared with the destination's copy so far.
     pub(crate) done: u64,
     pub(crate) total: u64,
     /// The bytes that differed and were sent.

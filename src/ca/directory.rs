@@ -18,7 +18,7 @@ pub struct StateBackedNodeDirectory {
 }
 
 impl StateBackedNodeDirectory {
-    /// Creates a directory that reads a store.
+    /// Creates the node directory, which looks nodes up in the given cluster state store.
     #[must_use]
     pub const fn new(store: Store) -> Self {
         Self { store }

@@ -39,13 +39,13 @@ pub struct CertificateIssuer {
 }
 
 impl CertificateIssuer {
-    /// Creates an issuer that works on a store.
+    /// Creates a certificate issuer that reads and writes the given cluster state store.
     #[must_use]
     pub fn new(store: Store, env: Env) -> Self {
         Self { store, env, limiter: JoinRateLimiter::default() }
     }
 
-    /// The service, ready to be added to a server's routes.
+    /// Returns the issuer as a gRPC service, ready to be added to a server's routes.
     #[must_use]
     pub fn service(store: Store, env: Env) -> CertificateAuthorityServer<Self> {
         let issuer = Self::new(store, env);

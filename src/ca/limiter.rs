@@ -32,7 +32,7 @@ pub(super) struct JoinRateLimiter {
 }
 
 impl JoinRateLimiter {
-    /// Counts an attempt. Returns whether the attempt is allowed.
+    /// Counts a join attempt from an IP address. Returns whether the attempt is allowed.
     pub(super) fn attempt(&self, ip: IpAddr, now: Instant) -> bool {
         self.with(ip, now, |window| {
             window.attempts = window.attempts.saturating_add(1);
@@ -40,7 +40,7 @@ impl JoinRateLimiter {
         })
     }
 
-    /// Counts a wrong token.
+    /// Counts a join attempt with a wrong join token from an IP address.
     pub(super) fn failed(&self, ip: IpAddr, now: Instant) {
         self.with(ip, now, |window| window.failures = window.failures.saturating_add(1));
     }

@@ -19,7 +19,7 @@ use crate::wire::cluster::encode_unlock_key;
 use crate::wire::manager::membership_server::{Membership, MembershipServer};
 use crate::wire::manager::{JoinReply, JoinRequest, LeaveReply, LeaveRequest};
 
-/// How long the leader may take to remove a member from the group.
+/// How long the leader may take to remove a manager from the Raft group.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_RETRIES: u32 = 5;
 
@@ -31,13 +31,13 @@ pub struct MembershipService {
 }
 
 impl MembershipService {
-    /// Creates the service on top of a store.
+    /// Creates the Raft membership service on top of the cluster state store.
     #[must_use]
     pub const fn new(store: Store, env: Env) -> Self {
         Self { store, env }
     }
 
-    /// The service, ready to be added to a server's routes.
+    /// Returns the membership service as a gRPC service, ready to be added to a server's routes.
     #[must_use]
     pub fn service(store: Store, env: Env) -> MembershipServer<Self> {
         MembershipServer::new(Self::new(store, env)).max_decoding_message_size(64 * 1024)
@@ -60,8 +60,7 @@ impl MembershipService {
         }
     }
 
-    /// Changes a manager's role to worker in the state; the leader then removes the node from the
-    /// group.
+    /// Changes a manager's role to worker in the cluster state; the leader then removes the node from the Raft group.
     async fn demote(&self, id: NodeId) -> Result<(), Status> {
         for _ in 0..MAX_RETRIES {
             let view =

@@ -25,9 +25,9 @@ use tonic::Status;
 use crate::raft::{ProposeError, ReadError};
 use crate::state::Rejection;
 
-/// Timeout for reading the latest state.
+/// The timeout for reading the latest cluster state.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for one commit.
+/// The timeout for committing one change of the cluster state through Raft.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn read_error_status(error: &ReadError) -> Status {

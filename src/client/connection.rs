@@ -83,7 +83,8 @@ pub(super) struct HttpConnection {
     sender: SendRequest<Full<Bytes>>,
     /// Receives the exit status of `ssh`, if the connection runs over `ssh`.
     ended: Option<oneshot::Receiver<ExitStatus>>,
-    /// Whether the connection is expensive to open, and is therefore kept for reuse.
+    /// Whether the connection is kept for reuse. Connections to a remote daemon are kept, because they are expensive to
+    /// open.
     is_reusable: bool,
 }
 

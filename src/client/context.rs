@@ -87,7 +87,8 @@ pub(crate) struct StoredContexts {
     /// Docker's TLS contexts by name. A context of the same name in `contexts` takes precedence.
     #[serde(skip)]
     pub(crate) docker_contexts: BTreeMap<String, StoredContext>,
-    /// Docker's current context, if it applies when `current` is not set.
+    /// The name of Docker's current context, if that context is to be used when this program has no current context of
+    /// its own.
     #[serde(skip)]
     docker_current: Option<String>,
 }
@@ -137,8 +138,8 @@ pub(crate) struct ContextStore {
     /// The path of `contexts.toml`; `None` if the user has no home directory.
     file: Option<PathBuf>,
     docker: DockerConfig,
-    /// Whether `DOCKER_HOST` and Docker's current context select the daemon if nothing else does. On a node they do not,
-    /// so that a command meant for the local daemon never reaches another cluster.
+    /// Whether `DOCKER_HOST` and Docker's current context select the daemon when no option or context of this program
+    /// does. This is false on a cluster node, so that a command meant for the local daemon never reaches another cluster.
     pub(crate) follows_docker: bool,
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct DockerContextMeta {
     pub(crate) endpoints: BTreeMap<String, DockerContextEndpoint>,
 }
 
-/// The free-form part of a Docker context. Docker keeps fields that it does not know.
+/// The free-form `Metadata` object of a Docker context, in which Docker preserves unknown fields.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct DockerContextMetadata {
@@ -120,7 +120,8 @@ impl DockerConfig {
         })
     }
 
-    /// Returns `DOCKER_HOST`, if it is a TCP address with TLS. Any other address is that of an engine.
+    /// Returns `DOCKER_HOST`, if it is a TCP address with TLS. Any other address is taken to point to a Docker engine
+    /// rather than to a swarm manager.
     pub(super) fn host(&self) -> Option<&str> {
         let host = self.variables.get("DOCKER_HOST").filter(|host| host.starts_with(TCP_SCHEME))?;
         self.variables.contains_key("DOCKER_TLS_VERIFY").then_some(host)

@@ -17,7 +17,8 @@ use crate::values::units;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The additional time for which running tasks are monitored while the daemon reports an update as in progress.
 const UPDATE_GRACE_PERIOD: Duration = Duration::from_secs(30);
-/// The minimum monitor period of a service with a route, in which the nodes report a closed port.
+/// The minimum time for which the tasks of a service with a reverse proxy route are monitored, so that the nodes can
+/// report a closed port.
 const ROUTE_CHECK_PERIOD: Duration = Duration::from_secs(3);
 /// How long running tasks that listen on no port, or fail their route's health check, may take to start.
 const ROUTE_START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -99,7 +100,8 @@ impl ServiceSnapshot {
         Ok(false)
     }
 
-    /// Returns a suffix with the error of a failed task, or an empty string if `message` already contains that error.
+    /// Returns the error of a failed task as text to append to `message`, or an empty string if `message` already
+    /// contains that error.
     fn error_suffix(&self, message: &str) -> String {
         let failed = self.progress.slots.iter().find(|slot| !slot.error.is_empty());
         let news = failed.filter(|slot| !message.contains(&slot.error));
@@ -113,7 +115,7 @@ impl ServiceSnapshot {
     }
 }
 
-/// Fetches a snapshot of a service.
+/// Fetches the current state of a service and its tasks.
 pub(crate) async fn fetch_snapshot(client: &Client, id: &str) -> anyhow::Result<ServiceSnapshot> {
     let service: reply::ApiService =
         client.get(&ApiPath::new(["services", id]).query("insertDefaults", "false")).await?;

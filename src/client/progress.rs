@@ -13,7 +13,7 @@ use crate::domain::service::progress::{
 use crate::domain::{Node, ServiceSpec, TaskState, Timestamp};
 use crate::values::units;
 
-/// The maximum number of slots that are shown individually.
+/// The maximum number of a service's replicas (slots) that get their own line in the progress display.
 const MAX_DISPLAYED_SLOTS: usize = 20;
 /// The number of steps in a progress bar.
 pub(crate) const BAR_STEPS: u32 = 9;
@@ -21,13 +21,13 @@ pub(crate) const BAR_STEPS: u32 = 9;
 /// The progress of a service towards its desired state: how many of its slots have converged, and the state of each slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServiceProgress {
-    /// The number of slots in their desired state, with a running or completed task.
+    /// The number of replicas (slots) in their desired state, with a running or completed task.
     pub(crate) running: usize,
-    /// The total number of slots.
+    /// The total number of the service's replicas (slots).
     pub(crate) wanted: usize,
     /// The last task error of a slot whose restart policy allows no more attempts.
     pub(crate) given_up: Option<String>,
-    /// The slots in their order; empty if there are too many to show.
+    /// The progress of each replica (slot), in order; empty if there are too many to show.
     pub(crate) slots: Vec<SlotProgress>,
 }
 
@@ -94,7 +94,8 @@ pub(crate) fn service_progress(
     ServiceProgress { running, wanted, given_up, slots: slots.collect() }
 }
 
-/// Returns the slots to display, each with its label and, if it has had tasks, its key.
+/// Returns the replicas (slots) to show in the progress display. Each comes with its display label and, if it has had
+/// tasks, with its slot number or node ID.
 fn slots<'a>(
     places: &DesiredSlots<SlotKey<'a>>,
     states: &BTreeMap<SlotKey<'a>, SlotState<'_>>,
@@ -161,7 +162,8 @@ fn is_eligible_node(node: &reply::ApiNode, spec: &ServiceSpec, began: Option<Tim
     has_slot_on(&known, spec, began)
 }
 
-/// Computes a slot's progress from its current task: the one with the lowest desired state, then the lowest state.
+/// Computes the progress of a replica (slot) from its current task. That is the task whose desired state comes earliest
+/// in the task lifecycle; ties are broken by the earliest actual state.
 fn slot_progress<'a, T: Iterator<Item = &'a reply::ApiTask>>(
     label: String,
     key: Option<SlotState<'_>>,

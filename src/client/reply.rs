@@ -186,18 +186,18 @@ pub(crate) struct ApiService {
     pub(crate) job_status: Option<JobStatus>,
     pub(crate) schedule: Option<ApiSchedule>,
     pub(crate) instances: Vec<ApiInstance>,
-    /// The slots that a user has stopped, as slot numbers or node IDs.
+    /// The replicas (slots) that a user has stopped, as slot numbers or node IDs.
     pub(crate) stopped: Vec<String>,
     /// Whether a node has a newer image than the one that the tasks run, although the spec is unchanged.
     pub(crate) newer_image: bool,
     /// The network policy rules that an admin has set.
     pub(crate) admin_rules: Vec<String>,
-    /// The IDs of the nodes that a global service is limited to, because it reads a volume whose current copies are
-    /// there.
+    /// The IDs of the nodes that a global service is restricted to. The restriction applies if the service reads a volume
+    /// whose up-to-date data is only on those nodes.
     pub(crate) data_nodes: Option<Vec<String>>,
     /// Warnings about the service that the nodes have reported after pulling its images.
     pub(crate) warnings: Vec<String>,
-    /// Why running tasks cannot take the requests of the service's route.
+    /// Why the reverse proxy cannot forward the requests of the service's route to its running tasks.
     pub(crate) route_failure: Option<RouteFailure>,
 }
 
@@ -234,7 +234,7 @@ pub(crate) struct ApiRun {
     pub(crate) left_out: u32,
 }
 
-/// A registered instance of an external service.
+/// A registered instance of an external service, which runs outside the cluster.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct ApiInstance {
@@ -353,7 +353,7 @@ pub(crate) struct ApiTaskStatus {
 }
 
 impl ApiTaskStatus {
-    /// Returns the error without the countdown to the next attempt, which differs between responses.
+    /// Returns the task's error message without its retry countdown, which changes from one response to the next.
     pub(crate) fn reason(&self) -> &str {
         match self.err.strip_prefix("next try in ") {
             Some(rest) => rest.split_once(": ").map_or("", |(_, reason)| reason),

@@ -71,7 +71,8 @@ impl fmt::Display for ManagerAddress {
 struct ManagerSelection {
     /// The index of the manager that is tried first.
     first: usize,
-    /// Whether that manager has accepted a connection. The others are then tried only after it has failed.
+    /// Whether the manager that is tried first has accepted a connection. If so, the other managers are tried only after
+    /// it has failed.
     is_established: bool,
 }
 
@@ -152,8 +153,8 @@ impl TlsEndpoint {
         self.selection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Connects to the manager in use, or else to the first one that completes a handshake. Nothing has been sent yet, so
-    /// this is safe for every request.
+    /// Connects to the manager that accepted the last connection, or else to the first manager that completes a TLS
+    /// handshake. No request has been sent at this point, so failing over is safe for every request.
     pub(super) async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
         let ManagerSelection { first, is_established } = *self.selection();
         let count = self.managers.len();

@@ -101,7 +101,8 @@ impl std::fmt::Debug for SigningRequest {
 }
 
 impl SigningRequest {
-    /// Reads a request of at most [`MAX_REQUEST_BYTES`], and checks the proof of possession.
+    /// Parses a certificate signing request of at most [`MAX_REQUEST_BYTES`], and checks that it was signed with its own
+    /// private key.
     ///
     /// # Errors
     /// When the request is too large, malformed, or signed by another key.
@@ -116,7 +117,7 @@ impl SigningRequest {
         Ok(Self { csr })
     }
 
-    /// The id of a node that enrols with this key.
+    /// Returns the node ID that is derived from the public key in this certificate signing request.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
         node_id_of(self.csr.public_key.der_bytes())

@@ -46,7 +46,7 @@ impl NodeKey {
         Ok(Self { pair })
     }
 
-    /// The id of a node that enrols with this key.
+    /// Returns the node ID that is derived from this key, which a node gets when it joins with the key.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
         node_id_of(self.pair.der_bytes())
@@ -73,7 +73,8 @@ impl NodeKey {
     }
 }
 
-/// A certificate signing request for host names, as DER. The key comes from [`NodeKey::generate`].
+/// Creates a certificate signing request for the host names of a web site, in DER form. The private key comes from
+/// [`NodeKey::generate`].
 ///
 /// # Errors
 /// When the key cannot be read, or a name is not a valid host name.
@@ -208,7 +209,7 @@ fn identity(subject: &X509Name<'_>) -> Result<NodeIdentity, IdentityError> {
     Ok(NodeIdentity { cluster, node, role })
 }
 
-/// The value of an attribute that occurs exactly once.
+/// Returns the value of an attribute of a certificate's subject, if the attribute occurs exactly once.
 fn only<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>) -> Option<&'a str> {
     let value = values.next()?.as_str().ok()?;
     values.next().is_none().then_some(value)

@@ -102,8 +102,9 @@ fn sign(
     })
 }
 
-/// The TLS configuration of a manager's remote API port. `names` are all host names and addresses that clients use for
-/// it. Clients may present any certificate, or none: the API authenticates by its digest, and can explain a refusal.
+/// Builds the TLS configuration of a manager's remote API port. `names` are all host names and addresses that clients use
+/// for it. The handshake accepts any client certificate, or none: the API then authenticates the client by the
+/// certificate's digest, and can explain a refusal.
 ///
 /// # Errors
 /// When the root is damaged, or a name is not a valid host name.

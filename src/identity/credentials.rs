@@ -23,7 +23,7 @@ const END_CERTIFICATE: &str = "-----END CERTIFICATE-----";
 const ROOTS_SEPARATOR: &str = "# Trusted roots";
 const BEGIN_SEALED: &str = "-----BEGIN SEALED PRIVATE KEY-----";
 const END_SEALED: &str = "-----END SEALED PRIVATE KEY-----";
-/// The associated data with which a private key is encrypted.
+/// The AEAD associated data that is used when a node's private key is encrypted.
 const PURPOSE: &[u8] = b"swarm node private key";
 
 /// The key and certificates by which a node proves its identity and checks others.

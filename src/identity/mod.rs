@@ -51,7 +51,7 @@ impl fmt::Display for NodeIdentity {
     }
 }
 
-/// The name of a role in certificates (Docker's).
+/// Returns the name of a node role as written in certificates, which is the same as in Docker Swarm.
 #[must_use]
 pub const fn role_name(role: Role) -> &'static str {
     match role {
@@ -60,7 +60,7 @@ pub const fn role_name(role: Role) -> &'static str {
     }
 }
 
-/// The reason why an identity cannot be used.
+/// An error with a node's certificate, private key or root CA certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// A certificate that cannot be read or does not name a node.
@@ -129,12 +129,12 @@ pub enum IdentityError {
         /// The time by this machine's clock.
         now: Timestamp,
     },
-    /// The files cannot be read or written.
+    /// The node's certificate files cannot be read or written.
     #[error("the node's certificate in {path} cannot be {action}: {reason}")]
     Files {
         /// The file.
         path: String,
-        /// `read` or `written`.
+        /// The failed file operation, as the word for the error message: `read` or `written`.
         action: &'static str,
         /// The operating system's error message.
         reason: String,

@@ -3,7 +3,7 @@
 
 use crate::domain::node::Role;
 
-/// The callers that an RPC accepts.
+/// The kind of caller that is authorized to call an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallerRequirement {
     /// Any client, even without a certificate. The handler must not trust its input.
@@ -12,9 +12,9 @@ pub enum CallerRequirement {
     Member,
     /// A manager of the cluster, by its certificate and by the cluster's state.
     Manager,
-    /// A caller with a manager's certificate, even if this manager's state does not list it as a manager yet. Raft RPCs
-    /// need this, because they are what brings the state up to date. The leader, which has the latest state, may still
-    /// refuse the caller.
+    /// A caller with a manager's certificate, even if the local cluster state does not list the caller as a manager yet.
+    /// Raft RPCs need this, because they are what brings the local state up to date. The leader, which has the latest
+    /// state, may still refuse the caller.
     Peer,
 }
 

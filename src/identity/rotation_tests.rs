@@ -26,14 +26,14 @@ fn first() -> Cluster {
     Cluster { id, authority, ..fixtures::cluster() }
 }
 
-/// The cluster after a user asked for another root.
+/// Returns the cluster after a user has started a rotation of the root CA certificate.
 fn rotating(from: &Cluster) -> Cluster {
     let rotation = Some(authority::start_rotation(from, clock().now()).unwrap());
     let generation = from.trust.generation + 1;
     Cluster { trust: TrustBundle { generation, rotation }, ..from.clone() }
 }
 
-/// The cluster after all nodes have confirmed that they trust the next root.
+/// Returns the cluster after all nodes have confirmed that they trust the new root CA certificate.
 fn switched(from: &Cluster) -> Cluster {
     let trust = TrustBundle { generation: from.trust.generation + 1, rotation: None };
     Cluster { authority: from.issuer().clone(), trust, ..from.clone() }

@@ -133,8 +133,8 @@ impl Identity {
     }
 }
 
-/// The current identity of a process. Renewals replace it while connections live on. Clones are
-/// cheap and share the same identity.
+/// A shared handle to the node's current certificate and TLS configuration. A certificate renewal replaces them without
+/// closing existing connections. Clones are cheap and share the same identity.
 #[derive(Clone, Debug)]
 pub struct SharedIdentity {
     current: Arc<watch::Sender<Arc<Identity>>>,
@@ -158,7 +158,8 @@ impl SharedIdentity {
         self.current.send_replace(Arc::new(identity));
     }
 
-    /// A receiver that reports every new identity, and so every change of the node's role.
+    /// Returns a watch receiver that is notified whenever the node's certificate is replaced, which includes every change
+    /// of the node's role.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<Identity>> {
         self.current.subscribe()
@@ -308,7 +309,7 @@ pub(super) fn roots(root_pem: &str) -> Result<Arc<RootCertStore>, IdentityError>
     Ok(Arc::new(roots))
 }
 
-/// Checks that a node's certificate chain led to one of the roots at a time.
+/// Checks that a node's certificate chain is valid at the given time and leads to one of the trusted root certificates.
 pub(super) fn verify_at(
     roots_pem: &str,
     chain: &[CertificateDer<'_>],

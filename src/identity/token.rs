@@ -31,7 +31,7 @@ impl std::fmt::Debug for JoinTokenParts {
 }
 
 impl JoinTokenParts {
-    /// The digest as written in the token.
+    /// Returns the root certificate's digest as it is written in the join token.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         encode(&self.digest, DIGEST_LEN)
@@ -57,7 +57,7 @@ pub enum TokenError {
     OtherCluster {
         /// The digest in the token.
         expected: String,
-        /// The digest of the root that was found.
+        /// The digest of the root certificate that the cluster actually has.
         actual: String,
     },
     /// The token is of this cluster, but neither its current worker token nor its current manager
@@ -71,7 +71,7 @@ pub enum TokenError {
     Authority(String),
 }
 
-/// The cluster's current token for a role.
+/// Returns the cluster's current join token for a role (manager or worker).
 ///
 /// # Errors
 /// When the cluster's root certificate is damaged.

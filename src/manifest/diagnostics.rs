@@ -47,7 +47,8 @@ impl Diagnostics {
         files.len() - 1
     }
 
-    /// Prevents messages from quoting these lines of a file. They are referred to by number only.
+    /// Prevents error messages from quoting the given lines of a file, which contain secrets. Messages give only their
+    /// line numbers.
     pub(super) fn hide(&self, file: usize, lines: RangeInclusive<usize>) {
         self.hidden.borrow_mut().push((file, lines));
     }

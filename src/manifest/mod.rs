@@ -60,7 +60,7 @@ impl Debug for ClientEnvironment<'_> {
     }
 }
 
-/// The files and profiles that make up the stack.
+/// The options for loading a stack: its files, env files and active profiles.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StackRequest {
     /// Stack files; each is merged over those before it.
@@ -210,7 +210,7 @@ fn check_dependencies(services: &BTreeMap<String, StackService>, log: &Diagnosti
 }
 
 impl Dependency {
-    /// Whether the deploy must wait until the other service is healthy or has completed.
+    /// Whether the deployment must wait until the service that is depended on is healthy or has completed.
     fn is_awaited(&self) -> bool {
         self.condition != DependencyCondition::Started
     }

@@ -8,7 +8,7 @@ use crate::domain::labels::extensions;
 use crate::domain::network::rule::{NetworkRule, add_rules_to_labels};
 use crate::domain::text::spelling::is_misspelling;
 
-/// The top-level keys that hold network policy rules, each with its verdict.
+/// The top-level keys of a stack file that hold network policy rules, each with its action: `allow` or `deny`.
 pub(super) const FIELDS: [(&str, &str); 2] =
     [(extensions::ALLOW, "allow"), (extensions::DENY, "deny")];
 
@@ -40,7 +40,7 @@ fn parse_rule(
     Ok(rule.renamed(|name| services.get(&name).map_or(name, |it| it.spec.name.clone())))
 }
 
-/// Adds each rule to the labels of the service that owns it.
+/// Adds each network policy rule to the labels of the service that stores the rule.
 pub(super) fn declare(
     services: &mut BTreeMap<String, StackService>,
     rules: impl IntoIterator<Item = NetworkRule>,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// The maximum total number of spaces that re-indenting may add to one YAML file.
 const MAX_ADDED_SPACES: usize = 4 << 20;
 
-/// YAML source in which some lines have been indented further.
+/// YAML source in which the continuation lines of flow collections and quoted scalars have been indented further.
 #[derive(Debug, Default)]
 pub(super) struct ReindentedText {
     pub(super) text: String,

@@ -14,7 +14,8 @@ const TLS_OPTIONS_LABEL_PREFIX: &str = "traefik.tls.options.";
 /// The maximum nesting depth of a middleware's settings.
 const MAX_DEPTH: usize = 8;
 
-/// Adds the definitions in the file at `path` to the labels of the services that refer to them.
+/// Reads the middlewares and TLS options in the Traefik configuration file at `path`, and adds them as labels to the
+/// services that refer to them.
 pub(crate) fn define(
     stack: &mut Stack,
     path: &Path,
@@ -96,7 +97,7 @@ fn get_ignoring_case<'a>(node: &'a TreeNode, name: &str) -> Option<&'a TreeNode>
     found.map(|(_, entry)| &entry.node)
 }
 
-/// Writes the settings below a node as labels.
+/// Flattens the Traefik settings below a YAML node into labels with dotted keys.
 pub(super) fn flatten(node: &TreeNode, label: &str, depth: usize, labels: &mut Labels) {
     let is_chain = || label.to_ascii_lowercase().ends_with(".chain.middlewares");
     match &node.value {

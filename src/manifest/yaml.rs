@@ -235,7 +235,7 @@ fn too_deep(position: SourcePosition) -> ParseError {
 /// The internal key for `<<`; no key in a file can equal it.
 const MERGE_KEY: &str = "\0<<";
 
-/// Adds the value of `<<`: a mapping, or a list of mappings.
+/// Records the value of a YAML merge key (`<<`), which is a mapping or a list of mappings.
 fn merge(merged: &mut Vec<TreeNode>, node: TreeNode) -> Result<(), ParseError> {
     match node.value {
         Value::Map(_) => merged.push(node),

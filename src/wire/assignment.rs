@@ -86,7 +86,8 @@ impl TryFrom<types::ItemKey> for AssignmentItemKey {
     }
 }
 
-/// Encodes the changes that many nodes get, once for all their messages (`AssignmentDiff.shared`).
+/// Encodes the assignment changes that are the same for many nodes (`AssignmentDiff.shared`), so that they are encoded
+/// only once for all those nodes' messages.
 #[must_use]
 pub fn encode_shared(news: &SharedAssignmentDiff) -> Bytes {
     let part = types::AssignmentDiff {

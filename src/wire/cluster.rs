@@ -81,7 +81,7 @@ pub(crate) fn encode_unlock_key(autolock: &Autolock) -> Bytes {
     key.map(|key| Bytes::copy_from_slice(key.expose())).unwrap_or_default()
 }
 
-/// The autolock setting, from the fields of a message.
+/// Decodes the cluster's autolock setting from the fields of a protobuf message.
 ///
 /// # Errors
 /// When the key is neither empty nor 32 bytes long.

@@ -11,13 +11,13 @@ use super::{DecodeError, types};
 use crate::domain::{ClaimId, ConfigId, NetworkId, NodeId, Revision, SecretId, ServiceId, TaskId};
 use crate::state::{Change, Object, ObjectKey, Precondition, Rejection};
 
-/// Encodes a change for the Raft log.
+/// Encodes a change of the cluster state for the Raft log.
 #[must_use]
 pub fn encode_change(change: &Change) -> Vec<u8> {
     types::Change::from(change).encode_to_vec()
 }
 
-/// Decodes a change from the Raft log.
+/// Decodes a change of the cluster state from the Raft log.
 ///
 /// # Errors
 /// When the bytes are not a change that this release supports.
@@ -26,13 +26,13 @@ pub fn decode_change(bytes: &[u8]) -> Result<Change, DecodeError> {
     message.map_err(|error| invalid_field("change", error.to_string()))?.try_into()
 }
 
-/// Encodes an object for a snapshot.
+/// Encodes an object of the cluster state, such as a service, for a Raft snapshot.
 #[must_use]
 pub fn encode_object(object: &Object) -> Vec<u8> {
     types::Object::from(object).encode_to_vec()
 }
 
-/// Decodes an object from a snapshot.
+/// Decodes an object of the cluster state, such as a service, from a Raft snapshot.
 ///
 /// # Errors
 /// When the bytes are not an object that this release supports.
@@ -229,7 +229,7 @@ impl TryFrom<types::Change> for Change {
     }
 }
 
-/// The kinds of objects that rejections name.
+/// The kinds of cluster objects that the error for a rejected Raft proposal can name.
 const KINDS: [&str; 10] = [
     "cluster",
     "node",

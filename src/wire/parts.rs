@@ -88,7 +88,7 @@ pub(crate) fn socket_v4(field: &'static str, text: &str) -> Result<SocketAddrV4,
         .map_err(|_| invalid_field(field, format!("{text:?} is not an IPv4 address with a port")))
 }
 
-/// Parses values, such as rules, from their text form.
+/// Parses a list of values, such as network policy rules, from their text form.
 pub(crate) fn parse_all<T: FromStr<Err = String>>(
     field: &'static str,
     all: &[String],

@@ -11,7 +11,8 @@ use crate::domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState, TaskS
 numbered!(Protocol { Tcp = 0, Udp = 1, Sctp = 2 });
 numbered!(PublishMode { Ingress = 0, Host = 1 });
 
-/// Encodes a slot as its two fields: the slot's number, or the node's id.
+/// Encodes a task's slot as two protobuf fields: the replica number for a replicated service, or the node ID for a global
+/// service.
 pub(super) fn encode_slot(slot: Slot) -> (u32, bytes::Bytes) {
     match slot {
         Slot::Number(number) => (number, bytes::Bytes::new()),

@@ -63,7 +63,8 @@ impl ServiceHealth {
     }
 }
 
-/// An endpoint of a service: a task's address in its first network, or the address of an external instance.
+/// An endpoint of a service: a task's address in its first network, or the address of a registered instance that runs
+/// outside the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceEndpoint {

@@ -25,7 +25,7 @@ pub struct ServiceInfo {
     pub instances: Vec<InstanceInfo>,
 }
 
-/// A registered instance of an external service.
+/// A registered instance of an external service, which runs outside the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InstanceInfo {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::client::filters::FilterArgs;
 use crate::client::{ApiPath, Client, reply};
 
-/// Whether a payload is a secret or a config.
+/// Selects whether a request is about secrets or about configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SecretOrConfigKind {
     /// A secret, whose data cannot be read back after creation.
@@ -23,7 +23,7 @@ impl SecretOrConfigKind {
         }
     }
 
-    /// Returns the name of the kind in messages.
+    /// Returns the singular noun, `secret` or `config`, for use in messages.
     pub(crate) const fn singular(self) -> &'static str {
         match self {
             Self::Secret => "secret",

@@ -33,7 +33,7 @@ impl Client {
         self.stream(&route.optional_query("since", since).optional_query("until", until)).await
     }
 
-    /// Has the engine validate credentials with their registry.
+    /// Asks the container engine to validate registry credentials against their registry.
     pub(crate) async fn check_registry_credentials(
         &self,
         credentials: &Value,

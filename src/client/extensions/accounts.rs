@@ -18,7 +18,8 @@ fn providers_path() -> ApiPath {
 }
 
 impl Client {
-    /// Fails unless the caller is an admin. It is for commands whose requests would return redacted data to others.
+    /// Fails unless the caller is an admin. Commands call this first if the daemon would send redacted data to a caller
+    /// who is not an admin.
     pub(crate) async fn require_admin(&self, command: &str) -> anyhow::Result<()> {
         let CallerResponse { name, grants } = match self.get(&ApiPath::new(["x", "v1", "me"])).await
         {
@@ -69,7 +70,7 @@ impl Client {
         self.post_for(&users_path().join([account, "keys"]), request, None).await
     }
 
-    /// Revokes one key of an account.
+    /// Revokes one token or client certificate of an account.
     pub(crate) async fn remove_key(&self, account: &str, key: &str) -> anyhow::Result<()> {
         self.delete(&users_path().join([account, "keys", key])).await
     }

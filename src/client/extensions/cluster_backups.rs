@@ -27,7 +27,8 @@ fn with_access(path: ApiPath, access: RecoveredAccess) -> ApiPath {
 }
 
 impl Client {
-    /// Returns the cluster's state as one encrypted file. A stale backup needs no leader.
+    /// Returns a backup of the cluster's state as one encrypted file. If stale data is allowed, the backup works without
+    /// a Raft leader.
     #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
     pub(crate) async fn back_up_cluster(
         &self,
@@ -74,7 +75,7 @@ impl Client {
         self.post_empty_for(&path.optional_queries(&[("dry-run", dry_run.then_some("true"))])).await
     }
 
-    /// Gives the node the new addresses of managers that it cannot reach.
+    /// Tells a node the new addresses of the managers, when it can no longer reach them at their old addresses.
     pub(crate) async fn set_manager_addresses(&self, managers: &[String]) -> anyhow::Result<()> {
         self.post_empty(&ApiPath::new(["x", "v1", "meet"]).query("manager", &managers.join(",")))
             .await

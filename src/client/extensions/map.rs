@@ -2,7 +2,7 @@
 
 use crate::client::{ApiPath, Client, ResponseStream};
 
-/// The options of the cluster map stream.
+/// The options for the stream of the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ClusterMapOptions<'a> {
     /// Whether a manager without a quorum may serve its last known state.
@@ -12,7 +12,8 @@ pub(crate) struct ClusterMapOptions<'a> {
 }
 
 impl Client {
-    /// Opens a stream with one [`ClusterMapUpdate`](crate::api_types::map::MapUpdate) per line.
+    /// Opens the stream of the live cluster overview, with one
+    /// [`ClusterOverviewUpdate`](crate::api_types::map::ClusterOverviewUpdate) per line.
     pub(crate) async fn stream_map(
         &self,
         options: ClusterMapOptions<'_>,

@@ -20,12 +20,12 @@ impl Client {
         self.get(&network_path("rules")).await
     }
 
-    /// Adds a rule to the service that owns it.
+    /// Adds a network policy rule to the service that stores the rule.
     pub(crate) async fn add_network_rule(&self, rule: &NetworkRule) -> anyhow::Result<()> {
         self.post(&service_rules_path(rule), &AddRuleRequest { rule: rule.to_string() }).await
     }
 
-    /// Removes a rule from the service that owns it.
+    /// Removes a network policy rule from the service that stores the rule.
     pub(crate) async fn remove_network_rule(&self, rule: &NetworkRule) -> anyhow::Result<()> {
         self.delete(&service_rules_path(rule).query("rule", &rule.to_string())).await
     }

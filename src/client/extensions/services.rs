@@ -50,12 +50,12 @@ impl Client {
             .await
     }
 
-    /// Returns the moves that rebalancing would make.
+    /// Returns the task moves between nodes that rebalancing would make.
     pub(crate) async fn plan_rebalance(&self) -> anyhow::Result<RebalanceResponse> {
         self.get(&ApiPath::new(["x", "v1", "rebalance"])).await
     }
 
-    /// Starts rebalancing and returns the moves.
+    /// Starts rebalancing the tasks across the nodes, and returns the planned task moves.
     pub(crate) async fn start_rebalance(&self) -> anyhow::Result<RebalanceResponse> {
         self.post_empty_for(&ApiPath::new(["x", "v1", "rebalance"])).await
     }
@@ -69,7 +69,8 @@ impl Client {
         self.get(&ApiPath::new(["x", "v1", "ports", name, &port.to_string()])).await
     }
 
-    /// Connects to a task's port. The content type in the returned headers shows whether the task's data is framed.
+    /// Opens a port forwarding connection to a task's port. The content type in the returned headers shows whether the
+    /// task's data arrives in frames or as a raw stream.
     pub(crate) async fn connect_to_port(
         &self,
         name: &str,

@@ -25,7 +25,8 @@ impl Client {
         self.get(&usage_path().join(["bills"]).query("since", since)).await
     }
 
-    /// Returns the JSON text of a [`ServiceConnectionsResponse`](crate::api_types::usage::LinksResponse).
+    /// Returns the numbers of connections between services, as the JSON text of a
+    /// [`ServiceConnectionsResponse`](crate::api_types::usage::ServiceConnectionsResponse).
     pub(crate) async fn usage_links_raw(&self) -> anyhow::Result<Bytes> {
         self.get_raw(&usage_path().join(["links"])).await
     }

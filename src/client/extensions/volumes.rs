@@ -35,7 +35,7 @@ impl<'a> VolumeOnNode<'a> {
     }
 }
 
-/// Whether a transfer moves a volume or leaves a standby copy.
+/// Whether a transfer moves a volume to another node, or creates a standby copy of the volume there.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TransferKind {
     /// Creates a standby copy. `every` sets the interval of its syncs in seconds; 0 stops them.
@@ -62,7 +62,7 @@ pub(crate) struct VolumeBackupOptions<'a> {
 /// The backup that a restore reads. Missing settings come from the volume's labels.
 #[derive(Clone, Copy)]
 pub(crate) struct RestoreSource<'a> {
-    /// A backup, a location with backups, or a snapshot.
+    /// What to restore from: a backup file, a directory or S3 prefix with backups, or a volume snapshot.
     pub(crate) file: Option<&'a str>,
     /// The name of the secret with the object store's credentials.
     pub(crate) credentials: Option<&'a str>,
@@ -85,7 +85,7 @@ pub(crate) enum RestoreTarget<'a> {
 pub(crate) struct VolumeProgressStream(ResponseStream);
 
 impl VolumeProgressStream {
-    /// Returns the next step, or `None` at the end of the stream.
+    /// Returns the next progress event of the volume operation, or `None` at the end of the stream.
     pub(crate) async fn next(&mut self) -> anyhow::Result<Option<VolumeProgressEvent>> {
         self.0.next_object().await
     }
@@ -142,12 +142,13 @@ impl Client {
         self.post_for(&volumes_path().join(["detach"]), request, None).await
     }
 
-    /// Makes the selected copies the current ones.
+    /// Makes the selected copies of volumes the current copies, which services then use.
     pub(crate) async fn use_volumes(&self, request: &VolumeSelection) -> anyhow::Result<()> {
         self.post(&volumes_path().join(["use"]), request).await
     }
 
-    /// Checks a move without changing anything. The first step is the plan.
+    /// Checks the move of a volume to another node without changing anything. The first event of the returned stream
+    /// holds the plan.
     pub(crate) async fn plan_volume_move(
         &self,
         volume: VolumeOnNode<'_>,

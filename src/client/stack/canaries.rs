@@ -3,7 +3,7 @@
 use super::plan::{DesiredObject, ObjectKind, PlanAction, PlanStep};
 use crate::client::reply::ApiService;
 
-/// Separates a stack's services from the managed canaries of those services.
+/// Separates a stack's own services from the canary services that the daemon manages for them.
 pub(super) fn partition(services: &[ApiService]) -> (Vec<&ApiService>, Vec<&ApiService>) {
     services.iter().partition(|service| {
         let primary = service.spec.managed_canary_of();
@@ -11,8 +11,8 @@ pub(super) fn partition(services: &[ApiService]) -> (Vec<&ApiService>, Vec<&ApiS
     })
 }
 
-/// Adds a note to the step of each service that has a managed canary. `is_removed` tells whether an action on a service
-/// removes its canary.
+/// Adds a note to the deployment plan's step for each service that has a running canary service. `is_removed` tells
+/// whether the step's action also removes that canary.
 pub(super) fn add_notes(
     steps: &mut [PlanStep],
     services: &[ApiService],

@@ -29,7 +29,7 @@ const ITEM_KEY_FIELDS: [&str; 6] =
 /// Prefixes that are stripped from field paths, since they add no information.
 const OMITTED_PATH_PREFIXES: [&str; 2] = ["TaskTemplate.ContainerSpec.", "TaskTemplate."];
 
-/// Returns the fields that differ; `networks` maps network IDs to names.
+/// Returns the fields that differ between two service specs; `networks` maps network IDs to names.
 pub(super) fn changes(
     from: &ServiceSpec,
     to: &ServiceSpec,
@@ -137,7 +137,7 @@ fn flatten(value: &Value, path: &str, fields: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Returns the text that identifies an item of a list.
+/// Returns the key that identifies an item of a list in a service spec, such as a mount's target.
 fn key_text(key: &Value) -> Option<String> {
     match key {
         Value::String(text) => Some(text.clone()),
@@ -154,7 +154,7 @@ fn put(path: &str, value: String, fields: &mut BTreeMap<String, String>) {
     fields.insert(shown.to_owned(), value);
 }
 
-/// Formats a number in the unit of its field.
+/// Formats a number from a service spec for display, in the unit of its field.
 fn format_number(path: &str, number: &serde_json::Number) -> String {
     const DURATION_FIELDS: [&str; 8] = [
         "Delay",

@@ -33,7 +33,7 @@ pub(crate) enum ImageResolution {
     Never,
 }
 
-/// The options for applying a plan.
+/// The options for applying a stack's deployment plan.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DeployOptions {
     /// Whether to return without waiting for the services to converge.
@@ -127,7 +127,7 @@ impl PlannedDeploy {
     }
 }
 
-/// Reads the cluster's objects that matter for the stack.
+/// Reads the existing services, networks, secrets and configs that the stack's deployment plan is computed against.
 async fn read_current_state(
     client: &Client,
     name: &str,
@@ -183,7 +183,8 @@ async fn in_use(client: &Client, present: &CurrentState) -> anyhow::Result<BTree
     Ok(ids)
 }
 
-/// Reads the secrets or configs that the files name, and later versions of them.
+/// Reads the existing secrets or configs that the stack files name, and the versions of them that later deployments
+/// created.
 async fn payloads(
     client: &Client,
     kind: ObjectKind,

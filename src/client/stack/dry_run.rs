@@ -28,8 +28,8 @@ pub(super) async fn check(client: &Client, stack: &str, plan: &StackPlan) -> any
     Ok(())
 }
 
-/// Returns the requests that carry out a step. Removals of old secrets and configs are left out: they come last, and
-/// depend on how far the services have been updated by then.
+/// Returns the API requests that carry out one step of a deployment plan, for the dry run. Removals of old secrets and
+/// configs are left out: they come last, and depend on how far the services have been updated by then.
 fn requests(step: &PlanStep) -> impl Iterator<Item = DeployStep> {
     let body = match &step.wanted {
         DesiredObject::Nothing => None,

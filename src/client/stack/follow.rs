@@ -41,7 +41,8 @@ impl WaitCondition {
         }
     }
 
-    /// Whether a service meets the condition before its tasks have run long enough to count as stable.
+    /// Whether a service already meets the wait condition, without waiting for the monitor period. Always false for the
+    /// conditions that require stable tasks.
     fn is_met(&self, snapshot: &ServiceSnapshot) -> bool {
         match self {
             Self::Stable(_) | Self::RolledBack(_) => false,
@@ -171,7 +172,7 @@ fn lines(
     snapshots.iter().filter_map(line).collect()
 }
 
-/// Fetches snapshots of all services of a stack.
+/// Fetches the current state of all services of a stack and of their tasks.
 async fn fetch_snapshots(client: &Client, name: &str) -> anyhow::Result<Vec<ServiceSnapshot>> {
     let mine = stack_filter(name);
     let mut services: Vec<reply::ApiService> =

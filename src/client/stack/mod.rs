@@ -35,7 +35,8 @@ pub(crate) fn stack_filter(stack: &str) -> FilterArgs {
     FilterArgs::default().with("label", &format!("{NAMESPACE}={stack}"))
 }
 
-/// Lists the services of a stack with their managed canaries, which the daemon lists only together with task counts.
+/// Lists the services of a stack, including the canary services that the daemon manages for them. The daemon includes
+/// canaries only if task counts are requested.
 pub(crate) async fn list_with_canaries(
     client: &Client,
     stack: &str,

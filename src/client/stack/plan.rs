@@ -234,7 +234,8 @@ struct ExistingObjectIndex<'a> {
     services: BTreeMap<&'a str, &'a reply::ApiService>,
     secrets: BTreeMap<&'a str, &'a str>,
     configs: BTreeMap<&'a str, &'a str>,
-    /// The name of the current version of each secret and config of the files.
+    /// Maps each secret name in the stack files to the name of its current version in the cluster. `config_names` does
+    /// the same for configs.
     secret_names: BTreeMap<String, String>,
     config_names: BTreeMap<String, String>,
     /// The sequence number of this deployment.
@@ -299,7 +300,7 @@ impl ExistingObjectIndex<'_> {
         }
     }
 
-    /// Writes the IDs of existing objects into a spec.
+    /// Writes the IDs of the existing objects that a service spec refers to into that spec.
     fn resolve_references(&self, spec: &mut ServiceSpec, service: &manifest::StackService) {
         for network in &mut spec.task_template.networks {
             if let Some(id) = self.networks.get(network.target.as_str()) {

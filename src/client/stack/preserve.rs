@@ -60,9 +60,9 @@ pub(super) fn preserve_external_changes(
     notes
 }
 
-/// Adds the labels and network rules that an admin has set on the stack's services to the specs from the files, unless
-/// the caller is an admin and may remove them. The daemon does the same; without it here, every plan would show a
-/// difference.
+/// Copies the labels and network policy rules that an admin has set on the stack's services into the specs from the stack
+/// files. This is skipped if the caller is an admin, who may remove them. The daemon preserves them too, so without this
+/// step every deployment plan would show a difference.
 pub(super) async fn keep_admin_labels(
     session: &mut Session<'_>,
     stack: &mut Stack,

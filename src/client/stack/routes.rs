@@ -9,8 +9,8 @@ use crate::domain::ServiceSpec;
 use crate::domain::route::{RouteTable, TraefikLabelOwner, has_routing_labels};
 use crate::domain::service::Protocol;
 
-/// Adds route warnings to the plan's service steps. All services are read, since one service's labels can define things
-/// that another refers to.
+/// Adds warnings about reverse proxy routes to the service steps of a deployment plan. All services of the cluster are
+/// read, since the routing labels of one service can refer to definitions, such as middlewares, in the labels of another.
 pub(super) async fn add_route_notes(client: &Client, plan: &mut StackPlan) -> anyhow::Result<()> {
     let is_concerned = plan.steps.iter().any(|step| match &step.wanted {
         DesiredObject::Service(spec) => {

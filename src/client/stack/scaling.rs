@@ -25,8 +25,8 @@ pub(crate) struct AutoscalePolicyChange {
 }
 
 impl AutoscalePolicyChange {
-    /// Returns the change that a file makes to a service's policy. A policy that was set by other means is kept if the
-    /// file has none.
+    /// Returns the change that a stack file makes to a service's autoscaling policy. If the file has no autoscaling
+    /// policy, one that was set by other means is kept.
     pub(super) fn between(
         present: Option<&reply::ApiService>,
         service: &StackService,
@@ -37,7 +37,7 @@ impl AutoscalePolicyChange {
         (from != to && (to.is_some() || is_of_file)).then_some(Self { from, to })
     }
 
-    /// Returns the policy change that accompanies a service's rollback to its previous spec.
+    /// Returns the change of the autoscaling policy that accompanies a service's rollback to its previous spec.
     ///
     /// # Errors
     /// Fails if the label with the policy cannot be parsed.
@@ -67,7 +67,8 @@ impl AutoscalePolicyChange {
     }
 }
 
-/// Records the file's policy in a service's labels, and also the previous policy if the file changes it.
+/// Records the stack file's autoscaling policy in a service's labels, and also the previous policy if the file changes
+/// it.
 pub(super) fn record_in_labels(
     spec: &mut ServiceSpec,
     policy: Option<&Autoscale>,

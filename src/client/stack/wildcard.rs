@@ -15,7 +15,7 @@ pub(super) fn matches(wanted: &str, name: &str) -> bool {
 }
 
 /// Expands a wildcard secret reference, such as `db.*`, into one reference per matching secret. A `*` in the reference's
-/// environment variable or file path is replaced by the matching key.
+/// environment variable or file path is replaced by the part of the secret's name that the wildcard matched.
 pub(super) fn expand<'a>(
     request: &SecretOrConfigRef,
     known: impl Iterator<Item = &'a str>,

@@ -175,7 +175,7 @@ impl<'a> Interpolator<'a, '_> {
         }
     }
 
-    /// Reads the operand x of an expression such as `${A:-x}`, and the closing `}`.
+    /// Reads the operand of a variable expression, such as the default value `x` in `${A:-x}`, and the closing `}`.
     fn operand(&mut self, depth: usize) -> Result<String, InterpolationFailure> {
         let begin = self.rest;
         let word = match self.expand_until(Some('}'), UnsetVariablePolicy::Kept, depth) {

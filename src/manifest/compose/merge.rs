@@ -17,7 +17,7 @@ const KEY_VALUE_KEYS: [&str; 4] = ["environment", "labels", "sysctls", "annotati
 const NAME_LIST_KEYS: [&str; 2] = ["networks", "depends_on"];
 /// Service keys whose value is either a list or a single string.
 const STRING_OR_LIST_KEYS: [&str; 5] = ["env_file", "dns", "dns_search", "dns_opt", "tmpfs"];
-/// Lists that a later file replaces as a whole.
+/// The Compose keys whose lists are replaced as a whole, rather than merged, when a later file sets them.
 const REPLACED_LIST_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
 
 /// Converts the alternative syntaxes in a Compose file, such as labels written as a list, to one canonical form, so that
@@ -152,7 +152,7 @@ fn drivers_differ(base: &Map, overlay: &Map) -> bool {
     matches!((driver(base), driver(overlay)), (Some(base), Some(overlay)) if base != overlay)
 }
 
-/// Adds an item to a list, or replaces the item with the same identity.
+/// Adds an item to a list that is being merged, or replaces the existing item that has the same merge key.
 fn merge_list_item(base: &mut Vec<TreeNode>, item: TreeNode, name: &str) {
     let identity = identity(&item, name);
     let known = base.iter_mut().find(|known| match &identity {
@@ -170,7 +170,8 @@ fn is_same_scalar(one: &TreeNode, other: &TreeNode) -> bool {
     one.text().is_some() && one.text() == other.text()
 }
 
-/// The identity of a list's item; a later item with the same identity replaces the earlier one.
+/// Returns the merge key of a list item; an item of a later Compose file replaces the earlier item with the same merge
+/// key.
 fn identity(item: &TreeNode, name: &str) -> Option<String> {
     let member = |key: &str| item.get(key).and_then(TreeNode::text).map(str::to_owned);
     let text = item.text();

@@ -95,7 +95,7 @@ fn parse_short_syntax(text: &str) -> Result<Mount, String> {
     Ok(mount)
 }
 
-/// Sets one field in the given options object of a mount.
+/// Sets one field in a mount's type-specific options, such as `VolumeOptions`.
 fn set_option(mount: &mut Mount, options: &str, name: &str, value: Value) {
     let options = mount.extra.entry(options.to_owned()).or_insert_with(|| json!({}));
     if let Value::Object(options) = options {

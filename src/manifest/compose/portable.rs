@@ -149,7 +149,8 @@ pub(super) fn rewrite(root: &mut TreeNode, outside: &ClientEnvironment<'_>) {
     }
 }
 
-/// Declares the volumes that services name in a file without `volumes`.
+/// Adds a top-level `volumes` section that declares the named volumes of the services, if the Compose file has no such
+/// section.
 fn declare_volumes(root: &mut TreeNode) {
     if root.get("volumes").and_then(TreeNode::map).is_some_and(|map| !map.is_empty()) {
         return;

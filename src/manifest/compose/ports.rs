@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use crate::manifest::tree::{Map, TreeNode, Value};
 use crate::values::port::{self, Ports};
 
-/// Replaces each range with its first port that no other service in the files publishes.
+/// Replaces each published port range with the first port of the range that no other service in the Compose files
+/// publishes.
 pub(super) fn resolve_ranges(root: &mut TreeNode) {
     let Some(services) = root.get_mut("services").and_then(TreeNode::map_mut) else { return };
     let mut taken: BTreeSet<(u16, String)> = BTreeSet::new();

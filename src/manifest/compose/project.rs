@@ -28,13 +28,13 @@ struct FileScope {
 struct ProjectReader<'a> {
     outside: &'a ClientEnvironment<'a>,
     log: &'a Diagnostics,
-    /// The files that services extend, each read once.
+    /// A cache of the Compose files that services refer to with `extends`, so that each is read only once.
     extended: RefCell<BTreeMap<PathBuf, TreeNode>>,
     files: Cell<usize>,
     interpolated_bytes: Cell<usize>,
 }
 
-/// Reads all files of a request and merges them.
+/// Reads all Compose files of a stack and merges them.
 pub(in crate::manifest) fn load(
     request: &StackRequest,
     outside: &ClientEnvironment<'_>,

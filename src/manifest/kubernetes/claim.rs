@@ -9,12 +9,12 @@ use crate::domain::Labels;
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::TreeNode;
 
-/// A PersistentVolume in the manifests that is not yet bound to a claim.
+/// A PersistentVolume in the manifests that is not yet bound to a PersistentVolumeClaim.
 struct UnboundPersistentVolume {
     name: String,
     class: String,
     labels: Labels,
-    /// The claim for which the volume is reserved (`claimRef`).
+    /// The PersistentVolumeClaim for which the volume is reserved (`claimRef`).
     claim: Option<String>,
     volume: PodVolume,
 }

@@ -10,7 +10,7 @@ use crate::manifest::diagnostics::SourcePosition;
 use crate::manifest::fields::Fields;
 use crate::values::files::SecretOrConfigRef;
 
-/// A part of a variable's value.
+/// A segment of an environment variable's value: literal text, a downward API value or a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum EnvValueSegment {
     Text(String),
@@ -95,7 +95,7 @@ impl Variables {
         variables
     }
 
-    /// Adds all entries of a ConfigMap or Secret as variables.
+    /// Adds all entries of a ConfigMap or Secret as environment variables.
     fn add_all(
         &mut self,
         source: &Fields<'_>,
@@ -289,7 +289,7 @@ fn key_of(
     Some(part(source_kind, (&name, &key), data, (source.position, pod)))
 }
 
-/// Warns about a ConfigMap that is not in the manifests; swarm secrets can stand in for it.
+/// Warns that a referenced ConfigMap is not in the manifests; its values can be supplied as swarm secrets instead.
 fn note_missing(source: &Fields<'_>, source_kind: SourceKind, name: &str, pod: &PodContext<'_>) {
     if source_kind == SourceKind::ConfigMap {
         source.log.warn(source.position, pod.missing_config_map(name));

@@ -171,7 +171,8 @@ pub(super) struct ObjectStore<'a> {
     secrets: BTreeMap<(String, String), DataEntries>,
     /// The PersistentVolumeClaims that are bound to a PersistentVolume in the manifests, by namespace and name.
     pub(super) claims: BTreeMap<(String, String), PodVolume>,
-    /// Names that occur in several namespaces. The flag is true for Services, which are counted separately.
+    /// The object names that occur in several namespaces. The boolean in each entry is true for the name of a Service,
+    /// since Services are counted separately from other objects.
     ambiguous: BTreeSet<(bool, String)>,
     pub(super) generated: RefCell<GeneratedSecretsAndConfigs>,
 }
@@ -235,8 +236,8 @@ impl<'a> ObjectStore<'a> {
         }
     }
 
-    /// Returns the name of an object in reverse proxy labels. It includes the stack and namespace, because these names
-    /// are cluster-wide.
+    /// Returns the name under which a Kubernetes object appears in reverse proxy labels. The name includes the stack and
+    /// namespace, because names in those labels are cluster-wide.
     pub(super) fn label_name(&self, namespace: &str, name: &str) -> String {
         let stack = self.stack;
         let name = if namespace == DEFAULT_NAMESPACE {
@@ -338,7 +339,8 @@ fn payload_name(name: &str) -> String {
     if fits { name.to_owned() } else { with_hash_suffix(name, name) }
 }
 
-/// Truncates `name` and appends a hash of `whole`, to distinguish it from other names with the same prefix.
+/// Truncates a secret or config name and appends a hash of the full name (`whole`), to distinguish it from other names
+/// with the same prefix.
 pub(super) fn with_hash_suffix(name: &str, whole: &str) -> String {
     let digest = format!("{:08x}", crc32fast::hash(whole.as_bytes()));
     let begin: String = name.chars().take(MAX_NAME_LENGTH - digest.len() - 1).collect();

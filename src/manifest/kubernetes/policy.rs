@@ -24,7 +24,7 @@ type AllowedPeers<'a> = BTreeMap<&'a str, BTreeSet<(RulePeer, Option<RulePort>)>
 #[derive(Clone, Copy)]
 struct Direction {
     kind: &'static str,
-    /// The field that lists the rules, and the field of each rule that lists its peers.
+    /// The name of the NetworkPolicy field that lists the rules (`ingress` or `egress`).
     entries: &'static str,
     peers: &'static str,
 }
@@ -34,7 +34,8 @@ const DIRECTIONS: [Direction; 2] = [
     Direction { kind: "Egress", entries: "egress", peers: "to" },
 ];
 
-/// Converts all policies to rules, and warns about the parts that cannot be converted.
+/// Converts all Kubernetes NetworkPolicies to the swarm's network policy rules, and warns about the parts that cannot be
+/// converted.
 pub(super) fn rules(objects: &[KubeObject<'_>], workloads: &[Workload<'_>]) -> Vec<NetworkRule> {
     // The allowed ingress and egress peers of each selected workload.
     let mut allowed = [AllowedPeers::new(), AllowedPeers::new()];
@@ -107,7 +108,8 @@ pub(super) fn rules(objects: &[KubeObject<'_>], workloads: &[Workload<'_>]) -> V
     rules
 }
 
-/// Adds the egress rules of a workload. A connection must be allowed at both ends.
+/// Adds the egress rules of a workload. A connection is allowed only if both the source's egress policy and the
+/// destination's ingress policy allow it.
 fn add_egress_rules(
     (name, allowed): (&str, &BTreeSet<(RulePeer, Option<RulePort>)>),
     called: &AllowedPeers<'_>,

@@ -64,7 +64,8 @@ fn billionths(text: &str) -> Result<i128, String> {
     Ok(total)
 }
 
-/// The digits before and after the point, and the factor of the unit or exponent.
+/// Splits a Kubernetes quantity, such as `1.5Gi`, into the digits before the decimal point, the digits after it, and the
+/// factor of the unit or exponent.
 fn split(text: &str) -> Option<(&str, &str, i128)> {
     let text = text.strip_prefix('+').unwrap_or(text);
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());

@@ -120,7 +120,8 @@ impl AutoscaleUtilizationBaseline {
         Self { kubernetes: reserved, swarm: if limit > 0 { limit } else { reserved } }
     }
 
-    /// Converts a percentage of the Kubernetes baseline to a percentage of the swarm's baseline.
+    /// Converts a utilization target from a percentage of the container's resource request, as in Kubernetes, to a
+    /// percentage of the amount that the swarm's autoscaler uses: the limit, if there is one.
     fn percent(&self, share: u32) -> u32 {
         if self.kubernetes == 0 || self.swarm == 0 {
             return share;
@@ -129,7 +130,8 @@ impl AutoscaleUtilizationBaseline {
         u32::try_from(percent).unwrap_or(u32::MAX).max(1)
     }
 
-    /// Converts an amount to a percentage of the swarm's baseline, or of one CPU if there is none.
+    /// Converts an absolute resource amount to a percentage of the amount that the swarm's autoscaler counts as full
+    /// utilization, or of one CPU if no such amount is set.
     fn share_of(&self, amount: i64) -> u32 {
         let whole = if self.swarm > 0 { self.swarm } else { 1_000_000_000 };
         let percent = i128::from(amount) * 100 / i128::from(whole);

@@ -12,7 +12,8 @@ use crate::domain::container::Mount;
 /// PersistentVolumeClaim and the path within that volume.
 pub(super) type SubpathVolumes = BTreeMap<String, (String, String)>;
 
-/// Converts `subPath` volumes that overlap with other mounts back to subpaths of their PersistentVolumeClaim's volume.
+/// Finds `subPath` mounts that were converted to separate volumes but overlap with other mounts, and turns them back into
+/// subpaths of their PersistentVolumeClaim's volume.
 pub(super) fn resolve_overlaps(workloads: &mut [Workload<'_>], store: &ObjectStore<'_>) {
     let parts = std::mem::take(&mut store.generated.borrow_mut().parts);
     if parts.is_empty() {

@@ -369,7 +369,7 @@ impl Workload<'_> {
         !selector.is_empty() && self.matches_policy_selector(namespace, selector)
     }
 
-    /// Whether a policy's selector matches the workload's pods. An empty selector matches the whole namespace.
+    /// Whether a NetworkPolicy's selector matches the workload's pods. An empty selector matches the whole namespace.
     pub(super) fn matches_policy_selector(&self, namespace: &str, selector: &Labels) -> bool {
         let is_equal = |(key, value)| self.labels.get(key) == Some(value);
         self.namespace == namespace && selector.iter().all(is_equal)

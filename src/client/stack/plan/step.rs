@@ -26,7 +26,7 @@ impl ObjectKind {
         }
     }
 
-    /// The kind's name in the API's paths.
+    /// The plural name of the object kind, as used in API paths.
     pub(crate) const fn plural(self) -> &'static str {
         match self {
             Self::Network => "networks",
@@ -37,7 +37,7 @@ impl ObjectKind {
     }
 }
 
-/// The change that a step makes to an object.
+/// The change that a step of a deployment plan makes to a network, secret, config or service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PlanAction {
     Create,

@@ -8,10 +8,10 @@ use crate::domain::route::{EntryPoint, names_only_versions_and_ciphers};
 
 /// The words that mark an ingress class or a load balancer as reachable only from a private network.
 const PRIVATE_NETWORK_WORDS: [&str; 5] = ["internal", "intranet", "private", "tailscale", "vpn"];
-/// The next step for a route that was meant for a private network.
+/// The advice in the error message for a route that was meant for a private network: restrict it with an IP allowlist.
 const ALLOWLIST_HINT: &str = "remove it, and restrict the route with an IP allowlist (an ipAllowList Middleware or \
      the annotation nginx.ingress.kubernetes.io/allowlist-source-range)";
-/// The next step for a route that requires client certificates.
+/// The advice in the error message for a route that requires client certificates: use another kind of authentication.
 const CLIENT_CERTIFICATE_HINT: &str =
     "protect the route with basic or forward authentication instead";
 
@@ -20,8 +20,8 @@ fn refuse(object: &KubeObject<'_>, problem: &str) {
     object.fields.log.error(object.fields.position, message);
 }
 
-/// Converts the names of Traefik entry points. Like a router's labels, a route is refused if all its entry points are
-/// unknown, and is served only on the known ones otherwise.
+/// Converts the names of a route's Traefik entry points. The route is refused if all its entry points are unknown;
+/// otherwise it is served only on the known ones. The same rule applies to routers that are defined in labels.
 pub(super) fn entry_points<'n>(
     names: impl Iterator<Item = &'n str>,
     object: &KubeObject<'_>,
@@ -60,7 +60,8 @@ pub(super) fn check_is_public(field: &str, value: &str, object: &KubeObject<'_>)
     }
 }
 
-/// Refuses a setting that may hold access control and is not converted. `remedy` is the next step.
+/// Reports an error for an unsupported setting that may restrict access, and so must not be ignored. `remedy` is the
+/// advice in the error message.
 pub(super) fn refuse_unsupported(field: &str, remedy: &str, object: &KubeObject<'_>) {
     refuse(object, &format!("{field} may restrict access but is not supported: {remedy}"));
 }

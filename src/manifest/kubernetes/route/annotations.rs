@@ -243,8 +243,8 @@ impl IngressOptions {
         true
     }
 
-    /// Applies an annotation for a cloud load balancer. Only the presence of a certificate matters; the rest configures
-    /// the load balancer itself.
+    /// Applies an Ingress annotation that is meant for a cloud provider's load balancer. Only the presence of a
+    /// certificate affects the route; the other annotations configure the load balancer itself.
     fn cloud(&mut self, key: &str, value: &str) {
         let has_certificate = match key {
             "alb.ingress.kubernetes.io/listen-ports" => value.contains("HTTPS"),
@@ -283,8 +283,8 @@ impl IngressOptions {
         ));
     }
 
-    /// Applies `rewrite-target` to a path, which may have capture groups. Returns whether the path's prefix is stripped,
-    /// or else the middleware that rewrites it.
+    /// Applies the `rewrite-target` annotation to an Ingress path, which may have capture groups. Returns whether the
+    /// rewrite only strips the path's prefix and, if it does more, the middleware that rewrites the path.
     pub(super) fn rewritten(
         &self,
         ingress_path: &str,

@@ -77,7 +77,8 @@ impl RouteMiddleware {
 }
 
 impl HttpRoute {
-    /// Whether the `swarm.route` labels can express the route, apart from its number of backends.
+    /// Whether the route can be expressed with `swarm.route` labels instead of Traefik labels. The number of its backends
+    /// is not considered.
     pub(super) fn is_simple(&self) -> bool {
         let is_bare =
             self.matchers.is_empty() && self.rule.is_none() && self.middlewares.is_empty();
@@ -121,8 +122,8 @@ impl HttpRoute {
         if parts.is_empty() { "PathPrefix(`/`)".to_owned() } else { parts.join(" && ") }
     }
 
-    /// The router priority, on the same scale as `swarm.route` routes, whose priority is the length of a rule with the
-    /// same host and path. More specific routes come first.
+    /// Returns the route's Traefik router priority; more specific routes get a higher priority. The scale is that of
+    /// routes from `swarm.route` labels, whose priority is the length of the Traefik rule for the same host and path.
     pub(super) fn priority(&self) -> usize {
         let path = match &self.path {
             PathMatch::Prefix(path) | PathMatch::Exact(path) | PathMatch::Regex(path) => path.len(),
