@@ -11,8 +11,8 @@ use crate::domain::node::{Membership, Node, Reachability, Role};
 use crate::domain::{NodeId, Timestamp};
 use crate::state::State;
 
-/// How far a node's clock may lag behind cluster time: well below the hour by which certificates are backdated, and more
-/// than a machine without time synchronisation drifts in weeks.
+/// How far a node's clock may lag behind the latest timestamp in the replicated state. The limit is well below the hour
+/// by which certificates are backdated, and more than a machine without time synchronisation drifts in weeks.
 const MAX_CLOCK_LAG: Duration = Duration::from_secs(300);
 
 /// How long the alarm for a node that returned with an expired certificate stays active.
@@ -48,7 +48,7 @@ macro_rules! names {
         pub enum AlarmName { $($(#[$doc])* $name),+ }
 
         impl AlarmName {
-            /// All conditions.
+            /// All alarm conditions.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
             /// The condition's name in events, metrics and documents.
@@ -87,8 +87,8 @@ names! {
     DataAway = "data-away", Critical, 0;
     /// A node lacks a volume in which a service has its data.
     DataMissing = "data-missing", Critical, 0;
-    /// A service cannot run where its data is, or only on a copy that is not the current one. A node takes a moment to report
-    /// that a move has ended.
+    /// A service cannot run on the node that has its volume, or could run only on a copy of the volume that is not the
+    /// current one. The alarm is delayed because a node takes a moment to report that a volume move has ended.
     DataBlocked = "data-blocked", Critical, 3;
     /// Nodes that are up get no response from each other through the overlay network. The delay lets a node that has just
     /// returned set up its network.
@@ -127,7 +127,7 @@ names! {
     EvenManagers = "even-managers", Warning, 60;
     /// A node's disk is almost full.
     DiskLow = "disk-low", Warning, 60;
-    /// This machine's clock has jumped, or lags behind cluster time.
+    /// This machine's clock has jumped, or lags behind the latest timestamp in the replicated state.
     ClockStepped = "clock-stepped", Warning, 0;
     /// Scheduled backups are overdue. The delay allows for the first backup after the machine was suspended.
     BackupOverdue = "backup-overdue", Warning, 60;
@@ -157,7 +157,7 @@ pub const REMOVED: &str = "this node was removed from the swarm but its containe
 /// An active alarm: its condition, the affected object, and a message for users.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// The condition.
+    /// The condition that the alarm reports.
     pub name: AlarmName,
     /// The name of the node, registry or alert concerned; empty for the whole swarm.
     pub subject: String,

@@ -28,11 +28,12 @@ const MAX_FIRING: usize = 200;
 pub struct UsageSample {
     /// The usage of each node; nodes that do not respond are omitted.
     pub nodes: BTreeMap<NodeId, NodeUsage>,
-    /// Load of services.
+    /// The measured load of each service.
     pub services: BTreeMap<ServiceId, ServiceUsage>,
 }
 
-/// Evaluates alert rules. For each cause, it tracks since when the condition differs from the replicated firing state.
+/// Evaluates user-defined alert rules. To delay firing and resolving, it tracks since when each alert's condition has
+/// disagreed with the firing state that the cluster has stored.
 #[derive(Clone, Debug, Default)]
 pub struct AlertEvaluator {
     pending_since: BTreeMap<AlertKey, Timestamp>,
@@ -104,7 +105,7 @@ impl AlertEvaluator {
     }
 }
 
-/// Whether an alert still applies to a node or service that only has no data at the moment.
+/// Whether an alert rule still applies to a node or service for which no measurements are available at the moment.
 fn still_applies(state: &State, cluster: &Cluster, cause: &AlertKey) -> bool {
     let alerts = cluster.spec.all_alerts();
     let Some(alert) = alerts.iter().find(|alert| alert.name == cause.alert) else { return false };

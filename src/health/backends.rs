@@ -13,7 +13,7 @@ use crate::state::State;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailingBackends<'a> {
     service: &'a str,
-    /// The failure of one of the tasks; a lasting one if there is any.
+    /// The failure of one of the tasks, as an example. A permanent failure is preferred to a temporary one.
     example: &'a BackendFailure,
     failing: usize,
     running: usize,
@@ -86,7 +86,7 @@ fn gets_requests(task: &Task) -> bool {
     task.is_live() && task.status.serves()
 }
 
-/// Returns the failures that a node reports. Those of a node that is down are stale.
+/// Returns the failures of reverse proxy backends that a node reports. The reports of a node that is down are stale.
 fn reported(node: &Node) -> impl Iterator<Item = &BackendFailure> {
     let is_up = node.status.reachability == Reachability::Reachable;
     node.description.iter().filter(move |_| is_up).flat_map(|it| &it.connectivity.backends)

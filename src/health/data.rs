@@ -18,7 +18,7 @@ use crate::state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
 use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
 use crate::state::data::placer::VolumePlacementResolver;
 
-/// One alarm for each service that waits for its data, or whose volume is missing.
+/// Returns one alarm for each service that cannot start because its volume is unavailable or missing.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
     if state.claims.is_empty() && state.nodes.values().all(|node| node.volumes().is_empty()) {
         return Vec::new();
@@ -55,7 +55,8 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
     found
 }
 
-/// Why slots of services cannot run by their current specs, whether or not they have a task yet.
+/// Returns the reasons why service replicas (slots) cannot run with their service's current spec, whether or not they
+/// have a task yet.
 #[must_use]
 pub fn waiting_reasons(state: &State, slots: Vec<(String, Slot)>) -> Vec<String> {
     let (data, placer, mut reported) =
@@ -119,7 +120,8 @@ fn problem(
     }
 }
 
-/// Reports a service's volume that is missing while no task waits for it, or a global service that no node can run.
+/// Returns an alarm for a volume problem that no pending task reveals: a service's volume is missing, or no node can run
+/// a global service.
 fn without_task(data: VolumeOwnershipView<'_>, spec: &ServiceSpec) -> Option<VolumeProblem> {
     let is_mounted = |slot, volume: &str| {
         spec.tied_volumes(slot).iter().any(|it| it.name == volume && it.tie.needs_current_copy())
@@ -196,8 +198,8 @@ fn missing(
     (AlarmName::DataMissing, text)
 }
 
-/// The alarm for a volume that is current according to its volume claims, but has a marker file saying that it is not.
-/// This happens if the cluster was restored from an older backup, or a command was interrupted.
+/// Returns the alarm for a copy of a volume that the cluster state records as current, while a marker file on its node
+/// says that it is not. This happens if the cluster was restored from an older backup, or a command was interrupted.
 fn contradicted(
     data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
@@ -219,8 +221,8 @@ fn contradicted(
     (AlarmName::DataBlocked, text)
 }
 
-/// The alarm for a service whose tasks have their own volumes on several nodes and also share one, which no move can
-/// resolve.
+/// Returns the alarm for a service whose replicas have separate volumes on several nodes and also mount one shared
+/// volume. Moving volumes cannot resolve this conflict.
 fn own_and_shared(
     data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
@@ -285,7 +287,7 @@ fn split(
     )
 }
 
-/// The command that removes the mount of a copy's volume from a service. The data stays.
+/// Returns the command line that removes a volume's mount from a service. That command keeps the volume's data.
 fn unmount_command(spec: &ServiceSpec, copy: &CurrentVolumeCopy) -> Option<String> {
     let is_meant = |source: &str| {
         let mut slots = copy.claims().iter().map(|it| it.slot);
@@ -345,7 +347,8 @@ fn excluded(
     Some((AlarmName::DataBlocked, first?))
 }
 
-/// The options for continuing without a copy, each preceded by a semicolon.
+/// Returns the advice on how a service can continue when its copy of a volume is unavailable. Each option is preceded by
+/// a semicolon.
 fn recovery_options(
     data: VolumeOwnershipView<'_>,
     spec: &ServiceSpec,
@@ -357,8 +360,8 @@ fn recovery_options(
         .collect()
 }
 
-/// The option to continue with the newest complete copy on a reachable node, together with the other volumes that must be on
-/// that node.
+/// Returns the advice to switch to the newest complete copy of a volume on a reachable node, together with the other
+/// volumes that must be on that node.
 fn with_copy(data: VolumeOwnershipView<'_>, copy: &CurrentVolumeCopy) -> Option<String> {
     let group = VolumeGroup::of(data, vec![copy.clone()]);
     let usable = |node: &Node, volume: &str| {

@@ -21,7 +21,7 @@ pub struct HealthInputs<'a> {
 /// The current role or membership phase of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodePhase {
-    /// The node is in no swarm.
+    /// The node is not part of a swarm.
     #[default]
     Outside,
     /// The node's daemon has just started.
@@ -105,7 +105,7 @@ pub struct LocalNodeStatus {
     /// The reasons why this manager is not healthy enough to be the Raft leader, as messages for users; empty if there
     /// are none.
     pub unfit_reasons: Vec<String>,
-    /// Whether the node's clock has jumped by more than the accepted step.
+    /// Whether the node's system clock has jumped by more than the tolerated amount.
     pub has_clock_stepped: bool,
     /// The validity of the node's certificate.
     pub certificate: Option<CertificateValidity>,

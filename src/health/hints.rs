@@ -4,7 +4,8 @@ use crate::domain::Service;
 use crate::domain::service::UpdateState;
 use crate::state::State;
 
-/// The subject of a hint. The report limits the number of hints per kind, so that a frequent kind hides no other.
+/// The category of a hint (advice in the health report). The report limits the number of hints per category, so that a
+/// frequent one does not hide the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum HintKind {
     Route,

@@ -19,7 +19,8 @@ pub fn reported_image_volumes(state: &State, spec: &ServiceSpec) -> ImageVolumes
     known
 }
 
-/// Returns the `VOLUME` warnings for a spec, based on the nodes' reports.
+/// Returns warnings for a service that writes to a `VOLUME` of its image instead of the volume that it mounts, based on
+/// the nodes' reports.
 #[must_use]
 pub fn image_volume_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     spec.image_volume_warnings(&reported_image_volumes(state, spec))

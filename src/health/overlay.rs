@@ -46,7 +46,7 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
     pairs.into_iter().map(alarm).collect()
 }
 
-/// Whether a node is up and has set up its side of a transport.
+/// Whether a node is up and has set up its end of an overlay network transport.
 fn is_operational(node: &Node, transport: OverlayTransport) -> bool {
     let Some(description) = &node.description else { return false };
     let can_encrypt = description.tunnel.as_ref().is_none_or(|it| it.problem.is_empty());

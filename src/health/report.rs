@@ -24,7 +24,7 @@ pub struct HealthReport {
     pub is_healthy: bool,
     /// All problems in one line; `all is well` if there are none.
     pub verdict: String,
-    /// Cluster statistics; present on a manager whose store is open.
+    /// Cluster statistics; only present on a manager that can read the replicated state.
     pub cluster: Option<ClusterSummary>,
     /// The pending upgrade of the cluster's data format version, if a manager supports a newer version than the one in
     /// use.
@@ -86,7 +86,7 @@ pub struct ClusterSummary {
     pub behind_count: usize,
     /// How many networks are encrypted, and by which implementation; `None` if no network is.
     pub encryption: Option<String>,
-    /// The hints; at most ten of each kind.
+    /// Advice that does not make the swarm unhealthy; at most ten hints of each kind.
     pub hints: Vec<ServiceHint>,
     /// The number of further hints, which are not listed.
     pub omitted_hints: usize,
@@ -116,7 +116,8 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
     HealthReport { upgrade, ..with_verdict(facts, raised, cluster) }
 }
 
-/// Builds the report on some of the services, from the alarms about them. It also counts the managers and nodes.
+/// Builds a health report that covers only some of the services, from the alarms about them. The report also counts the
+/// managers and nodes.
 #[must_use]
 pub fn report_on_services(
     facts: &HealthInputs<'_>,
@@ -288,7 +289,7 @@ pub fn node_state(node: &Node) -> &'static str {
     }
 }
 
-/// The name of the node that is a member of the Raft group.
+/// Returns the name of the node that a Raft member belongs to.
 #[must_use]
 pub fn member_name(state: &State, member: RaftId) -> Option<String> {
     let is_it = |node: &Node| node.manager.is_some_and(|it| it.raft_id == member);

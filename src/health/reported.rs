@@ -5,7 +5,8 @@ use super::facts::{HealthInputs, name_of};
 use crate::domain::Node;
 use crate::domain::node::{Reachability, ReportedAlarm};
 
-/// The alarms that endanger data, routes or the node's membership, and that the replicated state does not show by itself.
+/// The alarms that a node reports to the managers: they endanger data, routes or the node's membership, and cannot be
+/// derived from the replicated state.
 const REPORTED: [AlarmName; 7] = [
     AlarmName::ProxyDown,
     AlarmName::NodeBroken,

@@ -7,7 +7,8 @@ use crate::domain::ServiceSpec;
 use crate::domain::route::{RouteConflict, RouteConflictKind, has_routing_labels};
 use crate::state::State;
 
-/// Produces the warnings about the waiting routes of services. It computes the route table at most once.
+/// Produces warnings about routes that are not served because their host name belongs to another stack or is outside the
+/// stack's domains. It computes the route table at most once.
 #[derive(Debug)]
 pub struct RouteConflictWarnings<'a> {
     state: &'a State,
@@ -21,7 +22,7 @@ impl<'a> RouteConflictWarnings<'a> {
         Self { state, conflicts: OnceCell::new() }
     }
 
-    /// The warnings for the service that has this current spec.
+    /// Returns the route conflict warnings for the service that has this current spec.
     #[must_use]
     pub fn of(&self, spec: &ServiceSpec) -> Vec<String> {
         if !has_routing_labels(&spec.labels) {
@@ -36,8 +37,8 @@ fn sentence(conflict: &RouteConflict) -> String {
     format!("a route of service {} waits: {}", conflict.service, conflict.text)
 }
 
-/// Returns an alarm for each service with a waiting route. An address on a shared host is left out: its owner has agreed
-/// to hand it over.
+/// Returns an alarm for each service with a route that is not served because of a host name conflict. Conflicts on a
+/// shared host name are left out, because its owner has agreed to hand the address over.
 pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> + use<> {
     let conflicts = state.routes().conflicts.into_iter();
     conflicts.filter(|it| it.kind != RouteConflictKind::AddressServed).map(|it| Alarm {

@@ -11,14 +11,14 @@ use crate::state::State;
 /// What is wrong with the routes of one service.
 #[derive(Debug, Default)]
 pub(super) struct RouteFindings {
-    /// The causes of errors for clients of a route that has worked before.
+    /// The problems that make requests fail on a route that has worked before.
     pub(super) problems: BTreeSet<String>,
-    /// The causes that may be intended, such as leftover labels or TLS that another proxy terminates.
+    /// Route problems that may be intentional, such as leftover labels or TLS that another proxy terminates.
     pub(super) hints: BTreeSet<String>,
 }
 
 impl RouteFindings {
-    /// Returns the findings by service name.
+    /// Returns the problems with the routes of each service, by service name.
     pub(super) fn of(state: &State, now: Timestamp) -> BTreeMap<String, Self> {
         let mut found: BTreeMap<String, Self> = BTreeMap::new();
         let traefik = state.traefik_labels();

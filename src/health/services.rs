@@ -15,8 +15,8 @@ use crate::state::State;
 /// images takes a while.
 const TASK_START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Failures in a row of new tasks, next to an old task that keeps running, after which an update or
-/// a drain counts as stuck.
+/// The number of consecutive failures of replacement tasks after which an update or a drain counts as stuck, while the
+/// old task keeps running.
 const STUCK_FAILURE_THRESHOLD: usize = 2;
 
 /// A service's progress towards its desired state, and the reason why tasks are missing.

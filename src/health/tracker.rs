@@ -37,7 +37,8 @@ enum IsRaised {
 }
 
 impl AlarmTracker {
-    /// Takes the conditions that hold now, and returns the changes in the order of the conditions.
+    /// Takes the alarm conditions that hold now, and returns the alarms that were raised or cleared, in the order of the
+    /// conditions.
     pub fn update(&mut self, now: Timestamp, alarms: Vec<Alarm>) -> Vec<AlarmTransition> {
         let mut before = std::mem::take(&mut self.known);
         let mut changes = Vec::new();

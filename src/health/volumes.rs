@@ -20,7 +20,7 @@ pub struct VolumeRow {
     pub host: String,
     /// The volume's name.
     pub name: String,
-    /// The slots whose data the volume holds, such as `shop_db.1`.
+    /// The service replicas (slots) whose data the volume holds, such as `shop_db.1`.
     pub owners: Vec<String>,
     /// When the volume was used last; `None` if not known.
     pub last_use: Option<Timestamp>,
@@ -29,7 +29,7 @@ pub struct VolumeRow {
     /// Whether this is the current copy of the volume, or a standby, incomplete or outdated one; `None` if it holds no
     /// data that the cluster tracks.
     pub standing: Option<VolumeCopyStatus>,
-    /// The slots that can run only on this volume's node, excluding those of global services.
+    /// The service replicas (slots) that can run only on this volume's node, excluding those of global services.
     pub tied: Vec<String>,
 }
 
@@ -97,7 +97,8 @@ impl VolumeState {
     }
 }
 
-/// A node's report about a volume, together with the volume claims on it.
+/// A node's report about a volume, together with the volume claims, which record the service replicas that have their
+/// data in it.
 #[derive(Default)]
 struct VolumeWithOwners<'a> {
     held: Option<&'a ReportedVolume>,

@@ -7,7 +7,7 @@ use crate::state::State;
 
 const WEB_PORTS: [u16; 2] = [80, 443];
 
-/// A port of the reverse proxy that a service publishes instead.
+/// A port conflict: a service publishes a port on which the reverse proxy would otherwise listen.
 #[derive(Debug)]
 struct ProxyPortConflict {
     port: u16,
@@ -31,7 +31,8 @@ impl ProxyPortConflict {
     }
 }
 
-/// Finds the conflicts. Traefik labels are ignored: if another proxy holds the port, they are only leftovers.
+/// Finds the services that publish a port which the reverse proxy needs. Routes from Traefik labels are ignored: if
+/// another proxy holds the port, they are only leftovers.
 fn conflicts(state: &State) -> Vec<ProxyPortConflict> {
     let held =
         WEB_PORTS.into_iter().filter_map(|port| Some((port, &state.service_at_port(port)?.name)));
@@ -61,8 +62,8 @@ pub(super) fn notes(state: &State) -> impl Iterator<Item = RouteDiagnostic> + us
     })
 }
 
-/// Returns alarms for routes that have lost their main port. An HTTPS route can do without port 80, where it only
-/// redirects.
+/// Returns alarms for routes that are not served because a service publishes their HTTP or HTTPS port. An HTTPS route can
+/// do without port 80, where it only redirects.
 pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> + use<> {
     let is_serious =
         |it: &ProxyPortConflict| it.port == 443 || it.routes.iter().any(|route| !route.https);

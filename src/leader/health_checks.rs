@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent checks; further ones wait.
 const MAX_CONCURRENT_CHECKS: usize = 64;
 
-/// The key of an instance: its service and its address.
+/// The key of an external service instance: its service and its address.
 type InstanceKey = (ServiceId, SocketAddrV4);
 
 /// The schedule and the latest result of the health check of one external service instance.
@@ -91,7 +91,7 @@ async fn start_due_checks(env: &Env, store: &Store, checks: &HealthChecks, scope
     }
 }
 
-/// The instances that have a health check.
+/// Returns the external service instances that have a health check.
 fn checked(state: &State) -> impl Iterator<Item = (ServiceId, &ExternalInstance)> {
     let wanted = state.services.values().filter(|service| !service.removing);
     let all = wanted.flat_map(|service| service.instances.iter().map(|it| (service.id, it)));

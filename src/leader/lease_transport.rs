@@ -19,7 +19,7 @@ use crate::wire::manager::leases_client::LeasesClient;
 use crate::wire::manager::leases_server::{self, LeasesServer};
 use crate::wire::manager::{Lease as WireLease, LeaseBatch, LeaseReply};
 
-/// How long the leader may take to acknowledge a batch.
+/// How long the leader may take to acknowledge a batch of lease renewals.
 const BATCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An error in sending a batch of lease renewals to the leader.
@@ -39,14 +39,14 @@ pub type DialManager = Arc<dyn Fn(SocketAddr) -> Channel + Send + Sync>;
 /// The transport that carries a batch of lease renewals to the leader: gRPC in production, a simulated network in tests.
 #[async_trait]
 pub trait LeaseTransport: Send + Sync + std::fmt::Debug {
-    /// Sends a batch to the manager at `addr` and waits for its response.
+    /// Sends a batch of lease renewals to the manager at `addr` and waits for its response.
     ///
     /// # Errors
     /// Fails if that manager is not the leader or does not respond.
     async fn renew(&self, addr: SocketAddr, batch: LeaseBatch) -> Result<LeaseReply, LeaseError>;
 }
 
-/// Sends batches over the gRPC stream `Leases.Keep`, to one leader at a time.
+/// Sends batches of lease renewals over the gRPC stream `Leases.Keep`, to one leader at a time.
 pub struct GrpcLeaseTransport {
     dial: DialManager,
     clock: Arc<dyn Clock>,
@@ -121,7 +121,7 @@ pub struct LeaseSender {
 }
 
 impl LeaseSender {
-    /// Creates the sender of this manager.
+    /// Creates the sender through which this manager passes lease renewals to the leader.
     #[must_use]
     pub fn new(
         env: Env,
@@ -132,7 +132,7 @@ impl LeaseSender {
         Self { env, store, table, transport }
     }
 
-    /// Sends one batch and waits at most half a second for the leader's response.
+    /// Sends one batch of lease renewals and waits at most half a second for the leader's response.
     ///
     /// # Errors
     /// Fails if no leader accepted the batch; the next batch repeats all leases.
@@ -195,13 +195,13 @@ impl LeaseRpc {
         LeasesServer::new(Self::new(env, table))
     }
 
-    /// Creates the receiver of batches, independent of the transport.
+    /// Creates the handler for lease renewals from other managers, independent of the transport.
     #[must_use]
     pub const fn new(env: Env, table: LeaseTable) -> Self {
         Self { env, table }
     }
 
-    /// Merges another manager's batch into the table.
+    /// Merges a batch of lease renewals from another manager into the leader's lease table.
     ///
     /// # Errors
     /// Fails if the batch cannot be decoded, or this manager is not the leader.

@@ -87,7 +87,7 @@ struct Inner {
 }
 
 impl LeaseTable {
-    /// Creates a closed table whose leases last for `lease`.
+    /// Creates a lease table that accepts no renewals yet. Each of its leases lasts for the duration `lease`.
     #[must_use]
     pub fn new(lease: Duration) -> Self {
         let (table, changed) = (Mutex::new(None), Notify::new());
@@ -170,14 +170,14 @@ impl LeaseTable {
         self.inner.lacks_quorum.store(!now.is_self, Ordering::Relaxed);
     }
 
-    /// The response to a batch that the table has accepted.
+    /// Returns the leader's response to an accepted batch of lease renewals.
     pub(super) fn response(&self, now: Instant) -> LeaseResponse {
         let lacks_quorum = self.inner.lacks_quorum.load(Ordering::Relaxed);
         LeaseResponse { settled: self.settled(now), lacks_quorum }
     }
 
-    /// Merges a batch into the table. Returns whether this manager leads; if not, the batch is
-    /// dropped.
+    /// Merges a batch of lease renewals into the lease table. Returns whether this manager is the leader; if not, the
+    /// batch is dropped.
     pub fn renew(&self, batch: &[LeaseRenewal], now: Instant) -> bool {
         let mut table = self.table();
         let Some(table) = table.as_mut() else { return false };

@@ -82,7 +82,7 @@ pub struct LeaderLoop {
     scope: Scope,
 }
 
-/// The tables of agents' reports, which the lease and load services fill and the leader reads.
+/// The leader's in-memory tables of what agents report: node leases and service loads.
 #[derive(Clone, Debug)]
 pub struct AgentReports {
     /// The leases that agents renew.
@@ -101,7 +101,7 @@ enum TermEndReason {
 }
 
 impl LeaderLoop {
-    /// Creates the control loop of a manager; `duties` starts its async tasks.
+    /// Creates the control loop that a manager runs while it is the leader.
     pub(crate) fn new(
         env: Env,
         timing: Timing,
@@ -234,7 +234,7 @@ impl LeaderLoop {
         }
     }
 
-    /// The cluster's timings, altered by the bugs that a test injects.
+    /// Returns the cluster's timeouts and intervals, which a test may alter by injecting a bug.
     fn timing(&self) -> Timing {
         let faults = self.env.faults;
         let mut timing = self.timing;
@@ -247,7 +247,7 @@ impl LeaderLoop {
         timing
     }
 
-    /// Runs the planner once on the current state. Returns the cluster time of the planner's inputs, and the plan.
+    /// Runs the planner once on the current state. Returns the timestamp of the planner's inputs, and the plan.
     async fn pass(
         &self,
         (planner, observations): (&mut Planner, &mut PlannerInputBuilder),
@@ -304,8 +304,8 @@ impl LeaderLoop {
         plan
     }
 
-    /// Proposes a plan's batches of changes, and performs its change to the Raft group, if it has one. `planned` is the
-    /// Raft term and the cluster time of the plan.
+    /// Proposes a plan's batches of changes to Raft, and performs its change of Raft membership or leadership, if it has
+    /// one. `planned` is the Raft term and the time at which the plan was made.
     async fn execute(&self, planned: (u64, Timestamp), plan: Plan) -> PlanOutcome {
         let mut outcome = PlanOutcome::Applied;
         let meters = &self.env.metrics;
@@ -444,7 +444,7 @@ enum EventDrainOutcome {
     Events,
 }
 
-/// Marks the objects that the queued events touched as dirty.
+/// Takes the queued state change events and marks the affected objects for the next run of the planner.
 fn drain(
     events: &mut tokio::sync::broadcast::Receiver<std::sync::Arc<Vec<crate::state::Event>>>,
     store: &Store,

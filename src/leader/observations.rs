@@ -17,7 +17,8 @@ use crate::env::Instant;
 use crate::planner::{self, LeaderObservations, Lease, ServiceLoad};
 use crate::raft;
 
-/// Converts between monotonic time and cluster time during one leadership term, and builds the planner's inputs.
+/// Builds the planner's inputs during one leadership term. It converts between this host's monotonic clock and cluster
+/// time, the leader-assigned timestamps of the replicated state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlannerInputBuilder {
     base: Timestamp,
@@ -32,7 +33,8 @@ pub(super) struct PlannerInputBuilder {
 }
 
 impl PlannerInputBuilder {
-    /// Creates the observations of a leadership term that began at `started`, when cluster time was `base`.
+    /// Creates the builder for a leadership term that began at the instant `started`, when the replicated state's clock
+    /// showed `base`.
     pub(super) const fn new(base: Timestamp, started: Instant, timing: Timing) -> Self {
         Self {
             base,
@@ -57,13 +59,13 @@ impl PlannerInputBuilder {
         self.addr = address.addr;
     }
 
-    /// Moves cluster time forward to `proposed`, the time of the last proposed entry, if that is
-    /// later.
+    /// Moves the leader's clock for state timestamps forward to `proposed`, the time of the last proposed Raft entry, if
+    /// that is later.
     pub(super) fn advance_to(&mut self, now: Instant, proposed: Timestamp) {
         self.base = self.base.after(proposed.since(self.time_of(now)));
     }
 
-    /// Converts an instant to cluster time.
+    /// Converts an instant of the local monotonic clock to a timestamp of the replicated state (cluster time).
     pub(super) fn time_of(&self, instant: Instant) -> Timestamp {
         if instant >= self.started {
             self.base.after(instant.since(self.started))
@@ -73,7 +75,8 @@ impl PlannerInputBuilder {
         }
     }
 
-    /// Converts cluster time to an instant; any time before the term gives the term's start.
+    /// Converts a timestamp of the replicated state (cluster time) to an instant of the local monotonic clock. Any time
+    /// before the leadership term gives the term's start.
     pub(super) fn instant_of(&self, time: Timestamp) -> Instant {
         self.started.after(time.since(self.base))
     }
@@ -122,7 +125,8 @@ impl PlannerInputBuilder {
         }
     }
 
-    /// The loads of autoscaled services, in cluster time.
+    /// Returns the measured loads of autoscaled services, with their instants converted to timestamps of the replicated
+    /// state.
     pub(super) fn loads(
         &self,
         loads: &BTreeMap<ServiceId, ServiceLoadEntry>,

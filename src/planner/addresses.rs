@@ -29,7 +29,7 @@ pub(super) struct AddressAllocator {
 #[derive(Debug)]
 struct NetworkAllocationState {
     network: Arc<Network>,
-    /// The network's new cursor, if an address was allocated.
+    /// The position at which the next search for a free address starts, if an address was allocated.
     cursor: Option<u64>,
     /// The addresses that were allocated in this planning pass, sorted.
     allocated: Vec<Ipv4Addr>,
@@ -86,7 +86,8 @@ pub(super) fn free_count(pass: &mut PlanningPass<'_>, id: NetworkId) -> u64 {
 }
 
 impl AddressAllocator {
-    /// The networks whose address allocation cursor has moved in this planning pass, with the new cursor.
+    /// Returns the networks in which this planning pass has allocated addresses, each with the position at which the next
+    /// search starts.
     pub(super) fn moved(&self) -> impl Iterator<Item = Network> + '_ {
         let moved = |it: &NetworkAllocationState| {
             it.cursor.map(|cursor| Network { cursor, ..Network::clone(&it.network) })
@@ -131,7 +132,7 @@ impl NetworkAllocationState {
         Some(addr)
     }
 
-    /// Whether an address is allocatable, unused and not quarantined.
+    /// Whether an IP address is allocatable, unused, and not held back because it was released recently.
     fn is_free(&mut self, view: &View, usage: Option<&ReservedResources>, addr: Ipv4Addr) -> bool {
         let (id, number) = (self.network.id, u32::from(addr));
         if !self.gap.contains(&number) {

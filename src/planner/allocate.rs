@@ -41,7 +41,8 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
     count_free_addresses(pass, &waiting);
 }
 
-/// Counts the free addresses of networks with waiting tasks now, while the set of quarantined addresses is available.
+/// Counts the free IP addresses of the networks that have pending tasks. This must happen while the set of recently
+/// released addresses, which may not be reused yet, is available.
 fn count_free_addresses(pass: &mut PlanningPass<'_>, waiting: &WaitingTaskCounts) {
     let default = pass.default_network();
     for network in waiting.keys().filter(|network| Some(**network) != default) {

@@ -168,7 +168,8 @@ fn claim_volumes(
     }
 }
 
-/// The slot, the volume and the node for which a volume claim is created.
+/// The inputs for a new volume claim, which records that a service replica (slot) has its data in a volume on a certain
+/// node.
 struct NewVolumeClaim<'a> {
     service: &'a str,
     slot: Slot,
@@ -222,8 +223,8 @@ fn put_claim(
     pass.claims.put(claim);
 }
 
-/// Copies the data set ID (which identifies a volume's write history), presence and standby copy to a volume claim from
-/// the other claims on the same copy of the volume.
+/// Initializes a volume claim from the other claims on the same copy of the volume. It takes over the ID of the volume's
+/// write history (data set), whether the volume is known to exist, and its standby copy.
 fn join(claim: &mut VolumeClaim, copy: &CurrentVolumeCopy) {
     claim.data_set = copy.data_set();
     claim.presence = copy.presence();
@@ -283,8 +284,8 @@ fn confirm(pass: &mut PlanningPass<'_>, service: &str, members: &[PlannedTask]) 
     }
 }
 
-/// Records the data set IDs (which identifies a volume's write history) of a live task's volumes in the task, so that its
-/// node receives them.
+/// Stores in a live task the ID of each of its volumes' write history (data set), so that the task's node receives these
+/// IDs.
 fn assign_task_volumes(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, member: usize) {
     let task = Arc::clone(&plan.members[member].task);
     let Some(node) = task.node.filter(|_| plan.members[member].is_live()) else { return };
@@ -302,7 +303,8 @@ fn assign_task_volumes(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, memb
     }
 }
 
-/// Deletes the volume claims that a read-only service made on other nodes before the volume had a writer.
+/// Deletes the volume claims that a service with a read-only mount made on other nodes before any service wrote to the
+/// volume.
 fn drop_stray_claims(pass: &mut PlanningPass<'_>, plan: &ServicePlan) {
     for claim in own_claims(pass, plan) {
         let stored = pass.view.data();

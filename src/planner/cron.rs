@@ -66,7 +66,7 @@ fn replace_waiting(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     }
 }
 
-/// Starts a run if one is due or a user has triggered one. Returns whether a run was started.
+/// Starts a run of a cron job if one is due or a user has triggered one. Returns whether a run was started.
 fn start_run(
     pass: &mut PlanningPass<'_>,
     plan: &ServicePlan,
@@ -120,7 +120,7 @@ fn record_finished_runs(pass: &PlanningPass<'_>, plan: &mut ServicePlan, log: &m
     }
 }
 
-/// Whether a run has unfinished tasks, or still needs tasks.
+/// Whether a run of a cron job has unfinished tasks, or still needs tasks.
 fn is_in_progress(pass: &PlanningPass<'_>, plan: &mut ServicePlan, run: &CronJobRun) -> bool {
     let mut needs = BTreeMap::new();
     for range in plan.slots() {

@@ -52,8 +52,9 @@ pub(super) fn excludes(
     !facts.ties.is_empty() && pass.view.data().excludes(&facts.demand.spec.name, &facts.ties, node)
 }
 
-/// Whether two tasks of one slot must never run concurrently: because the service runs at most once, or because they could
-/// write to the same files, under the current version or an earlier one whose containers still run.
+/// Whether two tasks of one replica (slot) must never run concurrently. That is the case if the service is configured to
+/// forbid it (at-most-once), or if both tasks could write to the same files. Earlier spec versions count as long as their
+/// containers still run.
 pub(super) fn is_exclusive(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
     let writes = |spec: &ServiceSpec| {
         spec.tied_sources(&plan.spec.labels).iter().any(|it| it.tie == VolumeAffinity::Binds)
@@ -126,7 +127,7 @@ pub(super) fn must_leave(pass: &PlanningPass<'_>, plan: &mut ServicePlan, task: 
     })
 }
 
-/// Whether a read-only task uses a copy that is not the current one.
+/// Whether a task that only reads a volume uses a copy of it that is not the current one.
 fn is_outdated_copy(
     data: VolumeOwnershipView<'_>,
     task: &Task,

@@ -30,7 +30,7 @@ pub struct DirtySet {
 }
 
 impl DirtyObjects {
-    /// The empty dirty set, with which a planning pass only reacts to time and to node leases.
+    /// Returns an empty set of changed objects. A planning pass with this set only reacts to time and to node leases.
     #[must_use]
     pub fn none() -> Self {
         Self::Some(DirtySet::default())
@@ -120,7 +120,7 @@ fn readers_of_changed_volumes<'a>(
     versions.filter(may_mount).map(|version| version.service)
 }
 
-/// Whether the event only moved a network's address cursor, which concerns no service.
+/// Whether a state change event only advanced a network's IP address allocation cursor, which affects no service.
 fn is_cursor_move(event: &Event) -> bool {
     let (Object::Network(now), Some(Object::Network(before))) = (&event.object, &event.before)
     else {

@@ -9,7 +9,8 @@ use crate::domain::{ServiceSpec, SpecVersion};
 use crate::state::View;
 use crate::state::filter::NodeRequirements;
 
-/// The properties that the planner derives from one version of a service spec.
+/// The scheduling data that the planner computes from one version of a service spec: node requirements, node-bound
+/// volumes, and how the version differs from the current one.
 #[derive(Debug)]
 pub(super) struct DerivedServiceSpecSettings {
     pub(super) number: VersionNumber,

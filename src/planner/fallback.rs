@@ -72,8 +72,8 @@ fn ended(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slot: Range<usize>) ->
     ended
 }
 
-/// Returns the earliest start time for the replacement of an outdated task; `None` if it gets no replacement of its own
-/// version.
+/// Returns the earliest time at which an outdated task that has ended may be restarted with its old spec version; `None`
+/// if it is not restarted with that version.
 fn due(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,

@@ -13,7 +13,8 @@ use super::service_plan::{PlannedTask, ServicePlan};
 use crate::domain::node::Reachability;
 use crate::domain::{NodeId, Task, TaskId};
 
-/// The at-most-once tasks of a service that may still run on unreachable nodes.
+/// The tasks that may still run on unreachable nodes, for a service whose replicas must never run twice at the same time
+/// (at-most-once).
 #[derive(Debug, Default)]
 pub(super) struct TasksPossiblyRunningOnLostNodes {
     tasks: BTreeMap<TaskId, Fence>,
@@ -39,7 +40,8 @@ impl TasksPossiblyRunningOnLostNodes {
     }
 }
 
-/// Finds the at-most-once tasks of a service that may still be running on unreachable nodes.
+/// Finds the tasks that may still be running on unreachable nodes, for a service whose replicas must never run twice at
+/// the same time (at-most-once).
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     plan.fences = TasksPossiblyRunningOnLostNodes::default();
     if plan.service.removing || !plan.spec.is_once() {

@@ -19,8 +19,8 @@ use crate::state::ObjectKey;
 /// The key of a gateway: a network and a node.
 type GatewayKey = (NetworkId, NodeId);
 
-/// Allocates gateways: first on nodes where tasks have been placed, for which addresses were reserved, then in ingress
-/// networks.
+/// Allocates per-node gateway IP addresses in overlay networks: first for nodes that have received tasks, for which
+/// addresses were reserved, then in ingress networks.
 pub(super) fn allocate_gateways(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
     if !pass.format().has(Format::NETWORKS) || pass.has_one_network() {
         return;
@@ -109,7 +109,7 @@ pub(super) fn exhausted_networks(
     own.filter(|network| free_count(pass, *network) == 0).collect()
 }
 
-/// Whether a node already has a gateway in each of these exhausted networks.
+/// Whether a node already has a gateway address in each of these networks, which have no free addresses left.
 pub(super) fn has_gateways_in(
     pass: &PlanningPass<'_>,
     exhausted: &[NetworkId],
@@ -118,7 +118,8 @@ pub(super) fn has_gateways_in(
     exhausted.iter().all(|network| has_gateway(pass, (*network, node)))
 }
 
-/// The network and node of every address that an unfinished task of these plans has, except in the default network.
+/// Returns the networks and nodes on which unfinished tasks of these services have an IP address, except for the default
+/// network.
 fn occupied(pass: &PlanningPass<'_>, plans: &[ServicePlan]) -> BTreeSet<GatewayKey> {
     let default = pass.default_network();
     let members = plans.iter().flat_map(|plan| &plan.members);
@@ -158,7 +159,7 @@ fn ingress_networks(pass: &PlanningPass<'_>, plans: &[ServicePlan]) -> BTreeSet<
     networks
 }
 
-/// The networks through which published ports and routes reach the tasks of these plans.
+/// Returns the networks through which published ports and routes reach the tasks of these services.
 fn ingress_networks_of_plans<'p>(
     pass: &'p PlanningPass<'_>,
     plans: &'p [ServicePlan],
@@ -209,7 +210,7 @@ fn allocate_ingress_gateways(
     }
 }
 
-/// The gateways that may no longer be needed.
+/// Returns the per-node gateway addresses that may no longer be needed.
 fn removal_candidates(
     pass: &PlanningPass<'_>,
     plans: &[ServicePlan],

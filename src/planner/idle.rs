@@ -18,8 +18,8 @@ type SpecVersionRows<'a> =
     dyn Iterator<Item = (&'a (ServiceId, VersionNumber), &'a Arc<SpecVersion>)> + 'a;
 type TaskRows<'a> = dyn Iterator<Item = (&'a (ServiceId, TaskId), &'a Arc<Task>)> + 'a;
 
-/// Detects idle services. It iterates over versions and tasks in step with the services, all in the order of their ids,
-/// which saves a look-up per service.
+/// Detects the services for which the planner has nothing to do. It iterates over spec versions and tasks in step with
+/// the services, all in the order of their IDs, which saves a lookup per service.
 pub(super) struct IdleServiceDetector<'a> {
     specs: Peekable<Box<SpecVersionRows<'a>>>,
     tasks: Peekable<Box<TaskRows<'a>>>,

@@ -11,8 +11,8 @@ use crate::domain::node::{ManagerStatus, Membership, Node, Role};
 use crate::domain::{NodeId, RaftId};
 use crate::state::ObjectKey;
 
-/// A learner that is at most this many entries behind has caught up: it receives the rest in less
-/// than a heartbeat.
+/// The maximum number of Raft log entries by which a learner may lag and still count as caught up. It receives that many
+/// in less than a heartbeat interval.
 const MAX_LEARNER_LAG: u64 = 256;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>) {
@@ -64,7 +64,7 @@ fn should_join(node: &Node, manager: ManagerStatus) -> bool {
     node.spec.role == Role::Manager && (is_new || node.certified == Role::Manager)
 }
 
-/// The nodes with the manager role, with their status in the group.
+/// Returns the nodes with the manager role, each with its status in the Raft group.
 fn desired_managers<'a>(
     pass: &'a PlanningPass<'_>,
 ) -> impl Iterator<Item = (&'a Node, ManagerStatus)> + 'a {
@@ -72,7 +72,7 @@ fn desired_managers<'a>(
     nodes.filter_map(|node| node.manager.map(|manager| (&**node, manager)))
 }
 
-/// Updates the address of a member whose host has moved.
+/// Updates the address of a Raft member whose host has a new address.
 fn relocate(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLeaderChange> {
     let has_moved =
         |it: &ManagerStatus| raft.addrs.get(&it.raft_id).is_some_and(|at| *at != it.addr);
@@ -103,7 +103,7 @@ fn promote(
     Some(RaftMembershipOrLeaderChange::Promote { raft_id })
 }
 
-/// Adds a manager that has joined and is not in the group yet.
+/// Adds a manager to the Raft group if it has joined the swarm and is not a member yet.
 fn add(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLeaderChange> {
     if raft.voters.len() + raft.learners.len() > MANAGERS_MAX {
         return None;
@@ -117,7 +117,7 @@ fn add(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLe
         })
 }
 
-/// Removes a member that should not be in the group any more.
+/// Removes a member that should no longer be in the Raft group.
 fn remove(pass: &mut PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLeaderChange> {
     let known: Vec<(RaftId, NodeId, bool)> = pass
         .nodes

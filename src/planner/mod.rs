@@ -70,7 +70,7 @@ use crate::state::{Change, ObjectKey, View};
 /// The planner's inputs that are not replicated, such as time, leases and load. Only the leader holds them.
 #[derive(Clone, Debug, Default)]
 pub struct LeaderObservations {
-    /// Cluster time.
+    /// The current time on the leader's clock, which never goes backwards.
     pub now: Timestamp,
     /// The seed for the IDs that this planning pass creates. Every planning pass needs a different seed.
     pub seed: [u8; 32],
@@ -84,7 +84,7 @@ pub struct LeaderObservations {
     pub leases: BTreeMap<NodeId, Lease>,
     /// The current Raft group.
     pub raft: RaftMembers,
-    /// The cluster's timings.
+    /// The cluster's timeouts and intervals.
     pub timing: Timing,
     /// The load of the services with autoscaling.
     pub loads: BTreeMap<ServiceId, ServiceLoad>,
@@ -106,7 +106,7 @@ pub struct ServiceLoad {
 /// A node's liveness lease, which its heartbeats renew. The node counts as reachable while the lease is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Lease {
-    /// The time of the last renewal, in cluster time of the leader.
+    /// The time of the lease's last renewal, on the leader's clock.
     pub renewed_at: Timestamp,
     /// The revision up to which the node's agent has applied its assignments.
     pub applied: Revision,
@@ -156,7 +156,7 @@ pub enum RaftMembershipOrLeaderChange {
         /// The raft id of the member.
         raft_id: RaftId,
     },
-    /// Remove a voter or learner from the group.
+    /// Remove a voter or learner from the Raft group.
     Remove {
         /// The raft id of the member.
         raft_id: RaftId,
@@ -170,7 +170,8 @@ pub enum RaftMembershipOrLeaderChange {
     LeaveJoint,
 }
 
-/// The result of a planning pass: changes to propose, a Raft effect, notes and timers.
+/// The result of one run of the planner: state changes to propose, an optional change of Raft membership or leadership,
+/// messages for users, and timers for the next run.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Plan {
     /// The changes to propose, in this order. Every batch is applied whole, and the state is valid
@@ -194,11 +195,11 @@ impl Plan {
     }
 }
 
-/// The steps that concern the cluster as a whole.
+/// The planning steps that concern the cluster as a whole, such as node liveness and Raft membership.
 const CLUSTER_STEPS: [fn(&mut PlanningPass<'_>); 5] =
     [liveness::decide, membership::decide, rejoin::decide, format::decide, rotation::decide];
 
-/// The steps that decide which tasks one service should have.
+/// The planning steps that decide which tasks one service should have.
 const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 18] = [
     claims::decide,
     fence::decide,
@@ -220,16 +221,16 @@ const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 18] = [
     instances::decide,
 ];
 
-/// The steps that handle all tasks that wait for an address or a node, or have ended.
+/// The planning steps that handle all tasks that wait for an address or a node, or have ended.
 const TASK_STEPS: [fn(&mut PlanningPass<'_>, &mut [ServicePlan]); 4] =
     [publish::decide, allocate_and_schedule, moves::cancel_unschedulable, reap::decide];
 
-/// The steps that update the networks that tasks have joined and left.
+/// The planning steps that update the networks that tasks have joined and left.
 const NETWORK_STEPS: [fn(&mut PlanningPass<'_>, &[ServicePlan]); 2] =
     [gateways::decide, networks::decide];
 
-/// Assigns addresses and nodes to waiting tasks. This repeats if the last addresses of a network were reserved for
-/// gateways that are not needed, if a chosen node got no gateway, if there is room for more tasks, or if tasks were
+/// Assigns IP addresses and nodes to pending tasks. This is repeated in four cases: the last addresses of a network were
+/// reserved for gateways that are not needed; a chosen node got no gateway; there is room for more tasks; or tasks were
 /// preempted, so that their services need new ones.
 fn allocate_and_schedule(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
     let progress = |pass: &PlanningPass<'_>, plans: &[ServicePlan]| {
@@ -289,7 +290,7 @@ impl Planner {
     }
 }
 
-/// Runs all planning steps. Returns `None` if they need services that are not in the dirty set.
+/// Runs all planning steps. Returns `None` if they need services other than the changed ones that were loaded.
 fn run(mut pass: PlanningPass<'_>, dirty: &DirtyObjects) -> Option<Plan> {
     for step in CLUSTER_STEPS {
         step(&mut pass);

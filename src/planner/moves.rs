@@ -8,13 +8,13 @@ use super::update_slots::{is_active, policy};
 use crate::domain::service::slot_command::{SlotCommand, SlotCommandKind};
 use crate::domain::{Task, TaskState};
 
-/// Whether a task stops once its successor on another node works.
+/// Whether a task is being moved by `swarm rebalance`, and so stops once its replacement on the target node works.
 pub(super) fn is_leaving(plan: &ServicePlan, task: &Task) -> bool {
     let to = plan.service.moves_to(task.slot);
     to.is_some() && task.node.is_some() && task.node != to
 }
 
-/// Removes finished moves, and starts the next ones.
+/// Removes the finished moves of replicas to other nodes (`swarm rebalance`), and starts the next ones.
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if plan.service.slot_commands.is_empty() {
         return;
@@ -47,7 +47,8 @@ fn remove_finished_moves(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     }
 }
 
-/// Cancels moves whose successor could not be placed: the current task stays where it is.
+/// Cancels the move of a replica to another node if its replacement task could not be scheduled. The current task stays
+/// where it is.
 pub(super) fn cancel_unschedulable(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
     for plan in plans.iter_mut().filter(|it| !it.service.slot_commands.is_empty()) {
         for index in 0..plan.members.len() {
@@ -71,7 +72,7 @@ pub(super) fn cancel_unschedulable(pass: &mut PlanningPass<'_>, plans: &mut [Ser
     }
 }
 
-/// Whether one more slot may start to move.
+/// Whether one more replica (slot) of a service may start moving to another node.
 fn may_begin(plan: &ServicePlan) -> bool {
     let moves =
         plan.service.slot_commands.iter().filter(|order| order.action == SlotCommandKind::Move);

@@ -33,18 +33,18 @@ use crate::state::data::copies::VolumeOwnershipView;
 use crate::state::data::placer::VolumePlacementResolver;
 use crate::state::{Change, Object, ObjectKey, Precondition, View};
 
-/// The maximum estimated size of a batch. sled stores values of 128 KiB and more out of line
-/// (docs/decisions.md#log-storage), and a log entry holds the envelope too.
+/// The maximum estimated size of a batch of state changes. The sled database stores values of 128 KiB and more out of
+/// line (docs/decisions.md#log-storage), and a Raft log entry needs room for its own metadata too.
 const MAX_BATCH_BYTES: usize = 80 * 1024;
 
-/// The approximate number of new tasks that fill a batch; used to preallocate.
+/// The approximate number of new tasks that fill one batch of state changes; used to preallocate.
 const BATCH_CAPACITY: usize = MAX_BATCH_BYTES / 200;
 
 /// The indexes that the planner caches between planning passes. All of them are derived from the cluster state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlannerCache {
     pub(super) services: ServiceIndex,
-    /// Updated on demand by [`PlanningPass::update_task_cache`].
+    /// The cached resource usage of the stored tasks, updated on demand by [`PlanningPass::update_task_cache`].
     pub(super) tasks: TaskUsageCache,
 }
 
@@ -54,7 +54,7 @@ pub(super) struct PlanningPass<'a> {
     pub(super) view: &'a View,
     pub(super) observed: &'a LeaderObservations,
     pub(super) cache: &'a mut PlannerCache,
-    /// The cluster time, never earlier than the state's clock.
+    /// The time of this planning pass, never earlier than the latest timestamp in the replicated state.
     pub(super) now: Timestamp,
     /// The cluster object, if this planning pass changed it.
     cluster: Option<Arc<Cluster>>,
@@ -73,7 +73,7 @@ pub(super) struct PlanningPass<'a> {
     pub(super) allocator: AddressAllocator,
     /// Whether this is a full planning pass, which skips no object.
     pub(super) is_full_pass: bool,
-    /// Whether the planning pass has loaded a plan for every service.
+    /// Whether the planning pass has loaded a working copy of every service.
     pub(super) has_all_services: bool,
     /// Whether the planning pass must restart with all services loaded, because some of their tasks may have to be
     /// preempted.
@@ -153,7 +153,7 @@ impl<'a> PlanningPass<'a> {
         self.cluster.as_ref().or(self.view.cluster.as_ref())
     }
 
-    /// Changes the cluster; does nothing before the cluster is written.
+    /// Edits the cluster object; does nothing if that object has not been created yet.
     pub(super) fn edit_cluster(&mut self, change: impl FnOnce(&mut Cluster)) {
         if let Some(mut cluster) = self.cluster().cloned() {
             change(Arc::make_mut(&mut cluster));

@@ -86,9 +86,10 @@ fn drop_removed(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slot: Range
     }
 }
 
-/// Deletes ended tasks of a slot beyond the history limit (which, as in Docker, counts the running task too), the oldest
-/// first, but never the newest one or the one that decides an update's outcome. Tasks that ended by themselves have their
-/// own limit: the restart policy counts them, and recent failures reveal bad nodes and crash loops.
+/// Deletes the ended tasks of a replica (slot) that exceed the task history limit, oldest first. As in Docker, the limit
+/// counts the running task too. The newest task and the task that decides an update's outcome are always kept. Tasks that
+/// exited on their own have a separate limit, because the restart policy counts them and recent failures reveal bad nodes
+/// and crash loops.
 fn trim(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slot: Range<usize>) {
     if slot.len() < 2 {
         return;

@@ -14,7 +14,7 @@ use crate::domain::service::placement::label_value;
 use crate::domain::task::Slot;
 use crate::domain::{Node, NodeId, TaskState};
 
-/// A slot that counts as a replica, and whether it needs a new task.
+/// A numbered task slot that counts towards a service's replicas, and whether it needs a new task.
 struct ReplicaSlot {
     number: u32,
     members: Range<usize>,

@@ -104,8 +104,8 @@ pub(super) fn slot_need(
     }
 }
 
-/// Whether a task without restarts has already run to completion, and the rollback of a failed update has restored its
-/// version. Such a rollback does not run it again.
+/// Whether a task that is never restarted has already run to completion, and the rollback of a failed update has restored
+/// its spec version. Such a rollback does not run the task again.
 pub(super) fn has_run_once(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -123,14 +123,14 @@ pub(super) fn has_run_once(
     })
 }
 
-/// The time at which a slot may have another task of the current version, given the tasks that ended; `None` if the
-/// policy allows no more.
+/// Returns the earliest time at which a replica (slot) may get another task of the current spec version, given its ended
+/// tasks; `None` if the restart policy allows no more attempts.
 pub(super) fn next_attempt_time(plan: &ServicePlan, slot: Range<usize>) -> Option<Timestamp> {
     next_attempt_time_for(&plan.members[slot], plan.service.current, &plan.spec.restart_policy())
 }
 
-/// The time at which a slot may have another task of a version; `None` if the version's policy
-/// allows no more.
+/// Returns the earliest time at which a replica (slot) may get another task of a spec version; `None` if that version's
+/// restart policy allows no more attempts.
 pub(super) fn next_attempt_time_for(
     slot: &[PlannedTask],
     version: VersionNumber,
@@ -144,13 +144,14 @@ pub(super) fn next_attempt_time_for(
     is_replaced(policy, last, earlier).then(due)
 }
 
-/// Whether a task ended before its start was due, because its preparation failed. Tasks are prepared at once, so another
-/// one would fail as quickly (Docker: a restart waits for the delay of the task that it replaces).
+/// Whether a task failed during preparation, before its start was due. Tasks are prepared as soon as they are created, so
+/// a replacement would fail just as quickly. (In Docker, too, a restart waits for the delay of the task that it
+/// replaces.)
 pub(super) fn ended_before_start(pass: &PlanningPass<'_>, task: &Task) -> bool {
     task.status.state.is_terminal() && task.not_before > pass.now
 }
 
-/// The time at which a task ended, in cluster time: its last change was the report of its end.
+/// Returns the time at which a task ended. This is the time of its last change, which was the report of its end.
 pub(super) fn ended_at(task: &Task) -> Timestamp {
     task.meta.updated_at
 }

@@ -18,11 +18,12 @@ use crate::domain::{
 };
 use crate::state::ObjectKey;
 
-/// The special `not_before` value of a task that was added to its service and replaces no other task. The value causes no
-/// delay, but marks the task permanently, so that no rolling update waits for it, however short the task history is.
+/// The sentinel for a task's earliest start time (`not_before`) that marks the task as added to its service, rather than
+/// replacing another task. It causes no delay. Rolling updates do not wait for such a task, and the mark does not depend
+/// on the task history.
 pub(super) const ADDED: Timestamp = Timestamp(1);
 
-/// The length of the longest message that a new task gets.
+/// The length of the longest status message that a new task gets.
 const STATUS_MESSAGE_CAPACITY: usize = 32;
 
 /// The working copy of a service and its tasks during a planning pass. The tasks (`members`) are ordered by slot and age.
@@ -41,21 +42,23 @@ pub(super) struct ServicePlan {
     pub(super) blocked_reason: Option<String>,
     /// The slots that wait for a task.
     pub(super) vacancies: UnfilledReplicaSlots,
-    /// Whether the members are sorted: none was added or changed since the last sort.
+    /// Whether the tasks are sorted, which is the case if none was added or changed since the last sort.
     is_sorted: bool,
-    /// Whether any stored version starts new tasks first. A rollback then does so too, unless the
-    /// spec sets an order.
+    /// Whether any stored spec version has the update order `start-first`. A rollback then uses that order too, unless
+    /// the spec sets one.
     pub(super) has_started_first: bool,
     /// Whether the service has volume claims, or a spec version with volumes that bind tasks to nodes.
     pub(super) has_volumes: bool,
-    /// Whether two tasks of one slot must never run at the same time, because both would write to its volume or the
-    /// service is at-most-once.
+    /// Whether two tasks of one replica (slot) must never run at the same time, because both would write to its volume or
+    /// the service is configured to forbid it (at-most-once).
     pub(super) is_exclusive: bool,
-    /// The at-most-once tasks that may still run on unreachable nodes.
+    /// The tasks that may still run on unreachable nodes, if the service's replicas must never run twice at the same
+    /// time.
     pub(super) fences: TasksPossiblyRunningOnLostNodes,
     /// The run of a job that new tasks belong to; 0 for services without a schedule.
     pub(super) run: u64,
-    /// The derived properties of each spec version in use, starting with the current version.
+    /// The scheduling data (node requirements, node-bound volumes) of each spec version in use, starting with the current
+    /// version.
     facts: Vec<Rc<DerivedServiceSpecSettings>>,
 }
 
@@ -76,7 +79,7 @@ pub(super) struct PlannedTask {
     begins_slot: bool,
 }
 
-/// An inline copy of the task fields that the steps read most. It makes a scan over many tasks several times faster,
+/// An inline copy of the task fields that the planner reads most. It makes a scan over many tasks several times faster,
 /// since only the relevant tasks are dereferenced.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TaskSummary {
@@ -92,9 +95,9 @@ pub(super) struct TaskSummary {
 /// Whether a task has a node, or is pinned to one by its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TaskNodeBinding {
-    /// The task has no node, and its slot is a number.
+    /// The task is not assigned to a node yet, and belongs to a numbered replica.
     Unassigned,
-    /// The task has no node, and its slot names one.
+    /// The task is not assigned to a node yet, but its slot is tied to one node, as in a global service.
     Pinned,
     /// The task has a node.
     Assigned,
@@ -255,7 +258,8 @@ impl ServicePlan {
         slots
     }
 
-    /// The derived properties of a spec version, or those of the current version if that version is missing.
+    /// Returns the scheduling data (node requirements, node-bound volumes) of a spec version, or that of the current
+    /// version if the requested one is missing.
     pub(super) fn facts(
         &mut self,
         pass: &PlanningPass<'_>,
@@ -272,7 +276,7 @@ impl ServicePlan {
         facts
     }
 
-    /// The derived properties of the service's current spec version.
+    /// Returns the scheduling data (node requirements, node-bound volumes) of the service's current spec version.
     pub(super) fn facts_of_current(&self) -> &DerivedServiceSpecSettings {
         &self.facts[0]
     }
@@ -282,7 +286,7 @@ impl ServicePlan {
         self.facts[0].demand.labels.priority
     }
 
-    /// Makes another version the current one.
+    /// Makes another spec version the service's current one.
     pub(super) fn adopt(&mut self, pass: &PlanningPass<'_>, version: &SpecVersion) {
         self.spec = Arc::clone(&version.spec);
         self.is_exclusive = is_exclusive(pass, self);
@@ -290,8 +294,7 @@ impl ServicePlan {
             vec![Rc::new(DerivedServiceSpecSettings::new(pass.view, version, &version.spec))];
     }
 
-    /// Whether a task runs another spec than the current one, as far as the difference calls for a
-    /// new task.
+    /// Whether a task's spec differs from the service's current spec in a way that requires replacing the task.
     pub(super) fn is_outdated(&mut self, pass: &PlanningPass<'_>, task: &Task) -> bool {
         let (likeness, current) = (self.facts(pass, task.spec).likeness, &self.facts[0]);
         let node = task.node.and_then(|id| pass.nodes.get(id));
@@ -299,7 +302,8 @@ impl ServicePlan {
         task.is_outdated(self.service.current, likeness, qualifies)
     }
 
-    /// Whether a task of a version would be outdated on a node before it has fetched its image.
+    /// Whether a new task of a spec version would count as outdated on a node, judged before the task has pulled its
+    /// image.
     pub(super) fn is_outdated_on(
         &mut self,
         pass: &PlanningPass<'_>,

@@ -14,8 +14,8 @@ use crate::domain::TaskState;
 use crate::domain::service::slot_command::SlotCommandKind;
 use crate::domain::task::Slot;
 
-/// Applies pending slot commands. This step runs before those that count slots, so that a scale-down removes the
-/// requested slot.
+/// Applies users' pending commands for single replicas (slots): stop, start, restart and remove. This runs before the
+/// replicas are counted, so that a scale-down removes the requested one.
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if plan.service.removing || plan.service.slot_commands.is_empty() {
         return;
@@ -82,7 +82,7 @@ fn start(
     }
 }
 
-/// Removes the commands for slots that the service no longer has.
+/// Removes users' commands, such as stop or move, for replicas (slots) that the service no longer has.
 pub(super) fn remove_obsolete(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if plan.service.removing || plan.service.slot_commands.is_empty() {
         return;

@@ -9,7 +9,7 @@ use crate::domain::{NodeId, ServiceId, Task, TaskId, Timestamp};
 use crate::state::fit::{NodeAllocation, ResourceRequests};
 use crate::state::{State, View};
 
-/// How long a new task is assumed to be missing from the measurements of its node.
+/// How long after its creation a task is assumed not to show in its node's measured CPU and memory usage.
 const MEASUREMENT_DELAY: Duration = Duration::from_secs(20);
 
 /// A cache of the resources that the stored tasks use on each node.

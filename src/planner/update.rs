@@ -93,9 +93,9 @@ fn retire(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, old: &[usize]) {
     }
 }
 
-/// Stops old tasks that never had a node. Such a task could still be placed where the new
-/// constraints allow its node; it would then count as up to date and share its slot for ever. A
-/// task that replaces a lost one (`fallback`) waits for room like its successor.
+/// Stops outdated tasks that were never assigned to a node. Otherwise such a task could still be placed on a node that
+/// the new constraints allow; it would then count as up to date and share its slot for ever. A task that replaces a lost
+/// one (see the module `fallback`) keeps waiting for capacity, like its successor.
 fn retire_unplaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, old: &[usize]) {
     for index in old {
         let task = &plan.members[*index].task;
@@ -135,7 +135,8 @@ fn begin(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdateSta
     false
 }
 
-/// The reason to stop the update: the task that failed first, if too many did.
+/// Returns the reason to stop a rolling update if too many new tasks have failed. The reason names the task that failed
+/// first.
 fn failure(plan: &ServicePlan, slots: &[SlotUpdateState]) -> Option<String> {
     let policy = policy(plan);
     if policy.action == FailureAction::Continue {
@@ -180,7 +181,7 @@ fn as_f64(count: usize) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// Carries out the policy's action after too many failures.
+/// Carries out the update's failure action, such as pause or rollback, after too many tasks have failed.
 fn apply_failure_action(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, cause: &str) {
     let rolls_back =
         plan.service.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
@@ -286,7 +287,7 @@ fn set_status(
     });
 }
 
-/// Replaces the tasks of as many slots as the policy allows at a time.
+/// Replaces the tasks of as many replicas (slots) as the update's parallelism allows at a time.
 fn update_next_slots(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -342,9 +343,9 @@ fn longest_serving(plan: &ServicePlan, old: &[usize]) -> Option<usize> {
         .max_by_key(|index| (task(index).status.serves(), Reverse(task(index).meta.created_at)))
 }
 
-/// Whether a slot still counts against the update parallelism because of a task that an earlier update created. A task
-/// without a node does not count, since it may never find one, unless the slot is waiting for a task to stop. Tasks
-/// created by a restart are told apart by their `not_before`.
+/// Whether a replica (slot) still counts against the update parallelism because of a task that an earlier update created.
+/// An unscheduled task does not count, since it may never find a node, unless the replica is waiting for a task to stop.
+/// Tasks that a restart created are recognised by their earliest start time (`not_before`).
 fn is_busy_from_earlier_update(
     pass: &PlanningPass<'_>,
     plan: &ServicePlan,
@@ -358,10 +359,10 @@ fn is_busy_from_earlier_update(
     (task.status.state < TaskState::Running || !slot.old.is_empty()) && of_update && comes()
 }
 
-/// The order in which slots are replaced. Slots without a running task come first, as nothing is
-/// lost with them. Last come slots whose task finds no node (the next task may find none either,
-/// until other slots free resources) and tasks on nodes that accept no new tasks, as stopping them
-/// frees nothing useful.
+/// Returns the sort key for the order in which a rolling update replaces replicas (slots). Replicas without a running
+/// task come first, as replacing them costs no availability. Two kinds come last: replicas whose task cannot be
+/// scheduled, since its replacement may not fit either until other replicas free resources; and tasks on nodes that
+/// accept no new tasks, since stopping them frees nothing useful.
 fn precedence(pass: &PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdateState) -> u8 {
     let old = || slot.old.iter().map(|it| &*plan.members[*it].task);
     if old().any(|task| task.status.state == TaskState::Running) {
@@ -373,8 +374,8 @@ fn precedence(pass: &PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdateStat
     if is_stuck { 2 } else { 0 }
 }
 
-/// Whether a slot may have another attempt. After a failed attempt beside a running old task
-/// (start-first) the restart policy decides when.
+/// Whether an update may create another new task for a replica (slot). If a new task has failed while the old one keeps
+/// running (start-first), the restart policy decides when.
 fn may_try_again(pass: &mut PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdateState) -> bool {
     let next = next_attempt_time(plan, slot.members.clone());
     slot.attempt.is_none() || next.is_some_and(|at| pass.elapsed(at, Duration::ZERO, plan.key()))

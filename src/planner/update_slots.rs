@@ -187,9 +187,9 @@ fn attempt(
     })
 }
 
-/// Returns the task of a slot that the task history must keep because it decides the update's outcome, and the number of
-/// old tasks that run alongside their replacements (start-first). After the update has ended, both only apply if old
-/// tasks remain because their replacements failed too often.
+/// Returns two things for a replica (slot): the task that must stay in the task history because it decides the update's
+/// outcome, and the number of old tasks that run alongside their replacements (start-first). After the update has ended,
+/// both only apply if old tasks remain because their replacements failed too often.
 pub(super) fn retained_for_update(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -224,7 +224,8 @@ pub(super) fn accepts_new_task(
     pass.nodes.get(id).is_some_and(|node| qualifies(pass, node, &facts))
 }
 
-/// Whether a slot is empty because of the restart policy of an outdated version.
+/// Whether a replica (slot) has no live task because the restart policy of an outdated spec version prevents or delays a
+/// restart.
 fn is_held_outdated(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,

@@ -34,7 +34,8 @@ pub(super) struct UnfilledReplicaSlots {
 }
 
 impl UnfilledReplicaSlots {
-    /// Creates the vacancies of a service that lacks `count` slots, from its free slot numbers.
+    /// Creates the list of replicas (slots) to fill for a service that lacks `count` of them, from its unused slot
+    /// numbers.
     pub(super) fn new(
         pass: &PlanningPass<'_>,
         free: impl Iterator<Item = u32>,
@@ -45,7 +46,7 @@ impl UnfilledReplicaSlots {
         all
     }
 
-    /// Adds the vacancies of a job run that lacks `count` slots, from its free slot numbers.
+    /// Adds the slots to fill for a job run that lacks `count` tasks, from its unused slot numbers.
     pub(super) fn add(
         &mut self,
         pass: &PlanningPass<'_>,

@@ -31,8 +31,8 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     }
 }
 
-/// Evaluates the current tasks: one task that has served for long enough or has completed proves that the version works;
-/// a failed task proves the contrary if no other task serves.
+/// Decides from a service's tasks whether its current spec version works. It works if one task has served for long enough
+/// or has completed. It does not work if a task has failed and no other task is serving.
 fn evaluate(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> VersionHealth {
     let (needed, key) = (policy(plan).overlap, plan.key());
     let (mut serves, mut fails) = (false, false);

@@ -53,7 +53,7 @@ impl State {
         spec.map_or(NO_LABELS, |spec| &spec.labels)
     }
 
-    /// The stacks of all objects.
+    /// Returns the names of all stacks to which any object belongs.
     fn stacks(&self) -> impl Iterator<Item = &str> {
         let services = self.services.values().map(|it| self.stack_of_service(it.id));
         let networks = self.networks.values().map(|it| stack_of(&it.labels));
@@ -156,7 +156,7 @@ impl Authorizer<'_> {
         self.require(Permission::Deploy, Some(labels.unwrap_or(NO_LABELS)), None)
     }
 
-    /// The spec of a version, from these changes or the state.
+    /// Looks up a version of a service spec in the changes being authorized or in the cluster state.
     fn spec_of(&self, service: ServiceId, number: VersionNumber) -> Option<&ServiceSpec> {
         let new = self.changes.iter().find_map(|change| match change {
             Change::Put { object: Object::SpecVersion(it), .. } => {
@@ -220,7 +220,8 @@ impl Authorizer<'_> {
         self.references(spec, stack)
     }
 
-    /// A deployer of one stack may only refer to objects of that stack, or to shared ones.
+    /// Checks that a spec from an account with the deployer role for one stack refers only to objects of that stack, or
+    /// to shared ones.
     fn references(&self, spec: &ServiceSpec, stack: &str) -> AuthorizationResult {
         let state = self.state;
         let containers = || spec.task_template.containers();

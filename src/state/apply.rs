@@ -156,7 +156,7 @@ impl StateDraft {
         self.write(&Object::Node(Arc::new(joined)), Some(Object::Node(node)))
     }
 
-    /// The raft id of the manager that joins by this command.
+    /// Returns the Raft ID for a manager that joins the cluster through the command being applied.
     fn next_raft_id(&self) -> Result<RaftId, Rejection> {
         if self.state.managers().count() >= MANAGERS_MAX {
             return Err(Rejection::TooManyManagers { max: MANAGERS_MAX });
@@ -174,8 +174,8 @@ impl StateDraft {
         Ok(raft_id)
     }
 
-    /// Checks the rules for an object whose precondition holds, sets its times and revisions,
-    /// stores it and records the event.
+    /// Stores an object whose precondition holds: validates it against the state's invariants, sets its timestamps and
+    /// revisions, and records the change event.
     fn write(&mut self, object: &Object, current: Option<Object>) -> Result<(), Rejection> {
         rules::check(&self.state, object, current.as_ref())?;
         let now = self.state.clock;

@@ -18,13 +18,14 @@ use crate::domain::{
     AssignmentSet, Meta, NetworkId, NodeId, Position, SpecVersion, Task, TaskState, TaskStatus,
 };
 
-/// The assignments of one node, derived from one snapshot of the cluster state.
+/// Everything that the managers send to one node's agent, such as its tasks, secrets and network endpoints, derived from
+/// one snapshot of the cluster state.
 #[derive(Clone, Debug)]
 pub struct Assignments {
     node: NodeId,
     /// The Raft log position of the state snapshot, or of an earlier snapshot with the same assignments.
     position: Position,
-    /// The state snapshot from which `own` was derived.
+    /// The state snapshot from which the node's tasks, secrets and configs were derived.
     view: View,
     /// The node's tasks with their spec versions, secrets and configs.
     own: Arc<AssignmentSet>,
@@ -135,14 +136,14 @@ impl Assignments {
         diff
     }
 
-    /// Returns these assignments with the Raft log position of `earlier`, for an agent that already received the same
-    /// items at that position.
+    /// Returns these assignments, labelled with the Raft log position of the `earlier` assignments. This is for an agent
+    /// that already received the same items at that position.
     #[must_use]
     pub fn with_position_of(self, earlier: &Self) -> Self {
         Self { position: earlier.position, ..self }
     }
 
-    /// Whether a key names an item that the nodes of a network share.
+    /// Whether a key names an assignment item that the nodes of a network share, such as an endpoint set or a peer.
     #[must_use]
     pub fn shares(&self, key: &AssignmentItemKey) -> bool {
         self.shared.item(key).is_some()
@@ -190,7 +191,7 @@ impl SharedAssignments {
         diff
     }
 
-    /// The keys whose items may differ between `self` and `next`.
+    /// Returns the keys of the shared assignment items that may differ between this state snapshot and `next`.
     fn touched(&self, next: &Self) -> BTreeSet<AssignmentItemKey> {
         if self.is_of_same_networks(next) {
             return self.index.differences(&next.index);

@@ -9,10 +9,10 @@ use super::State;
 use crate::domain::Timestamp;
 use crate::domain::access::audit::AuditRecord;
 
-/// The number of records kept in the state. It bounds how far a manager may fall behind while its disk is slow or while
-/// it restarts.
+/// The number of audit records kept in the replicated state. It bounds how far a manager may fall behind in writing them
+/// to its files while its disk is slow or while it restarts.
 const RETAINED_RECORDS: u64 = 1_000;
-/// How long a manager may take to write a committed record to its files.
+/// How long a manager may take to write a committed audit record to its audit log files.
 const MAX_WRITE_DELAY: Duration = Duration::from_secs(3);
 
 impl State {

@@ -14,7 +14,8 @@ use crate::domain::container::{Mount, MountKind};
 use crate::domain::service::PortConfig;
 use crate::domain::{Cluster, Service, ServiceId, ServiceSpec, SpecVersion};
 
-/// Fields whose nested fields are listed individually. In all other fields, nested names could be arbitrary user data.
+/// The spec fields for which an audit event names each changed nested field. In all other fields, nested names could be
+/// arbitrary user data.
 const EXPANDED_FIELDS: [&str; 16] = [
     "TaskTemplate",
     "ContainerSpec",
@@ -33,10 +34,10 @@ const EXPANDED_FIELDS: [&str; 16] = [
     "Front",
     "Acme",
 ];
-/// Fields that are omitted from the paths of their nested fields.
+/// The parent fields that are left out when an audit event shows the path of a changed nested field.
 const ELIDED_FIELDS: [&str; 5] =
     ["TaskTemplate", "ContainerSpec", "Mode", "Replicated", "EndpointSpec"];
-/// The maximum length of a field name, and the maximum number of fields per record.
+/// The maximum length of a field name in an audit record, and also the maximum number of fields per record.
 const NAME_MAX: usize = 120;
 const MEMBERS_MAX: usize = 40;
 
@@ -194,7 +195,8 @@ impl EventBuilder<'_> {
         AuditEvent { values: shown, ..write_event("service", &new.name, stack, Some(changed)) }
     }
 
-    /// A spec version that is written without its service is a change of registry credentials.
+    /// Handles a spec version that is written without its service, which the audit log records as a change of registry
+    /// credentials.
     fn version(&self, new: &SpecVersion) -> Option<AuditEvent> {
         let is_its = |change: &Change| matches!(change, Change::Put { object: Object::Service(it), .. } if it.id == new.service);
         if self.changes.iter().any(is_its) {
@@ -286,7 +288,7 @@ fn account(old: &Account, new: &Account) -> Vec<String> {
     entry_changes(&entries(old), &entries(new))
 }
 
-/// The values that a record may show.
+/// Returns the settings of a service spec whose values an audit record may show, such as the image.
 fn values(spec: &ServiceSpec) -> BTreeMap<String, String> {
     let container = &spec.task_template.container_spec;
     let mut found = BTreeMap::new();

@@ -10,7 +10,8 @@ use crate::domain::admission::volume_limits;
 use crate::domain::network::rule::{NetworkRule, PolicyDecision};
 use crate::domain::{Format, Service, ServiceSpec, SpecVersion};
 
-/// The rules that a service stores with a spec: those in the labels, and those that were added by command.
+/// Returns the network policy rules that a service has with a given spec: the rules in the spec's labels, and the rules
+/// that were added by command.
 pub(super) fn stored_rules(service: &Service, spec: &ServiceSpec) -> BTreeSet<NetworkRule> {
     spec.label_rules().into_iter().chain(service.rules.iter().cloned()).collect()
 }
@@ -26,15 +27,16 @@ impl State {
         own.filter(|rule| !service.deployer_rules.contains(rule)).collect()
     }
 
-    /// The admin's rules that a canary inherits from its primary service, with the canary's name in place of that
-    /// service's. Empty if the spec is not that of a canary.
+    /// Returns the admin-set network policy rules that a canary inherits from its primary service, rewritten to name the
+    /// canary. Empty if the spec is not that of a canary.
     pub(super) fn inherited_admin_rules(&self, spec: &ServiceSpec) -> Vec<NetworkRule> {
         let Some(primary) = self.primary_of(spec).map(|it| it.service) else { return Vec::new() };
         let rename = |name: String| if name == primary.name { spec.name.clone() } else { name };
         self.admin_rules_of(primary).into_iter().map(|rule| rule.renamed(rename)).collect()
     }
 
-    /// Adds the authorship of new rules and volume mounts to the services and spec versions in `changes`.
+    /// Records in the services and spec versions in `changes` whether an admin or a deployer added each new network
+    /// policy rule and volume mount.
     ///
     /// # Errors
     /// Fails if an admin adds a rule that a deployer's rule would override.
@@ -74,8 +76,8 @@ impl State {
         self.spec(service.id, service.current).map(Arc::as_ref)
     }
 
-    /// The deployers' rules of a service after a change. A removed rule stays listed until the rules change again, so
-    /// that a rollback restores it as the deployer's.
+    /// Returns the network policy rules of a service that count as set by a deployer (not an admin) after a change. A
+    /// removed rule stays listed until the rules change again, so that a rollback restores it as a deployer's rule.
     fn deployer_rules_after(
         &self,
         author: Author,

@@ -124,12 +124,13 @@ impl State {
         }
     }
 
-    /// The service that a spec is a canary of.
+    /// Returns the primary service of a canary, given the canary's spec.
     pub(crate) fn primary_of(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
         self.resolve_canary(spec).ok().flatten()
     }
 
-    /// The service that a spec is the managed canary of.
+    /// Returns the primary service of a managed canary (one that `swarm service update --canary` creates), given the
+    /// canary's spec.
     pub(crate) fn primary_of_managed(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
         spec.managed_canary_of().and_then(|_| self.primary_of(spec))
     }
@@ -150,7 +151,8 @@ impl State {
         })
     }
 
-    /// The resolved label of every service that has a canary label: its primary service if that exists, or the refusal.
+    /// Returns, for every service with a canary label, its primary service if that exists, or the reason why the label is
+    /// not accepted.
     pub(super) fn primaries_by_canary(
         &self,
     ) -> BTreeMap<ServiceId, Result<Option<ServiceId>, CanaryRefusal>> {
@@ -159,13 +161,13 @@ impl State {
         current.map(|it| (it.service, primary(&it.spec))).collect()
     }
 
-    /// The service whose current spec this version is.
+    /// Returns the service that a spec version belongs to, if it is that service's current version.
     fn service_at(&self, version: &SpecVersion) -> Option<&Arc<Service>> {
         self.service(version.service).filter(|it| it.current == version.number)
     }
 
-    /// Whether a DNS alias in a service's spec resolves to that service. The aliases of a primary service never lead to its
-    /// canaries, because DNS cannot keep to their share of the traffic.
+    /// Whether a DNS alias in a service's spec resolves to that service. The aliases of a primary service never resolve
+    /// to its canaries, because DNS cannot limit a canary to its percentage of the traffic.
     pub(super) fn serves_alias(&self, spec: &ServiceSpec, alias: &str) -> bool {
         let is_of_primary = |primary: PrimaryService<'_>| {
             let mut aliases = primary.spec.task_template.networks.iter().flat_map(|it| &it.aliases);

@@ -13,11 +13,11 @@ use crate::domain::{
     Timestamp, VolumeClaim,
 };
 
-/// A command in the Raft log: a list of changes that are applied atomically. The leader sets `proposed_at` when it forms
-/// the group-commit entry; followers propose without a time.
+/// A command in the Raft log: a list of changes that are applied atomically. The leader sets the command's timestamp when
+/// it batches commands into a log entry; followers propose without a time.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Command {
-    /// Cluster time of the proposal.
+    /// The time of the proposal, as assigned by the leader.
     pub proposed_at: Timestamp,
     /// The id of the client's request, by which logs and traces recognise a retry.
     pub request: Option<RequestId>,
@@ -166,7 +166,8 @@ pub enum Precondition {
     Absent,
     /// The object's spec must have last changed at this revision. This is the precondition of users' updates
     /// (`?version=`). Such a write changes only the fields that users set, and keeps those that the system has recorded
-    /// since the user read the object. A service's `update` is taken from the write if `current` changes.
+    /// since the user read the object. A service's update status is taken from the write only if the write changes its
+    /// current spec version.
     SpecAt(Revision),
     /// The object must have last changed at this revision. This is the precondition of the system's own writes.
     At(Revision),
@@ -257,7 +258,7 @@ pub struct Event {
     pub before: Option<Object>,
     /// The log index of the command.
     pub revision: Revision,
-    /// The cluster time of the change.
+    /// The time of the change, as assigned by the leader.
     pub at: Timestamp,
 }
 

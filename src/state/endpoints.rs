@@ -27,8 +27,8 @@ use crate::domain::{
     Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
 };
 
-/// The assignment items that several nodes share, such as endpoint sets, networks and peers, derived from one state
-/// snapshot. Cloning is O(1).
+/// An index of the data that managers send to several nodes' agents alike, such as service endpoints, networks and peer
+/// nodes. It is derived from one state snapshot. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct EndpointIndex {
     /// The state snapshot from which the index was computed.
@@ -50,7 +50,7 @@ pub struct EndpointIndex {
 }
 
 impl EndpointIndex {
-    /// The proxy that serves Traefik labels.
+    /// Whether Traefik labels are served by the built-in reverse proxy or by a Traefik service.
     #[must_use]
     pub fn traefik(&self) -> TraefikLabelOwner {
         if self.traefiks.is_empty() {
@@ -202,7 +202,8 @@ fn proxy_spec(view: &View) -> Option<&ProxySpec> {
     view.cluster.as_ref()?.spec.front.as_ref()
 }
 
-/// The settings of the cluster on which the origins of all routes depend.
+/// Returns the cluster-wide settings that affect the routes of all services: the data format version and the stack
+/// limits.
 fn route_origin_inputs(view: &View) -> (Format, Option<&[StackLimits]>) {
     (view.format(), view.cluster.as_ref().and_then(|it| it.spec.stacks.as_deref()))
 }
@@ -226,7 +227,7 @@ fn is_lost(node: &Node) -> bool {
     node.status.reachability == Reachability::Unreachable
 }
 
-/// Where the node's tunnels end: at its data path address, if it has one.
+/// Returns the address at which other nodes' tunnels reach this node: its data path address, if it has one.
 fn tunnel_addr(node: &Node) -> Option<IpAddr> {
     node.description.as_ref().and_then(|it| it.data_path_addr).or(node.status.addr)
 }

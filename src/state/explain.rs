@@ -26,13 +26,13 @@ pub struct PlacementExplanation {
 pub struct NodeAssessment {
     /// The node's name.
     pub node: String,
-    /// The slots whose tasks are on the node.
+    /// The service's replicas (slots) whose tasks are on the node.
     pub tasks: Vec<String>,
     /// The number of additional tasks that the node can run.
     pub more: u64,
     /// The reasons why the node can run no more tasks.
     pub reasons: Vec<String>,
-    /// The slots whose data is on the node.
+    /// The service's replicas (slots) whose volume data is on the node.
     pub data: Vec<String>,
 }
 

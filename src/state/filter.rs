@@ -65,13 +65,14 @@ pub struct CandidateNode<'a> {
     pub skew: u64,
 }
 
-/// A callback that receives the reasons that a filter finds.
+/// A callback that receives each reason for which a scheduler filter rejects a node.
 type ReasonSink<'s> = &'s mut dyn FnMut(UnfitReason<'_>);
 
 /// A scheduler filter: a function that reports every reason that it finds why a node cannot take a task.
 type Filter = fn(&NodeRequirements, &CandidateNode<'_>, ReasonSink<'_>);
 
-/// A bit set of the inputs that a filter depends on.
+/// A bit set of the inputs that a scheduler filter depends on: the node's properties, the service's constraints, or the
+/// node's load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FilterInputs(u8);
 
@@ -84,7 +85,7 @@ impl FilterInputs {
     const LOAD: Self = Self(4);
 }
 
-/// All filters, in the order in which their categories take precedence.
+/// All scheduler filters, in the order of precedence of their rejection reasons.
 const FILTERS: [(UnfitCause, Filter, FilterInputs); 12] = [
     (UnfitCause::NotReady, is_ready, FilterInputs::NODE),
     (UnfitCause::Resources, has_resources, FilterInputs::LOAD),
@@ -268,8 +269,8 @@ fn has_recent_agent(
 }
 
 impl NodeRequirements {
-    /// The requirements of a version's spec. Label settings come from the `current` spec, because a change of labels
-    /// replaces no task.
+    /// Computes the node requirements of one version of a service spec. Scheduling settings in labels are read from the
+    /// service's `current` spec instead, because a change of labels replaces no task.
     #[must_use]
     pub fn new(state: &State, spec: &Arc<ServiceSpec>, current: &ServiceSpec) -> Self {
         let placement = spec.task_template.placement.as_ref();
@@ -360,13 +361,14 @@ impl NodeRequirements {
         targets.any(|id| candidate.services.contains(id))
     }
 
-    /// The first group of reasons why a node cannot take one more task; `None` if the node can.
+    /// Returns the first category of reasons why a node cannot take one more task; `None` if the node can.
     #[must_use]
     pub fn refusal(&self, candidate: &CandidateNode<'_>) -> Option<UnfitCause> {
         self.run_filters(candidate, FilterInputs(u8::MAX))
     }
 
-    /// As [`NodeRequirements::refusal`], for a node that passed before and has received a task since.
+    /// Like [`NodeRequirements::refusal`], but runs only the filters that depend on load. This is for a node that passed
+    /// all filters before and has received a task since.
     #[must_use]
     pub fn refusal_by_load(&self, candidate: &CandidateNode<'_>) -> Option<UnfitCause> {
         self.run_filters(candidate, FilterInputs::LOAD)

@@ -106,7 +106,7 @@ fn add_units(sums: &mut Vec<(String, i64)>, more: &[(String, i64)]) {
     }
 }
 
-/// Generic resources as units of each kind: a named resource is one unit.
+/// Counts generic resources, such as GPUs, by kind. Each named resource counts as one unit.
 fn units(generic: &[GenericResource]) -> Vec<(String, i64)> {
     let mut units: Vec<(String, i64)> = Vec::new();
     for it in generic {
@@ -149,7 +149,8 @@ impl NodeAllocation {
         Self { tasks: taken.tasks.saturating_sub(1), ..taken }
     }
 
-    /// The allocation after releasing the requests of tasks that are no longer counted.
+    /// Returns the node's reserved resources minus the given requests, which belong to tasks that are no longer in its
+    /// task count.
     #[must_use]
     pub fn freed(&self, needs: &ResourceRequests) -> Self {
         let mut taken = self.clone();
@@ -243,7 +244,7 @@ impl NodeAllocation {
     }
 }
 
-/// The number of units of a kind.
+/// The number of units of one kind of generic resource, such as GPUs.
 fn count(of: &[(String, i64)], kind: &str) -> i64 {
     of.iter().find(|(known, _)| known == kind).map_or(0, |(_, count)| *count)
 }

@@ -66,7 +66,8 @@ use crate::domain::{
 pub struct State {
     /// The Raft log position of the last entry that was applied.
     pub position: Position,
-    /// The cluster time: the latest time of any applied proposal, so that it never goes backwards.
+    /// The replicated state's clock (cluster time): the latest timestamp of any applied proposal, so that it never goes
+    /// backwards.
     pub clock: Timestamp,
     /// The cluster; absent before the first manager has written it.
     pub cluster: Option<Arc<Cluster>>,

@@ -23,7 +23,8 @@ pub struct NetworkPolicyCheckResult {
 }
 
 impl State {
-    /// Whether tasks need an explicit rule to reach protected destinations.
+    /// Whether the network policy requires an explicit allow rule before tasks can reach protected destinations, such as
+    /// the cluster's hosts.
     #[must_use]
     pub fn guards_hosts(&self) -> bool {
         self.cluster.as_ref().is_some_and(|it| it.spec.guard_hosts == Some(true))
@@ -124,7 +125,8 @@ impl State {
         service.map_or(peer, |it| ConnectionPeer::Service(&self.primary_or_self(it).name))
     }
 
-    /// Resolves a selector to one end of a connection. `hosts` and `outside` stand for an address that no rule names.
+    /// Resolves a network policy selector to the source or destination of a connection. The selectors `hosts` and
+    /// `outside` stand for an address that no rule names.
     fn connection_peer<'a>(&'a self, peer: &RulePeer) -> Result<ConnectionPeer<'a>, String> {
         match peer {
             RulePeer::Service(name) => Ok(ConnectionPeer::Service(&self.rule_service(name)?.name)),

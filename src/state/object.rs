@@ -106,8 +106,8 @@ impl Object {
         }
     }
 
-    /// The object to store when a user writes `self` over `current`: the fields that users set come
-    /// from `self`; those that the system has recorded since the user read the object stay.
+    /// Returns the object to store when a user's update (`self`) replaces the stored object (`current`). The fields that
+    /// users set come from the update; the fields that the system has recorded since the user read the object are kept.
     pub(super) fn merge_user_write(&self, current: &Self) -> Self {
         match (self, current) {
             (Self::Cluster(new), Self::Cluster(old)) => Self::Cluster(Arc::new(Cluster {

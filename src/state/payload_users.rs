@@ -20,7 +20,7 @@ pub enum SecretOrConfigUser {
     Containers(String),
     /// The scheduled backups of a volume.
     Backups {
-        /// The service that mounts it.
+        /// The service that mounts the volume.
         service: String,
         /// The volume.
         volume: String,
@@ -47,7 +47,7 @@ impl SecretOrConfigUser {
     }
 }
 
-/// Describes the user, and how to remove its reference.
+/// Describes the consumer of a secret or config, and how to remove its reference.
 impl fmt::Display for SecretOrConfigUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -79,7 +79,7 @@ impl fmt::Display for SecretOrConfigUser {
 }
 
 impl State {
-    /// The current users of a secret.
+    /// Returns everything that currently depends on a secret, such as services, backups and routes.
     #[must_use]
     pub fn users_of_secret(&self, secret: &Secret, now: Timestamp) -> Vec<SecretOrConfigUser> {
         let is_named = |name: &str| self.secrets_named(name).is_some_and(|it| it.id == secret.id);
@@ -113,7 +113,7 @@ impl State {
         users
     }
 
-    /// The current users of a config.
+    /// Returns everything that currently depends on a config, such as services and error pages.
     #[must_use]
     pub fn users_of_config(&self, config: &Config) -> Vec<SecretOrConfigUser> {
         let is_first_of = |names: &[String]| {
@@ -152,7 +152,7 @@ impl State {
         users
     }
 
-    /// The hosts of routes for which a secret holds the only valid certificate.
+    /// Returns the host names of routes for which a secret holds the only valid TLS certificate.
     fn hosts_depending_on(&self, secret: &Secret, now: Timestamp) -> Vec<String> {
         let valid =
             |secret: &Secret| ProxyCertificateInfo::of(secret).filter(|it| it.is_valid(now));

@@ -13,8 +13,8 @@ fn held<'a>(
     asked.filter(|port| port.published_port != 0).chain(&service.ports)
 }
 
-/// Whether two services cannot both have these ports. Ports that are published only on the hosts of
-/// tasks do not conflict here: the scheduler keeps such tasks apart.
+/// Whether two services' published ports conflict. Host-mode ports do not conflict here, because the scheduler places
+/// such tasks on different nodes.
 fn conflicts(one: &PortConfig, other: &PortConfig) -> bool {
     let on_every_node = [one, other].iter().any(|port| port.publish_mode == PublishMode::Ingress);
     let same_address =

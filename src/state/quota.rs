@@ -13,7 +13,7 @@ use crate::domain::access::stack_of;
 use crate::domain::cluster::stack_limits::StackLimits;
 use crate::domain::{Service, ServiceSpec, TaskState};
 
-/// The resources that services can take at most.
+/// The maximum amount of resources that some services can use, for comparison with their stack's quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct QuotaUsage {
     nano_cpus: u64,
@@ -105,7 +105,8 @@ impl State {
         usage.fold(QuotaUsage::default(), QuotaUsage::plus)
     }
 
-    /// A lowered reservation counts only once no task runs with the higher one, since an update can pause halfway.
+    /// Computes how much of its stack's quota a service uses. A lowered reservation counts only once no task runs with
+    /// the higher one, since an update can pause halfway.
     fn service_usage(&self, service: &Service, spec: &ServiceSpec, tasks: u64) -> QuotaUsage {
         let is_live =
             |state: TaskState, desired| !state.is_terminal() && desired <= TaskState::Running;

@@ -50,7 +50,7 @@ struct NodeTasks<'a> {
 #[derive(Default)]
 struct SpreadDomain {
     tasks: u64,
-    /// The node with the most tasks, and the number of its own and of all tasks.
+    /// The node with the most tasks, with its number of this service's tasks and its total number of tasks.
     used: Option<((u64, u64), usize)>,
     /// The node with the fewest tasks among those that can run one more.
     free: Option<(u64, usize)>,
@@ -215,7 +215,7 @@ impl State {
     }
 
     /// Whether a service's tasks can be moved by starting the replacement first. This excludes services with node-local
-    /// data, those that run at most once, and those being updated.
+    /// data, services whose replicas must never run twice at the same time, and services that are being updated.
     fn can_move(&self, service: &Service) -> bool {
         let Some(spec) = self.current_spec(service) else { return false };
         let cluster = self.cluster.as_ref().map(|it| PlacementStrategy::of_cluster(&it.spec));

@@ -34,8 +34,8 @@ impl State {
         labels
     }
 
-    /// Records the route claims in the new spec versions among these changes. `author` returns the role of the
-    /// requester for a spec.
+    /// Records route claims in the new spec versions among these changes. Route claims decide which service gets a host
+    /// name that several ask for. `author` returns the role of the requester for a spec.
     pub fn record_route_claims(
         &self,
         changes: &mut [Change],
@@ -51,9 +51,11 @@ impl State {
         }
     }
 
-    /// Computes the route claims of a service's next spec version. They stay as they are unless the routing changes. A
-    /// rollback passes the claims of the restored version in `next`: their author still limits the trust in the labels,
-    /// but their ranks do not return, because another stack may have been given a host name since.
+    /// Computes the route claims of a service's next spec version, which decide which service gets a host name that
+    /// several ask for. They stay as they are unless the routing changes.
+    ///
+    /// A rollback passes the claims of the restored version in `next`. Their author still limits the trust in the labels,
+    /// but their ranks are not restored, because another stack may have been given a host name since.
     #[must_use]
     pub fn route_claims(&self, next: &SpecVersion, requester: RouteAuthor) -> RouteClaims {
         if !self.format().has(Format::ROUTE_CLAIMS) || !affects_routes(&next.spec) {
@@ -84,9 +86,9 @@ impl State {
         RouteClaims { author, ranks: host_ranks(&next.spec.name, &labels, &present) }
     }
 
-    /// The routing labels of the services whose claims count against a spec, by name. A service that the reverse proxy
-    /// cannot reach serves no host name, so it has no claim against one that the proxy can reach. It may be behind a
-    /// Traefik service, though.
+    /// Returns, by service name, the routing labels of the services that compete with a spec for host names. A service
+    /// that the reverse proxy cannot reach serves no host name, so it does not compete with one that the proxy can reach.
+    /// It may be behind a Traefik service, though.
     pub(super) fn labels_of_route_claimants(&self, spec: &ServiceSpec) -> BTreeMap<String, Labels> {
         let counts_all = !self.is_reachable_by_proxy(spec)
             || self.traefik_labels() == TraefikLabelOwner::TraefikService;
@@ -121,7 +123,7 @@ fn affects_routes(spec: &ServiceSpec) -> bool {
     has_routing_labels(&spec.labels) || is_traefik(spec)
 }
 
-/// Whether two specs are equal in everything for which the author of the routing labels is responsible.
+/// Whether two specs have the same stack, routing labels and shared label, and both or neither run Traefik.
 fn has_same_routing_labels(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let facts = |spec: &ServiceSpec| {
         let labels = TraefikLabelOwner::BuiltInProxy.routing_labels(&spec.labels);

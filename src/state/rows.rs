@@ -71,7 +71,7 @@ impl State {
         }
     }
 
-    /// Adds or replaces a row.
+    /// Adds an object to the cluster state's tables, or replaces it.
     pub(super) fn store(&mut self, object: Object) {
         match object {
             Object::Cluster(row) => self.cluster = Some(row),
@@ -132,7 +132,7 @@ impl State {
         }
     }
 
-    /// Removes a row.
+    /// Removes an object from the cluster state's tables.
     pub(super) fn erase(&mut self, key: &ObjectKey) {
         match key {
             ObjectKey::Cluster => self.cluster = None,

@@ -133,7 +133,8 @@ fn node(state: &State, new: &Node, old: Option<&Node>) -> Result<(), Rejection> 
     Ok(())
 }
 
-/// Checks that a slot has at most one volume claim per volume, and that a claim's service, slot and source never change.
+/// Checks that a service replica (slot) has at most one volume claim per volume, and that a claim's service, slot and
+/// mount source never change.
 fn claim(state: &State, new: &VolumeClaim, old: Option<&Object>) -> Result<(), Rejection> {
     let is_same = |it: &VolumeClaim| {
         (&it.service, it.slot, &it.source) == (&new.service, new.slot, &new.source)

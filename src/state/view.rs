@@ -158,14 +158,15 @@ impl State {
         self.networks.get(&network).is_some_and(|it| !it.internal)
     }
 
-    /// The proxy that serves Traefik labels.
+    /// Whether Traefik labels are served by the built-in reverse proxy or by a Traefik service.
     #[must_use]
     pub fn traefik_labels(&self) -> TraefikLabelOwner {
         let runs = self.services.values().any(|service| self.runs_traefik(service));
         if runs { TraefikLabelOwner::TraefikService } else { TraefikLabelOwner::BuiltInProxy }
     }
 
-    /// Whether a service runs a Traefik that an admin deployed, to which all of Traefik's labels then belong.
+    /// Whether a service runs a Traefik that an admin deployed. If so, that Traefik serves all Traefik labels instead of
+    /// the built-in reverse proxy.
     #[must_use]
     pub fn runs_traefik(&self, service: &Service) -> bool {
         let version = self.spec(service.id, service.current).filter(|_| !service.removing);

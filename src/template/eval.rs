@@ -10,11 +10,11 @@ use serde_json::Value;
 use super::functions::{capital, pad, printf, slice};
 use super::{Pipe, Template, TemplateError, TemplateNode, Term};
 
-/// The key of an object that holds the empty values which its JSON omits. Templates can read these values, but the key
-/// itself is never printed.
+/// A reserved key in template data. Its value holds the empty fields that the object's JSON form omits. Templates can
+/// read these fields, but the key itself is never printed.
 pub(crate) const OMITTED: &str = "$omitted";
 
-/// The key of an object that holds the default value for every field that the object lacks.
+/// A reserved key in template data. Its value is the default for every field that the object lacks.
 pub(crate) const ELSE: &str = "$else";
 
 /// How a template treats a field that does not exist.
@@ -328,7 +328,7 @@ fn call(name: &str, arguments: &[Value]) -> EvalResult<Value> {
     Ok(value)
 }
 
-/// The value without the members that only the template engine uses.
+/// Returns a JSON value without the reserved keys that only the template engine uses.
 fn visible(value: &Value) -> Value {
     match value {
         Value::Object(members) => members

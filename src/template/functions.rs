@@ -36,7 +36,7 @@ pub(super) fn printf(format: &str, arguments: &[Value]) -> Result<String, Templa
     Ok(out)
 }
 
-/// The flags, width and precision between `%` and the verb.
+/// The flags, width and precision of a `printf` directive, between `%` and the verb.
 struct FormatSpec {
     fill: Padding,
     width: usize,
@@ -109,8 +109,9 @@ pub(super) fn pad(text: &str, before: &Value, after: &Value) -> Result<String, T
     Ok(format!("{}{text}{}", spaces(before)?, spaces(after)?))
 }
 
-/// `slice x 1 2` is Go's `x[1:2]`: a part of a list, or of the bytes of a text. Unlike in Go, an
-/// index beyond the end is no error: a heading is often shorter than its column.
+/// Implements the template function `slice`: `slice x 1 2` is Go's `x[1:2]`, a part of a list or of a string's bytes.
+/// Unlike in Go, an index beyond the end is no error, because table headings go through the same template and are often
+/// shorter than the values.
 pub(super) fn slice(whole: &Value, ends: &[Value]) -> Result<Value, TemplateError> {
     let mut numbers = [0, usize::MAX];
     for (number, end) in numbers.iter_mut().zip(ends) {

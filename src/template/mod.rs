@@ -134,7 +134,7 @@ fn pieces(text: &str) -> ParseResult<Vec<TemplateTextOrAction>> {
     Ok(pieces)
 }
 
-/// The end of an action: the first `}}` outside quotes.
+/// Finds the end of a template action (`{{ … }}`): the first `}}` outside quotes.
 fn action_end(inner: &str) -> ParseResult<usize> {
     let mut quote = None;
     let mut escaped = false;

@@ -15,7 +15,8 @@ pub(crate) fn caller(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// Collects the variables from files, then from flags. The last value of a name wins, at that value's position.
+/// Collects a container's environment variables from env files, then from flags. If a name occurs more than once, only
+/// its last occurrence is kept.
 ///
 /// # Errors
 /// Fails if a file cannot be read or a variable has no name.

@@ -14,7 +14,7 @@ pub(crate) struct SecretOrConfigRef {
     pub(crate) file: FileTarget,
     /// The environment variable that receives the secret instead of a file.
     pub(crate) env: Option<String>,
-    /// The auxiliary container that receives the content; empty for the main container.
+    /// The sidecar or init container that receives the secret or config; empty for the main container.
     pub(crate) auxiliary: String,
 }
 

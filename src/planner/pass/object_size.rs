@@ -4,7 +4,7 @@ use super::MAX_BATCH_BYTES;
 use crate::domain::Task;
 use crate::state::Object;
 
-/// The estimated size of an encoded object, rather too high than too low.
+/// Estimates the encoded size of a state object in bytes, erring on the high side.
 pub(super) fn size(object: &Object) -> usize {
     match object {
         Object::Task(task) => task_size(task),

@@ -23,14 +23,14 @@ pub(super) struct ServiceTaskCounts {
     touched: Vec<usize>,
     /// Networks of the tasks to place that have no address left for the gateway of another node.
     pub(super) exhausted: Vec<NetworkId>,
-    /// The indexes of nodes on which the tasks to place may not run because of their data.
+    /// The indexes of the nodes that are excluded for the pending tasks because of their volumes.
     pub(super) barred: BTreeSet<usize>,
     /// The spread of the service's tasks over the values of labels.
     pub(super) zones: TopologySpread,
     /// The placement strategy for the tasks to place: spread or pack.
     pub(super) filling: PlacementStrategy,
     nodes_by_value: ConstraintIndex,
-    /// The only nodes that the constraints allow, if an index has them.
+    /// The nodes that the placement constraints allow, if they could be looked up in the constraint index.
     pub(super) candidates: Option<CandidateNodes>,
 }
 
@@ -93,13 +93,15 @@ impl ServiceTaskCounts {
         &mut self.nodes[index]
     }
 
-    /// Whether neither data nor a lack of addresses excludes a node for the tasks to place.
+    /// Whether a node can take the pending tasks as far as their volumes and the free gateway addresses of their networks
+    /// are concerned.
     pub(super) fn is_open(&self, pass: &PlanningPass<'_>, index: usize) -> bool {
         let is_open = || gateways::has_gateways_in(pass, &self.exhausted, pass.nodes.id(index));
         !self.barred.contains(&index) && (self.exhausted.is_empty() || is_open())
     }
 
-    /// The number of tasks on a node that count against a new task of this kind (0: up to date, 1: outdated).
+    /// Returns the number of the service's tasks on a node that count towards its per-node limit and its spread when a
+    /// new task is placed. `kind` is 0 if the new task is up to date, and 1 if it is outdated.
     pub(super) fn counted_tasks(&self, index: usize, kind: usize, bound: TaskCountScope) -> u32 {
         match bound {
             TaskCountScope::All => self.nodes[index].live,

@@ -33,7 +33,7 @@ struct EvictionCandidate {
 /// The cost of preempting on a node: the highest priority among the victims, and their number.
 type EvictionCost = (i32, usize);
 
-/// Reserves capacity for the unplaced tasks of a group, on nodes where other tasks are about to stop.
+/// Reserves capacity for a group of equivalent pending tasks, on nodes where other tasks are about to stop.
 pub(super) fn reserve(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -67,7 +67,8 @@ pub(super) fn reserve(
     }
 }
 
-/// Evicts tasks in favour of waiting tasks with a higher priority. Returns the indexes of the victims' plans.
+/// Evicts tasks in favour of pending tasks with a higher priority. Returns the indexes of the services whose tasks were
+/// evicted.
 pub(super) fn decide(
     pass: &mut PlanningPass<'_>,
     plans: &mut [ServicePlan],
@@ -132,7 +133,8 @@ pub(super) fn decide(
     stopped
 }
 
-/// Returns the tasks of a group that have no reservation. The others are counted on the nodes reserved for them.
+/// Returns the pending tasks of a scheduling group for which no node capacity is reserved yet. Tasks with a reservation
+/// are counted on their reserved nodes instead.
 fn waiting(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -201,8 +203,8 @@ fn is_evictable(service: &Service, spec: &ServiceSpec) -> bool {
     !runs_once && !spec.is_attachment() && !service.removing
 }
 
-/// For each node, the number of evictable tasks below a priority, and their resources. This shows whether a planning pass
-/// that loads all services is worth its cost.
+/// Returns, for each node, the number of evictable tasks below a priority, and their resources. The planner uses this to
+/// decide whether preemption could help before it loads all services.
 fn evictable_usage_below(
     pass: &PlanningPass<'_>,
     plans: &mut [ServicePlan],

@@ -11,8 +11,8 @@ use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
 use crate::state::filter::{CandidateNode, UnfitCause};
 
-/// Builds the filter input for a task on a node. `own` is the number of the service's tasks there, and `skew` is the
-/// node's skew.
+/// Builds the description of a candidate node that the scheduler's filters check for one task. The last argument holds
+/// the number of the service's tasks on the node, and the node's topology spread skew.
 pub(super) fn filter_input<'a>(
     node: &'a Node,
     found: &'a NodeReservations,

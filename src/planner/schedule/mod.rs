@@ -60,11 +60,12 @@ struct PendingTaskGroup {
 enum TaskCountScope {
     /// All tasks of the service.
     All,
-    /// Only tasks that are as outdated or as up to date as the new one, which replaces a task that is about to stop.
+    /// Only the tasks that match the new task in being up to date or outdated. This applies when the new task replaces
+    /// one that is about to stop.
     SameKind,
 }
 
-/// Assigns nodes to waiting tasks. Returns the indexes of the plans whose tasks were evicted.
+/// Assigns nodes to pending tasks. Returns the indexes of the services whose tasks were evicted.
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) -> BTreeSet<usize> {
     let Some(mut usage) = pass.usage.take() else { return BTreeSet::new() };
     let mut counts = ServiceTaskCounts::default();
@@ -220,8 +221,9 @@ fn groups(
     groups
 }
 
-/// Whether the slot of a waiting task is interchangeable with other new slots: it has no volume claim, slot command,
-/// earlier task that may still run, or volume of its own.
+/// Whether the replica (slot) of a pending task is interchangeable with other new replicas. That requires that it has no
+/// volume claim, no volume of its own and no earlier task that may still run, and that no user command for a single
+/// replica (such as stop or move) is in effect.
 fn is_new_slot(pass: &PlanningPass<'_>, plan: &mut ServicePlan, member: usize) -> bool {
     let (version, slot) = (plan.members[member].task.spec, plan.members[member].task.slot);
     let (facts, name) = (plan.facts(pass, version), &plan.service.name);
@@ -246,7 +248,7 @@ fn placement_restrictions(
     (pinned.or_else(|| affinity.only()), affinity)
 }
 
-/// Places as many tasks of a group as fit; the others stay in the group.
+/// Assigns nodes to as many of a group of equivalent pending tasks as fit; the others stay in the group.
 fn place_group(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -304,7 +306,7 @@ fn place_group(
     }
 }
 
-/// Whether a search for each task of a group costs less than a heap of the nodes that may take it.
+/// Whether it is cheaper to search for the best node once per pending task than to build a heap of all eligible nodes.
 fn is_search_cheaper(
     pass: &PlanningPass<'_>,
     group: &PendingTaskGroup,
@@ -316,7 +318,7 @@ fn is_search_cheaper(
     group.members.len().saturating_mul(8 * all) < listed * listed
 }
 
-/// The indexes of the nodes that a group may use.
+/// Returns the indexes of the nodes on which a group of pending tasks may be placed.
 fn node_range(pass: &PlanningPass<'_>, group: &PendingTaskGroup) -> std::ops::Range<usize> {
     match group.pinned {
         Some(id) => pass.nodes.index_of(id).map_or(0..0, |index| index..index + 1),
@@ -324,7 +326,7 @@ fn node_range(pass: &PlanningPass<'_>, group: &PendingTaskGroup) -> std::ops::Ra
     }
 }
 
-/// Builds the spread tree of the nodes on which a group's tasks may run.
+/// Groups the eligible nodes for some pending tasks into a tree, by the values of the service's spread preference labels.
 fn tree(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -438,8 +440,9 @@ fn count_task(
     counts.add(index, kind(pass, plan, facts, index));
 }
 
-/// Finds the best node for one task. For a few tasks a heap of all nodes is not worthwhile: the node with the most room
-/// wins if all of its more significant scores are zero.
+/// Finds the best node for one task without building a heap of all nodes, which is not worthwhile for a few tasks. The
+/// least loaded node wins if it has no penalty in the higher-priority scores (failures, unmet soft constraints, tasks of
+/// the same service).
 fn search(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,

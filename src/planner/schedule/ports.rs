@@ -13,7 +13,7 @@ use crate::planner::update_slots::starts_first;
 /// The text that is added to the update's message when old tasks stop first.
 const STOP_FIRST_MESSAGE: &str = "old tasks stop first, as new ones need their host ports";
 
-/// Stops old tasks that hold the host ports for which a group's tasks wait.
+/// Stops old tasks that hold the host ports which the service's pending tasks need.
 pub(super) fn make_room(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,

@@ -25,7 +25,7 @@ pub(super) struct ScoringInput {
     pub(super) tasks: u32,
 }
 
-/// The scores of a node, the most significant first.
+/// The scheduler's scores of a node for one task, the most significant first. Lower is better.
 pub(super) type Scores = [u32; 5];
 
 type Score = fn(&ScoringInput) -> u32;
@@ -33,7 +33,7 @@ type Score = fn(&ScoringInput) -> u32;
 /// The spread strategy: a service's tasks go to as many nodes as possible, preferring the least loaded.
 const SPREAD: [Score; 5] = [fails, unmet, of_service, load, tasks];
 
-/// The number of spread scores that take precedence over [`room`].
+/// The number of scores of the spread strategy that take precedence over a node's load and total task count ([`room`]).
 pub(super) const SCORES_BEFORE_ROOM: usize = 3;
 
 /// The pack strategy: tasks fill one node after the other.
@@ -71,7 +71,7 @@ fn inverse_task_count(it: &ScoringInput) -> u32 {
     u32::MAX - it.tasks
 }
 
-/// The scores of a node.
+/// Computes the scheduler's scores of a node under a placement strategy (spread or pack).
 pub(super) fn scores(filling: PlacementStrategy, it: &ScoringInput) -> Scores {
     // The calls are written out because the compiler inlines them, which it does not do with `map`.
     let by = |[a, b, c, d, e]: [Score; 5]| [a(it), b(it), c(it), d(it), e(it)];
@@ -81,7 +81,8 @@ pub(super) fn scores(filling: PlacementStrategy, it: &ScoringInput) -> Scores {
     }
 }
 
-/// The service-independent sort key of a node: the last two scores of the spread strategy.
+/// Returns the key that sorts nodes by free capacity, regardless of the service: the node's load bucket, then its number
+/// of tasks.
 pub(super) fn room(load: u32, tasks: u32) -> (u32, u32) {
     (load / LOAD_BUCKET_PERCENT, tasks)
 }

@@ -80,8 +80,8 @@ impl SpreadTree {
         }
     }
 
-    /// Passes the best node to `assign`, which returns the node's new rank if the node can take yet
-    /// another task. Does nothing if no node has room where `zones` permit one more task.
+    /// Passes the best node to `assign`, which returns the node's new rank if the node can take yet another task. Does
+    /// nothing if no node can take a task within the maximum skew of the topology spread (`zones`).
     pub(super) fn take(
         &mut self,
         zones: &TopologySpread,
@@ -115,7 +115,7 @@ impl SpreadTree {
         self.tasks += 1;
     }
 
-    /// Whether a node of this group has room where `zones` permit one more task.
+    /// Whether a node in this subtree can take one more task within the maximum skew of the topology spread (`zones`).
     fn is_open(&self, zones: &TopologySpread, level: usize) -> bool {
         let permits = |(value, branch): (&String, &Self)| {
             !zones.is_at_max_skew(level, value) && branch.is_open(zones, level + 1)

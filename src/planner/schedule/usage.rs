@@ -127,7 +127,7 @@ impl ReservedResources {
         }
     }
 
-    /// Quarantines the addresses of a task that has ended.
+    /// Holds back the IP addresses of a task that has ended, so that they are not reused immediately.
     fn quarantine(&mut self, pass: &PlanningPass<'_>, task: &Task) {
         let until = task.meta.updated_at.after(pass.observed.timing.address_quarantine);
         if until > pass.now && !task.addresses.is_empty() {
@@ -205,7 +205,8 @@ impl ReservedResources {
         self.awaited.get(&task).copied()
     }
 
-    /// Reserves capacity for a task that has been counted (`take`) on a node where others are stopping.
+    /// Reserves capacity for a pending task on a node where other tasks are stopping. The task must already have been
+    /// added to the node's usage with `take`.
     pub(super) fn reserve(&mut self, task: TaskId, index: usize, needs: &ResourceRequests) {
         self.awaited.insert(task, index);
         let (count, kept) = &mut self.nodes[index].reserved_for_waiting;
@@ -289,7 +290,7 @@ fn utilization_percent(node: &Node, used: &Usage) -> u32 {
 }
 
 impl NodeReservations {
-    /// Recomputes `load`.
+    /// Recomputes the percentage of the node's capacity that is reserved or in use.
     fn update_load(&mut self) {
         let used = self
             .used
@@ -326,7 +327,7 @@ impl NodeReservations {
         Self { taken, ..self.clone() }
     }
 
-    /// The node without any tasks.
+    /// Returns the node's resource usage as it would be without any tasks.
     pub(super) fn emptied(&self) -> Self {
         Self { taken: NodeAllocation::default(), ..self.clone() }
     }

@@ -15,15 +15,15 @@ use crate::planner::service_plan::ServicePlan;
 use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement};
 use crate::state::filter::UnfitCause;
 
-/// How long after a change to a stack its new volumes are not placed. Clients create and update one service after the
-/// other, and the node must suit all services that share the volume.
+/// How long the scheduler waits after a change to a stack before it chooses nodes for the stack's new volumes. Clients
+/// create and update one service after the other, and the node must suit all services that share the volume.
 const STACK_SETTLE_DELAY: Duration = Duration::from_secs(1);
 
 /// The nodes on which a waiting task may run, given its volumes and its predecessors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TaskVolumeAffinity {
     placement: VolumePlacement,
-    /// A reason other than its data why the task cannot be placed now.
+    /// The reason why the task cannot be placed yet, if it is unrelated to the location of its volumes.
     delay: Option<String>,
 }
 
@@ -45,7 +45,8 @@ impl TaskVolumeAffinity {
         Self { placement, delay }
     }
 
-    /// Whether tasks with this affinity can be placed as a group: the node of one does not restrict the next.
+    /// Whether tasks with this volume affinity can be scheduled together, because the node chosen for one does not
+    /// restrict the next.
     pub(super) fn is_independent(&self) -> bool {
         let VolumePlacement { only, preferred, obstacle, begins_shared_volume, .. } =
             &self.placement;

@@ -12,8 +12,8 @@ use crate::domain::{Labels, ServiceSpec};
 type UsedObject<'a> = (&'static str, &'a str, &'a Labels);
 
 impl Authorizer<'_> {
-    /// Authorizes a service spec. The service keeps its existing references, and may only gain references to shared
-    /// objects or objects that the account may change.
+    /// Authorizes a service spec for an account whose role is scoped by a label. The service may keep the objects that it
+    /// already refers to. It may only add references to shared objects, or to objects that the account may change.
     pub(super) fn spec_by_label(
         &self,
         spec: &ServiceSpec,

@@ -6,7 +6,8 @@ use crate::domain::access::stack_of;
 use crate::domain::{Service, ServiceSpec};
 
 impl Authorizer<'_> {
-    /// Authorizes the canary label in the new spec of a service. Removing a canary gains nothing, and is not restricted.
+    /// Authorizes the label that makes a service the canary of another. Removing that label grants no access, and is not
+    /// restricted.
     pub(super) fn canary(&self, service: &Service, spec: &ServiceSpec) -> AuthorizationResult {
         let Some(canary) = spec.canary().filter(|_| !service.removing) else { return Ok(()) };
         let (state, name, of) = (self.state, &spec.name, &canary.of);

@@ -7,7 +7,7 @@ use crate::domain::{Service, ServiceSpec};
 use crate::state::authorship::stored_rules;
 
 impl Authorizer<'_> {
-    /// Authorizes the rules that a service has after a change; `spec` is its spec after the change.
+    /// Authorizes the network policy rules that a service has after a change; `spec` is its spec after the change.
     pub(super) fn check_network_rules(
         &self,
         new: &Service,

@@ -43,8 +43,9 @@ impl Authorizer<'_> {
         secret.map_or(Ok(()), |secret| refuse("remove", secret, self.system_use(secret)))
     }
 
-    /// Authorizes the secrets of a spec's containers. A service that mounts a system secret is closed to deployers, since
-    /// a new image could read it. Only backup credentials stay with a service that already has them.
+    /// Authorizes the secrets that a spec's containers mount. Accounts with the deployer role may not change a service
+    /// that mounts a secret which the cluster itself uses, since a new image could read it. The exception is backup
+    /// credentials that the service already has.
     pub(super) fn check_mounted_secrets(
         &self,
         spec: &ServiceSpec,

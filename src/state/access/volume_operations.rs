@@ -17,7 +17,7 @@ use crate::state::State;
 pub enum VolumeOperation {
     /// Lists the stored backups of the volume.
     ListBackups,
-    /// Copies the volume to a snapshot, or is the snapshot that is written or read.
+    /// Copies the volume to a snapshot. This also covers writing or reading the snapshot itself.
     Snapshot,
     /// Writes a backup of the volume.
     BackUp,
@@ -130,7 +130,7 @@ impl State {
         limits.map(|it| it.backup_locations.as_slice()).unwrap_or_default()
     }
 
-    /// Checks that a grant with a permission covers the volume's stack, or a service that owns the volume.
+    /// Checks that the account has a permission for the volume's stack, or for a service that owns the volume.
     fn check_volume_owner(
         &self,
         account: &Account,
@@ -157,8 +157,8 @@ impl State {
         Err(format!("volume {volume}: {denied}"))
     }
 
-    /// Returns the stack with whose name a volume's name begins. A stack without objects still counts if a grant or a
-    /// limit names it, because its volumes outlive it.
+    /// Returns the stack whose name is the prefix of a volume's name. A stack without objects still counts if a role
+    /// grant or a stack limit names it, because its volumes outlive it.
     fn stack_of_name<'a>(&'a self, name: &str, account: Option<&'a Account>) -> Option<&'a str> {
         let spec = self.cluster.as_ref().map(|cluster| &cluster.spec);
         let accounts =

@@ -111,7 +111,7 @@ fn the_cluster_object_cannot_be_deleted() {
     ));
 }
 
-/// The cluster of the fixture after a user asked for another root.
+/// Returns the fixture's cluster after a user has requested a rotation of the root certificate.
 fn rotating(state: &State, next: &str) -> Cluster {
     let mut cluster = (**state.cluster.as_ref().unwrap()).clone();
     let count = cluster.spec.ca.force_rotate() + 1;

@@ -173,8 +173,8 @@ proptest! {
         prop_assert!(state.objects().eq(replica.objects()));
     }
 
-    /// An index updated from an earlier one equals one computed from nothing, and the differences
-    /// sent to agents lead to it.
+    /// Checks that an incrementally updated endpoint index equals one computed from scratch, and that the diffs sent to
+    /// agents lead to the same assignments.
     #[test]
     fn assignment_diffs_converge_on_the_state(log in vec(vec(any_change(), 1..4), 1..25)) {
         let mut state = small();

@@ -51,13 +51,13 @@ impl CurrentVolumeCopy {
         self.claims.iter().find_map(|it| it.data_set)
     }
 
-    /// How certain it is that the node has this copy of the volume.
+    /// How certain it is that this copy of the volume exists on its node.
     #[must_use]
     pub fn presence(&self) -> VolumePresence {
         self.claims.iter().map(|it| it.presence).max().unwrap_or_default()
     }
 
-    /// The standby copy that is kept up to date.
+    /// The standby copy of this volume, which is kept up to date on another node.
     #[must_use]
     pub fn standby(&self) -> Option<&StandbyCopy> {
         self.claims.iter().find_map(|it| it.standby.as_ref())
@@ -102,8 +102,9 @@ impl State {
 }
 
 impl<'a> VolumeOwnershipView<'a> {
-    /// How the replica of a volume claim uses its volume. Claims of data format version 4 record no role, so the role is
-    /// derived from the service's spec; without a spec, the replica counts as a writer.
+    /// Returns how the service replica that holds a volume claim uses the volume, for example as a writer or a reader.
+    /// Claims stored in data format version 4 do not record this, so it is derived from the service's spec; without a
+    /// spec, the replica counts as a writer.
     #[must_use]
     pub fn role(self, claim: &VolumeClaim) -> VolumeClaimRole {
         claim.role.unwrap_or_else(|| {
@@ -125,7 +126,7 @@ impl<'a> VolumeOwnershipView<'a> {
         })
     }
 
-    /// The copies of a volume that have a volume claim with the given role.
+    /// Returns the copies of a volume that some service replica uses in the given role, such as writer or reader.
     #[must_use]
     pub fn copies_in_role(self, volume: &str, role: VolumeClaimRole) -> Vec<CurrentVolumeCopy> {
         let claims: Vec<_> = self.claims.on_volume(volume).collect();
@@ -182,7 +183,8 @@ impl<'a> VolumeOwnershipView<'a> {
         CurrentVolumeCopy::of(self.claims.on_copy(node, volume))
     }
 
-    /// A node's copy of a volume if it is current, or if it holds replaceable data and the volume has no current copy.
+    /// Returns a node's copy of a volume if it is the current one. If the volume has no current copy, a copy with
+    /// replaceable data, such as a cache, is returned too.
     #[must_use]
     pub fn current_copy(self, node: NodeId, volume: &str) -> Option<CurrentVolumeCopy> {
         let copy = self.claimed_copy(node, volume)?;
@@ -244,8 +246,8 @@ impl<'a> VolumeOwnershipView<'a> {
         }
     }
 
-    /// Whether a volume was never moved or detached. If so, data that other nodes have under the same name without a
-    /// volume claim is not known to be an outdated copy.
+    /// Whether a volume was never moved to another node or detached from its service. In that case, an untracked volume
+    /// of the same name on another node is not known to be an outdated copy.
     #[must_use]
     pub fn is_unmoved(self, volume: &str) -> bool {
         let mut claims = self.claims.on_volume(volume);

@@ -15,7 +15,8 @@ use crate::state::explain::remedy;
 use crate::state::filter::{CandidateNode, NodeRequirements};
 use crate::state::fit::{NodeAllocation, ResourceRequests};
 
-/// The maximum number of a service's slots that are examined although they have neither a volume claim nor a task.
+/// The maximum number of replicas (slots) of a service that are examined for the volumes they would need, among those
+/// that have neither a volume claim nor a task yet.
 const SLOTS_MAX: u32 = 1_000;
 
 /// Volume copies on one node that must move together, because a service mounts several of them or services share one.
@@ -43,20 +44,20 @@ pub struct VolumeGroupMember {
 }
 
 impl VolumeGroupMember {
-    /// Creates a member for a single slot that belongs to no group.
+    /// Creates the entry for a single service replica (slot) that belongs to no group of volumes.
     #[must_use]
     pub fn new(service: &Arc<Service>, spec: &Arc<ServiceSpec>, slot: Slot) -> Self {
         let (service, spec) = (Arc::clone(service), Arc::clone(spec));
         Self { volumes: spec.tied_volumes(slot), service, spec, slot, on_node: BTreeSet::new() }
     }
 
-    /// The placement request for the slot.
+    /// Returns the input for computing on which nodes this service replica (slot) may run, given its volumes.
     #[must_use]
     pub fn request(&self) -> SlotPlacementRequest<'_> {
         SlotPlacementRequest { spec: &self.spec, slot: self.slot, volumes: &self.volumes }
     }
 
-    /// Whether the slot has a task at all times, or with each run of a job.
+    /// Whether this service replica (slot) is meant to have a task, either at all times or during each run of a job.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         let count = self.service.replicas(&self.spec).or_else(|| self.spec.mode.slots());
@@ -69,7 +70,7 @@ impl VolumeGroupMember {
 }
 
 impl VolumeGroup {
-    /// Builds the group that contains the given copies, which are on one node.
+    /// Builds the group of volumes that must move together with the given volume copies, which are on one node.
     #[must_use]
     pub fn of(data: VolumeOwnershipView<'_>, copies: Vec<CurrentVolumeCopy>) -> Self {
         let mut group = Self { copies, members: Vec::new() };
@@ -90,7 +91,7 @@ impl VolumeGroup {
         group
     }
 
-    /// Whether the group has a copy of a volume.
+    /// Whether this group of volumes that move together includes a copy of the named volume.
     fn has(&self, volume: &str) -> bool {
         self.copies.iter().any(|it| it.volume() == volume)
     }
@@ -102,7 +103,7 @@ impl VolumeGroup {
         self.services()
     }
 
-    /// The names of the services.
+    /// The names of the services that use the volumes of this group.
     #[must_use]
     pub fn services(&self) -> Vec<String> {
         let names: BTreeSet<_> = self.members.iter().map(|it| it.service.name.clone()).collect();

@@ -27,7 +27,7 @@ pub struct SlotPlacementRequest<'a> {
 pub struct VolumePlacement {
     /// The nodes that have the task's data, to which it is restricted; `None` if there is no data yet.
     pub only: Option<BTreeSet<NodeId>>,
-    /// The current volume copies from which the nodes in `only` are derived.
+    /// The current volume copies that restrict the task to their nodes.
     pub copies: Vec<CurrentVolumeCopy>,
     /// Nodes with a volume on which the task must not start.
     pub barred: BTreeSet<NodeId>,
@@ -50,7 +50,8 @@ pub enum VolumePlacementError {
     Missing(CurrentVolumeCopy),
     /// Two volumes of the task are on different nodes.
     Split(CurrentVolumeCopy, CurrentVolumeCopy),
-    /// The task needs a new volume of this name, and the only node where it may run has another copy of it.
+    /// The task needs a new volume of this name, but the only node where it may run already has a copy of that volume
+    /// which is not current.
     OtherCopy(String, InactiveVolumeCopy),
     /// A task of this removed service may still write to the volume.
     Stopping(String),
@@ -62,7 +63,7 @@ pub fn allows(spec: &ServiceSpec, node: &Node) -> bool {
     spec.task_template.placement.as_ref().is_none_or(|it| it.allows(node))
 }
 
-/// Why a task cannot start on a copy now, regardless of the state of the copy's node.
+/// Returns why a task cannot start on a copy of a volume now, regardless of the state of the node that holds the copy.
 fn obstacle_of(
     data: VolumeOwnershipView<'_>,
     (request, volume): (SlotPlacementRequest<'_>, &NodeBoundVolume),
@@ -99,7 +100,8 @@ impl VolumePlacement {
         self.only.as_ref().is_none_or(|only| only.contains(&node))
     }
 
-    /// A copy that the task needs, and why its node accepts no tasks; `None` if any node with the data accepts tasks.
+    /// Returns a volume copy that the task needs, and why its node accepts no tasks; `None` if any node with the data
+    /// accepts tasks.
     #[must_use]
     pub fn away(
         &self,

@@ -31,7 +31,7 @@ const SEARCHES_WITHOUT_INDEX: usize = 8;
 
 /// The requirement that one volume puts on the node of a task.
 enum VolumeRequirement {
-    /// The node must have one of these copies.
+    /// The node must have one of these copies of the volume.
     Copies(Vec<CurrentVolumeCopy>),
     /// The node must be one of these, which have data in the volume without a volume claim.
     Unclaimed(BTreeSet<NodeId>),
@@ -171,7 +171,8 @@ impl VolumePlacementResolver {
         }
     }
 
-    /// The requirement of a task that only reads a volume, or keeps a cache in it, while no service writes data to it.
+    /// Returns the node requirement of a task that only reads a volume, or keeps a cache in it, while no service writes
+    /// data to that volume.
     fn without_writer(
         &self,
         data: VolumeOwnershipView<'_>,
@@ -281,8 +282,9 @@ impl VolumePlacementResolver {
         copies.map(|copy| (volume.name.clone(), copy)).collect()
     }
 
-    /// The nodes of running tasks that read a volume which a service's first replica is about to create, and that also
-    /// have their own data on that node. These tasks could not follow the new volume to another node.
+    /// Returns the nodes of running tasks that meet two conditions: they read a volume that a service's first replica is
+    /// about to create, and they have their own data on their node. Such tasks could not follow the new volume to another
+    /// node.
     fn nodes_of_bound_readers(
         &self,
         data: VolumeOwnershipView<'_>,
@@ -393,9 +395,9 @@ impl VolumePlacementResolver {
     }
 }
 
-/// Selects the copies of a volume that a new replica joins. Copies of replicated services rank before those of global
-/// services, then copies of existing services before those of removed ones. Among the rest, the lowest slot number wins,
-/// since scaling down removes it last.
+/// Selects which of several copies of a volume a new replica uses. Copies of replicated services rank before those of
+/// global services, then copies of existing services before those of removed ones. Among the rest, the lowest slot number
+/// wins, since scaling down removes it last.
 fn highest_ranked(state: &State, mut copies: Vec<CurrentVolumeCopy>) -> Vec<CurrentVolumeCopy> {
     let rank = |copy: &CurrentVolumeCopy| {
         let of_claim = |claim: &Arc<VolumeClaim>| {
@@ -415,7 +417,8 @@ fn highest_ranked(state: &State, mut copies: Vec<CurrentVolumeCopy>) -> Vec<Curr
     copies
 }
 
-/// The nodes whose current copy a slot cannot join, although it could have a new volume elsewhere.
+/// Returns the nodes on which a replica (slot) may not use the existing current copy of a volume, although it could get a
+/// new volume on another node.
 fn unusable_nodes(
     data: VolumeOwnershipView<'_>,
     request: SlotPlacementRequest<'_>,

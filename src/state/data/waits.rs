@@ -14,7 +14,7 @@ use crate::domain::{NodeId, ServiceSpec, Task, VolumeClaim};
 use crate::state::State;
 
 impl VolumePlacementError {
-    /// A short description of the obstacle that fits the error column of a table.
+    /// Describes why a task's volumes keep it from running, briefly enough for the error column of a table.
     #[must_use]
     pub fn text(&self, data: VolumeOwnershipView<'_>) -> String {
         match self {
@@ -89,8 +89,8 @@ impl VolumeOwnershipView<'_> {
             && self.contradicting_marker(copy).is_none()
     }
 
-    /// If a copy is current according to the volume claims, but has a marker file that keeps containers from starting on
-    /// it, returns the kind of copy that the file declares.
+    /// Detects a volume copy that the cluster state records as current, but whose marker file keeps containers from
+    /// starting on it. Returns the kind of copy that the marker file declares.
     #[must_use]
     pub fn contradicting_marker(self, copy: &CurrentVolumeCopy) -> Option<CopyKind> {
         let marker = self.reported(copy.node(), copy.volume())?.marker;

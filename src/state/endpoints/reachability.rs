@@ -26,7 +26,7 @@ enum HostReachability {
 pub(super) enum EndpointTrafficRole {
     /// The task receives new connections.
     Serving,
-    /// The task only receives connections that address it specifically.
+    /// The task only receives connections that are addressed to the task itself, not to its service.
     Unconfirmed,
     /// The task's address is still routed, so existing connections continue.
     Routed,
@@ -40,7 +40,7 @@ pub(super) struct EndpointRoleResolver<'a> {
     view: &'a View,
     is_removing: bool,
     is_attachment: bool,
-    /// The best condition among the hosts of the tasks that were last reported as serving.
+    /// The most favourable reachability among the hosts of the service's tasks that were last reported as serving.
     best: Option<HostReachability>,
 }
 

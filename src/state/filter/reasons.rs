@@ -85,7 +85,7 @@ pub enum UnfitReason<'a> {
 }
 
 impl UnfitCause {
-    /// Docker's message for `count` nodes with this cause.
+    /// Returns Docker's message for `count` nodes that the scheduler rejected for a reason of this category.
     #[must_use]
     pub fn text(self, count: u32) -> String {
         let nodes = if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };

@@ -45,9 +45,9 @@ impl State {
         rules
     }
 
-    /// The rules of a service that have an effect, without those that it inherits as a canary. Of a managed canary's own
-    /// rules only `deny` counts, so that it can never do more than its primary service. In any canary, a deployer's
-    /// `allow` rule has no effect if it overrides an admin's rule for the primary service.
+    /// Returns a service's effective network policy rules, without those that it inherits as a canary. A managed canary's
+    /// own rules count only if they are `deny` rules, so that it never has more access than its primary service. In any
+    /// canary, a deployer's `allow` rule has no effect if it overrides an admin's rule for the primary service.
     pub(crate) fn own_rules(&self, service: &Service) -> Vec<NetworkRule> {
         let mut rules = self.rules_of(service);
         if let Some(spec) = self.current_spec(service).filter(|it| self.primary_of(it).is_some()) {
@@ -65,7 +65,7 @@ impl State {
         rules
     }
 
-    /// Copies a rule between two services for each canary of its source.
+    /// Copies a network policy rule between two services, once for each canary of the source service.
     fn for_canary_sources(&self, rule: &NetworkRule) -> Vec<NetworkRule> {
         let (RulePeer::Service(source), RulePeer::Service(_)) = (&rule.from, &rule.to) else {
             return Vec::new();
