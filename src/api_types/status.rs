@@ -93,7 +93,8 @@ pub(crate) struct ClusterStatus {
     pub(crate) nodes: NodeCounts,
     pub(crate) services: ServiceCounts,
     pub(crate) tasks: TaskCounts,
-    /// The status of encryption in the cluster, as text. Daemons that predate data format version 4 omit this field.
+    /// How many networks are encrypted, and by which implementation; `None` if no network is. Daemons that predate data
+    /// format version 4 omit this field.
     pub(crate) encryption: Option<String>,
     /// The first few services that have not converged.
     pub(crate) behind: Vec<UnconvergedService>,
