@@ -23,8 +23,8 @@ pub struct NetworkPolicyCheckResult {
 }
 
 impl State {
-    /// Whether the network policy requires an explicit allow rule before tasks can reach protected destinations, such as
-    /// the cluster's hosts.
+    /// Whether the network policy requires an explicit allow rule before tasks can reach cloud metadata services and the
+    /// hosts' administration ports.
     #[must_use]
     pub fn guards_hosts(&self) -> bool {
         self.cluster.as_ref().is_some_and(|it| it.spec.guard_hosts == Some(true))
