@@ -46,14 +46,14 @@ impl Arena {
         (self.array(all), count)
     }
 
-    /// Stores the items and returns a pointer to the first.
+    /// Stores the items in the arena as a C array, and returns a pointer to the first item.
     pub(super) fn array<T: 'static>(&mut self, mut items: Vec<T>) -> *mut T {
         let start = items.as_mut_ptr();
         self.0.push(Box::new(items));
         start
     }
 
-    /// Registers the buffers under `address` until the caller frees it.
+    /// Records the arena's buffers as the allocation at `address`, which keeps them alive until the C caller frees it.
     pub(super) fn register<T>(self, address: *mut T) -> *mut T {
         allocations().insert(address.addr(), self);
         address
@@ -65,7 +65,7 @@ pub(super) fn count(length: usize) -> c_int {
     c_int::try_from(length).unwrap_or(c_int::MAX)
 }
 
-/// Frees an object. NULL and unknown addresses are ignored.
+/// Frees an object that this library allocated for a C caller. NULL and unknown addresses are ignored.
 pub(super) fn free<T>(address: *const T) {
     // The object is dropped after the lock has been released.
     let _memory = allocations().remove(&address.addr());

@@ -44,7 +44,7 @@ fn to_c_application(found: &StackInfo) -> *mut containerv_application {
     memory.register(address)
 }
 
-/// Returns the name of an application.
+/// Returns the stack name from a `containerv_application` struct that the C caller passed.
 ///
 /// # Safety
 /// `app` must be NULL or point to a valid application.

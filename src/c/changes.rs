@@ -9,7 +9,7 @@ use crate::api_types::map::{ClusterMapService, ClusterMapTask, ClusterMapUpdate}
 /// An event for the C callback: the event's type, the service's name and a message.
 pub(super) type CallbackEvent = (containerv_event, String, String);
 
-/// The last known state of a monitored application's services and tasks.
+/// The last known state of the services and tasks of a stack that a C caller monitors.
 #[derive(Debug)]
 pub(super) struct WatchedApplication {
     application: String,
@@ -89,7 +89,7 @@ fn task_event(state: &str) -> Option<containerv_event> {
     }
 }
 
-/// Returns the events for the difference between two rows of a service.
+/// Returns the C callback events that describe how a service changed between its previous and its current state.
 fn service_events(
     before: Option<&ClusterMapService>,
     now: Option<&ClusterMapService>,

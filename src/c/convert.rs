@@ -15,13 +15,13 @@ use crate::domain::container::{Healthcheck, MountKind};
 use crate::domain::service::policy::RestartCondition;
 use crate::domain::service::{DEPENDS_ON, Protocol};
 
-/// Returns a service's name without its application's prefix, as it appears in the Compose file.
+/// Returns a service's name without the stack name prefix, as it appears in the Compose file.
 pub(super) fn short_name<'a>(application: &str, name: &'a str) -> &'a str {
     let own = name.strip_prefix(application).and_then(|rest| rest.strip_prefix('_'));
     own.unwrap_or(name)
 }
 
-/// Returns a service's name with its application's prefix, as it appears in the swarm.
+/// Returns a service's name with the stack name prefix, as it appears in the swarm.
 pub(super) fn full_name(application: &str, name: &str) -> String {
     if short_name(application, name) == name {
         format!("{application}_{name}")
@@ -190,7 +190,7 @@ unsafe fn list(
     Ok(Some(texts))
 }
 
-/// Applies the given Compose fields to a spec.
+/// Applies the given fields of a Compose service definition to a service spec.
 ///
 /// # Errors
 /// Returns all errors in the fields, as for a Compose file.

@@ -35,7 +35,7 @@ fn to_c_endpoints(service: &str, found: &[ServiceEndpoint]) -> *mut containerv_s
     memory.register(address)
 }
 
-/// Converts the caller's endpoint to a registration.
+/// Converts the C caller's endpoint struct to a request that registers an instance of an external service.
 ///
 /// # Safety
 /// `endpoint` must be NULL or point to a valid endpoint.

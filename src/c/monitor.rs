@@ -18,15 +18,16 @@ use crate::api_types::map::ClusterMapUpdate;
 use crate::client::extensions::map::ClusterMapOptions;
 use crate::client::{Client, Error, os};
 
-/// The capacity of the event queue. When it is full, reading the stream pauses.
+/// The capacity of the queue of events for the C callback. While it is full, the daemon's cluster state stream is not
+/// read.
 const EVENT_QUEUE_CAPACITY: usize = 1_024;
-/// The delay before a broken stream is reopened.
+/// The delay before the daemon's cluster state stream is reopened after it has failed.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 static WATCHERS: Mutex<BTreeMap<String, EventCallback>> = Mutex::new(BTreeMap::new());
 static MONITORS: Mutex<BTreeMap<String, Monitor>> = Mutex::new(BTreeMap::new());
 
-/// The caller's callback and its user data.
+/// The C caller's event callback, and the user data pointer that is passed to it.
 #[derive(Clone, Copy)]
 struct EventCallback {
     callback: containerv_callback,
@@ -46,7 +47,7 @@ fn lock<T>(all: &'static Mutex<T>) -> MutexGuard<'static, T> {
     all.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Sets the callback for an application's events; `None` removes it.
+/// Sets the C callback for a stack's events; `None` removes the callback.
 pub(super) fn watch(application: String, callback: containerv_callback, user_data: *mut c_void) {
     if callback.is_some() {
         lock(&WATCHERS).insert(application, EventCallback { callback, user_data });
@@ -55,7 +56,7 @@ pub(super) fn watch(application: String, callback: containerv_callback, user_dat
     }
 }
 
-/// Starts monitoring an application, unless it is already monitored.
+/// Starts monitoring a stack for events, unless it is already monitored.
 pub(super) fn start(application: String) -> Result<(), Error> {
     let (client, handle) = (client()?, handle()?);
     let mut monitors = lock(&MONITORS);
@@ -87,7 +88,7 @@ pub(super) fn start(application: String) -> Result<(), Error> {
     Ok(())
 }
 
-/// Stops monitoring an application. Afterwards its callback is no longer called.
+/// Stops monitoring a stack. Afterwards the stack's C callback is no longer called.
 pub(super) fn stop(application: &str) {
     lock(&WATCHERS).remove(application);
     let Some(monitor) = lock(&MONITORS).remove(application) else { return };
@@ -110,8 +111,8 @@ impl EventCallback {
     }
 }
 
-/// Reads the stream until the monitoring stops. A broken stream is reopened, and the changes in between are reported
-/// then.
+/// Reads the daemon's cluster state stream until the monitoring of the stack stops. If the stream fails, it is reopened,
+/// and the changes that were missed are reported then.
 async fn follow(
     client: Client,
     mut watched: WatchedApplication,

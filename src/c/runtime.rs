@@ -22,7 +22,7 @@ thread_local! {
     static LAST_ERROR: RefCell<CString> = RefCell::default();
 }
 
-/// Starts the runtime's thread.
+/// Starts the background thread that runs the async runtime for the C API.
 fn start() -> Result<Handle, String> {
     let (sender, receiver) = mpsc::sync_channel(1);
     let run = move || {
@@ -42,13 +42,13 @@ fn start() -> Result<Handle, String> {
     receiver.recv().unwrap_or_else(|_| Err("the runtime thread exited".to_owned()))
 }
 
-/// Returns the runtime's handle, starting the runtime on the first call.
+/// Returns the handle of the C API's async runtime, starting the runtime on the first call.
 pub(super) fn handle() -> Result<Handle, Error> {
     let handle = RUNTIME.get_or_init(start).clone();
     handle.map_err(|error| Error::Failed(format!("cannot start the library's runtime: {error}")))
 }
 
-/// Directs later requests to an address, or to the default daemon of the `swarm` command if there is none.
+/// Selects the daemon address for later C API calls. Without an address, they use the same daemon as the `swarm` command.
 pub(super) fn connect(address: Option<&str>) -> Result<(), Error> {
     let client = address.map_or_else(Client::from_env, Client::at)?;
     let asked = client.clone();
@@ -57,7 +57,7 @@ pub(super) fn connect(address: Option<&str>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the client for a request.
+/// Returns the daemon API client that the C API's functions share.
 pub(super) fn client() -> Result<Client, Error> {
     let mut known = CLIENT.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(client) = &*known {
@@ -66,7 +66,7 @@ pub(super) fn client() -> Result<Client, Error> {
     Ok(known.insert(Client::from_env()?).clone())
 }
 
-/// Runs a request on the runtime and blocks until it completes.
+/// Runs a request to the daemon on the async runtime, and blocks the calling thread until it completes.
 pub(super) fn run<T: Send + 'static>(
     request: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {

@@ -14,7 +14,7 @@ use crate::domain::text::duration;
 use crate::values::UsageError;
 use crate::values::number;
 
-/// `swarm alert`.
+/// The subcommands of `swarm alert`, which manage alert rules.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlertCommand {
     /// Create an alert, or replace the alert of the same name
@@ -27,7 +27,7 @@ pub(crate) enum AlertCommand {
     Rm(RemoveAlertsArgs),
 }
 
-/// `swarm alert set`.
+/// The arguments of `swarm alert set`, which creates or replaces an alert rule.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm alert set busy --cpu 90 --for 5m
@@ -67,7 +67,7 @@ pub(crate) struct SetAlertArgs {
     webhook: Option<String>,
 }
 
-/// `swarm alert ls`.
+/// The arguments of `swarm alert ls`, which lists the alert rules and whether they are firing.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm alert ls
@@ -78,7 +78,7 @@ pub(crate) struct ListAlertsArgs {
     format: Option<String>,
 }
 
-/// `swarm alert rm`.
+/// The arguments of `swarm alert rm`, which removes alert rules.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm alert rm busy shop")]

@@ -14,12 +14,12 @@ use crate::api_types::audit::{AuditRecordResponse, VerificationResponse};
 use crate::client::extensions::audit::AuditQuery;
 use crate::domain::access::audit::AuditLimits;
 
-/// The interval at which `--follow` polls for new records.
+/// The interval at which `swarm audit --follow` polls for new audit records.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of new records that one poll fetches.
+/// The maximum number of new audit records that one poll of `swarm audit --follow` fetches.
 const MAX_RECORDS_PER_POLL: u32 = 100_000;
 
-/// `swarm audit`.
+/// The arguments of `swarm audit`, which searches the audit log, verifies it, or sets its retention.
 #[derive(Args, Clone, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -254,7 +254,7 @@ impl AuditRetentionArgs {
             shell.client.set_audit_limits(limits).await?;
         }
         let AuditLimits { days, megabytes } = limits;
-        shell.out.line(format_args!("{days} days, at most {megabytes} MB on each manager"))?;
+        shell.out.line(format_args!("audit log retention: {days} days, at most {megabytes} MB on each manager"))?;
         Ok(())
     }
 }

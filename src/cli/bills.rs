@@ -11,7 +11,7 @@ use super::text::rows::{Row, TableLayout, explicit_format};
 use super::text::units;
 use crate::api_types::usage::CumulativeUsageRow;
 
-/// `swarm usage`.
+/// The arguments of `swarm usage`, which reports the past resource usage of services, for billing.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm usage
@@ -31,7 +31,7 @@ pub(crate) struct UsageReportArgs {
     format: Option<String>,
 }
 
-/// The key by which usage is grouped. The report has one row for each value.
+/// The key by which `swarm usage` groups resource usage: service, node or label. The report has one row for each value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum UsageGroupBy {
     Service,
@@ -79,7 +79,7 @@ const USAGE_TABLE: TableLayout = TableLayout {
     ],
 };
 
-/// The total usage of one report row, in the units of the daemon's response.
+/// The summed resource usage in one row of the `swarm usage` report, in the units of the daemon's response.
 #[derive(Clone, Copy, Debug, Default)]
 struct UsageTotals {
     cpu: u128,
@@ -126,7 +126,7 @@ fn row((name, sum): (&String, &UsageTotals)) -> Row {
         .with("SentBytes", sum.sent)
 }
 
-/// Formats the totals as CSV (RFC 4180).
+/// Formats the rows of the resource usage report as CSV (RFC 4180).
 fn csv(sums: &BTreeMap<String, UsageTotals>, by: &UsageGroupBy) -> String {
     let heading = cell(by.heading());
     let mut text = format!("{heading},core_hours,gb_hours,received_bytes,sent_bytes\r\n");

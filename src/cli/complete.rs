@@ -17,10 +17,10 @@ use crate::client::engine_api::payloads::SecretOrConfigKind;
 use crate::client::filters::FilterArgs;
 use crate::manifest::NAMESPACE;
 
-/// The timeout of the request to the daemon, short enough that users hardly notice it.
+/// The timeout of the daemon request that fetches names for shell completion, short enough that users hardly notice it.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// `swarm complete`.
+/// The arguments of `swarm complete`, which prints object names for shell completion.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm complete -- service logs we     list the service names that start with we")]
@@ -58,7 +58,7 @@ impl CompleteArgs {
     }
 }
 
-/// Returns the type of object that the last argument names, if any.
+/// Returns the type of object, such as service or node, whose name is expected as the argument that is being completed.
 fn expected_object_kind(words: &[String]) -> Option<ObjectKind> {
     let (_, before) = words.split_last()?;
     let mut program = Cli::command();
@@ -91,7 +91,7 @@ fn expected_object_kind(words: &[String]) -> Option<ObjectKind> {
     }
 }
 
-/// Returns the option that `word` names, if that option takes the next argument as its value.
+/// Returns the command-line option that the argument `word` names, if that option takes the next argument as its value.
 fn option_of<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     let is_it = |arg: &&Arg| match word.strip_prefix("--") {
         Some(long) => arg.get_long() == Some(long),

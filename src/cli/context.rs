@@ -17,7 +17,7 @@ use crate::client::context::{
     ContextStore, DEFAULT_CONTEXT, DaemonSelection, StoredContext, StoredContexts,
 };
 
-/// `swarm context`.
+/// The subcommands of `swarm context`, which manage contexts (named daemon addresses).
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ContextCommand {
     /// Create a context (a named daemon address)
@@ -118,7 +118,7 @@ fn parse_context_name(name: &str) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
-/// Parses an endpoint such as `host=ssh://far`.
+/// Parses the value of `--docker`, which is a daemon address such as `host=ssh://root@host-1`.
 fn endpoint(text: &str) -> Result<String, String> {
     match text.split_once('=') {
         Some(("host", address)) => Address::validate(address)

@@ -41,10 +41,10 @@ pub(crate) struct DrainFlags {
     move_volumes: Option<String>,
 }
 
-/// The tasks that are left on a node.
+/// The tasks that are still on a node that is being drained.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RemainingTasks {
-    /// The names of the tasks.
+    /// The names of the tasks that are still on the draining node.
     tasks: Vec<String>,
     /// The reasons why tasks cannot start on another node; a task that is not stuck has no entry.
     stuck: Vec<String>,
@@ -160,7 +160,7 @@ fn state(word: &str) -> Option<TaskState> {
     TaskState::ALL.into_iter().find(|state| state.as_str() == word)
 }
 
-/// Whether a container of the task may be on its node.
+/// Whether the task may still have a container on its node.
 fn may_have_container(task: &reply::ApiTask) -> bool {
     state(&task.status.state)
         .is_some_and(|state| (TaskState::Assigned..=TaskState::Running).contains(&state))

@@ -18,7 +18,7 @@ use crate::values::UsageError;
 const STREAM_ENDED_MESSAGE: &str = "the event stream ended: the daemon or the container engine stopped, or events were read \
      too slowly. Use --since to see the missed events";
 
-/// `swarm events`.
+/// The arguments of `swarm events`, which streams the swarm's events.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm events                                     stream new events until Ctrl-C

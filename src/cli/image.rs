@@ -9,7 +9,7 @@ use super::text::table::align;
 use super::text::units::human_size;
 use crate::api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
 
-/// `swarm image`.
+/// The subcommands of `swarm image`, which list and prune the images on all nodes.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ImageCommand {
     /// List the images on all nodes
@@ -66,7 +66,7 @@ impl ImageCommand {
                 for image in &images {
                     let size = human_size(image.size);
                     let need = match image.need.as_deref() {
-                        Some("built") => "nobody, but it was built there",
+                        Some("built") => "nobody (kept because it was built on that node)",
                         Some(need) => need,
                         None => "nobody",
                     };

@@ -10,7 +10,7 @@ use super::text::units;
 use crate::client::reply;
 use crate::domain::Nanos;
 
-/// `swarm info`.
+/// The arguments of `swarm info`, which displays information about this node and its swarm.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm info
@@ -21,7 +21,7 @@ pub(crate) struct InfoArgs {
     format: Option<String>,
 }
 
-/// `swarm version`.
+/// The arguments of `swarm version`, which shows the client and daemon versions.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm version

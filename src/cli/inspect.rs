@@ -9,7 +9,7 @@ use super::text::{json, rows};
 use crate::client::ApiError;
 use crate::template::{MissingFieldBehavior, OMITTED, Template};
 
-/// The results of requests for several named objects.
+/// The results of an `inspect` command for several names: the objects that were found, and the errors for the others.
 #[derive(Debug, Default)]
 pub(crate) struct InspectResults {
     /// The JSON of the objects that exist.
@@ -19,7 +19,7 @@ pub(crate) struct InspectResults {
 }
 
 impl InspectResults {
-    /// Adds the daemon's response for one name.
+    /// Records the daemon's response to the inspect request for one object name.
     ///
     /// # Errors
     /// Fails if the daemon is unreachable, since requests for other names would fail as well.
@@ -56,7 +56,7 @@ impl InspectResults {
         }
     }
 
-    /// Fails if an object was missing.
+    /// Returns an error if any of the inspected objects does not exist.
     ///
     /// # Errors
     /// Returns the daemon's errors for all missing objects.
@@ -82,7 +82,7 @@ fn render_template(template: &Template, object: &str) -> anyhow::Result<String> 
     Ok(template.render(&value, MissingFieldBehavior::Shown)?)
 }
 
-/// Adds, for templates only, the empty values that the JSON omits.
+/// Adds the empty fields that Docker's JSON omits to an object, so that `--format` templates can refer to them.
 fn add_omitted_fields(value: &mut Value, known: &Value) {
     let (Some(members), Some(known)) = (value.as_object_mut(), known.as_object()) else { return };
     let mut omitted = Map::new();

@@ -16,7 +16,7 @@ use crate::values::UsageError;
 /// The maximum size of a password read from standard input, in bytes.
 const MAX_PASSWORD_BYTES: usize = 64 << 10;
 
-/// `swarm login`.
+/// The arguments of `swarm login`, which updates the registry credentials that services use to pull images.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   docker login registry.example.com && swarm login registry.example.com

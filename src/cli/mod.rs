@@ -100,9 +100,10 @@ pub enum Invocation {
     PortProxy,
     /// `swarm relay SOCKET`, which the daemon runs to start the process that holds a socket open for containers.
     Relay(OsString),
-    /// `swarm backup verify`, whose result [`report`] prints.
+    /// The command `swarm backup verify`, which runs without a daemon. The function [`report`] prints its result.
     Verify(Box<VerifyBackupArgs>),
-    /// `swarm completion` and `man-pages`, whose text [`report`] prints.
+    /// The commands `swarm completion` and `swarm man-pages`, which run without a daemon. The function [`report`] prints
+    /// their output.
     Describe(DescribeCommand),
 }
 
@@ -421,7 +422,8 @@ impl Cli {
 }
 
 impl CliAction {
-    /// Returns the name of a command that changes the node's own membership, which no account may do.
+    /// Returns the command's name if it must use the node's Unix socket rather than the remote API, as `init`, `join` and
+    /// `leave` must. Such commands change the node's own membership, which no account may do.
     const fn socket_only_command(&self) -> Option<&'static str> {
         match self {
             Self::Init(_) => Some("init"),

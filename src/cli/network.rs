@@ -15,7 +15,7 @@ use crate::domain::network::rule::RuleVerdict;
 use crate::values::env::pairs;
 use rules::{DeniedConnectionsArgs, ListNetworkRulesArgs, NetworkRuleArgs, PolicyTestArgs};
 
-/// `swarm network`.
+/// The subcommands of `swarm network`, which manage networks and network policy.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum NetworkCommand {
     /// Add a network policy rule that allows connections: `swarm network allow web --to db:5432`

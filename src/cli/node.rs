@@ -20,7 +20,7 @@ use crate::domain::node::{Availability, NodeSpec, Role};
 use crate::template::capital;
 use crate::values::env::pairs;
 
-/// `swarm node`.
+/// The subcommands of `swarm node`, which manage the nodes of the swarm.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum NodeCommand {
     /// List nodes in the swarm
@@ -179,7 +179,8 @@ const NODE_TABLE: TableLayout = TableLayout {
     ],
 };
 
-/// The table template with the REACHED column, used if any node is behind NAT.
+/// The table template of `swarm node ls` that is used if any node is behind NAT. Its extra column REACHED shows how other
+/// nodes reach each node.
 const NAT_TABLE_TEMPLATE: &str = "{{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Hostname}}\t{{.Status}}\t\
                             {{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}\t{{.Reached}}";
 

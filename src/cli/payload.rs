@@ -32,7 +32,7 @@ impl SecretOrConfigKind {
     }
 }
 
-/// `swarm secret` and `swarm config`.
+/// The subcommands of `swarm secret` and `swarm config`, which create, inspect, list and remove secrets and configs.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum SecretOrConfigCommand {
     /// Create a secret or config from a file, or from standard input

@@ -25,7 +25,7 @@ const NO_LINGER: linger = linger { l_onoff: 0, l_linger: 0 };
 const CONNECTION_LOST: &str =
     "a forwarded connection was reset: the task aborted it, or a daemon that relayed it stopped";
 
-/// `swarm port-forward`.
+/// The arguments of `swarm port-forward`, which forwards local ports to a task.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm port-forward db 5432
@@ -89,7 +89,7 @@ impl PortForwardArgs {
                 }
             };
             let addr = listener.local_addr().context("cannot get the listener's address")?;
-            shell.out.line(format_args!("{addr} leads to port {target} of {name}"))?;
+            shell.out.line(format_args!("{addr} is forwarded to port {target} of {name}"))?;
             listeners.push((listener, *target));
         }
         let served = listeners.iter().map(|(listener, port)| {

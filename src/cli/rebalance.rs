@@ -10,7 +10,7 @@ use super::shell::Shell;
 use super::text::table::align;
 use crate::api_types::services::RebalanceResponse;
 
-/// `swarm rebalance`.
+/// The arguments of `swarm rebalance`, which moves tasks to less loaded nodes.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm rebalance --dry-run

@@ -8,7 +8,7 @@ pub(super) use ls::traffic;
 
 use super::shell::Shell;
 
-/// `swarm route`.
+/// The subcommands of `swarm route`, which list the reverse proxy's routes and import TLS certificates.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum RouteCommand {
     /// List routes with their services, traffic and certificates

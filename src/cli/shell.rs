@@ -25,7 +25,8 @@ pub(crate) struct Shell {
 }
 
 impl Shell {
-    /// Returns a [`Session`] over the client and the output streams, for operations that take several requests.
+    /// Returns a [`Session`], which combines the API client with the output streams, for client operations that make
+    /// several requests and print their progress.
     pub(crate) fn session(&mut self) -> Session<'_> {
         Session { client: &self.client, out: &mut self.out }
     }

@@ -12,7 +12,7 @@ use crate::api_types::status::{
 };
 use crate::domain::Timestamp;
 
-/// `swarm status`.
+/// The arguments of `swarm status`, which shows the health of the swarm and lists its problems.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm status
@@ -106,7 +106,7 @@ fn push_cluster_lines(reply: &StatusResponse, cluster: &ClusterStatus, lines: &m
     }
     lines.extend(cluster.hints.iter().map(|it| format!("  hint: {}: {}", it.service, it.text)));
     lines.extend(
-        cluster.omitted_hints.map(|count| format!("  and {count} more hints of these kinds")),
+        cluster.omitted_hints.map(|count| format!("  and {count} more similar hints about services")),
     );
 }
 

@@ -16,7 +16,7 @@ use crate::client::connection;
 /// The size of the copy buffer, in bytes.
 const COPY_BUFFER_BYTES: usize = 64 << 10;
 
-/// `swarm system`.
+/// The subcommands of `swarm system`, which remote clients run over SSH to reach the daemon.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum SystemCommand {
     /// Proxy standard input and output to the daemon (used by `swarm --host ssh://…`)

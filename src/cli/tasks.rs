@@ -40,7 +40,7 @@ pub(crate) struct PsArgs {
 }
 
 impl PsArgs {
-    /// Returns the request's filters, with `node=self` resolved to this node's ID.
+    /// Returns the filters for the request that lists tasks, with `node=self` resolved to this node's ID.
     pub(crate) async fn filters(&self, client: &Client) -> anyhow::Result<FilterArgs> {
         let mut given = self.filters.clone();
         for filter in given.iter_mut().filter(|filter| *filter == "node=self") {

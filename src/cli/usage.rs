@@ -22,7 +22,7 @@ const TOP_TASK_COUNT: usize = 10;
 /// The escape sequence that moves the cursor to the top left and clears the screen below, which avoids flicker.
 const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[J";
 
-/// `swarm top`.
+/// The arguments of `swarm top`, which displays the live resource usage of nodes, services and tasks.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm top
@@ -35,7 +35,7 @@ pub(crate) struct TopArgs {
     no_stream: bool,
 }
 
-/// `swarm service stats`.
+/// The arguments of `swarm service stats`, which displays the live resource usage of services' tasks.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service stats
@@ -129,7 +129,7 @@ fn percent(part: u64, whole: u64) -> String {
     if whole == 0 { "--".to_owned() } else { format!("{share:.2}%") }
 }
 
-/// Returns the values of the latest reading, or zeros if there is none.
+/// Returns the most recent sample of resource usage, or zeros if there is none.
 fn latest(readings: &[UsageReading]) -> UsageValues {
     readings.last().map(|reading| reading.values).unwrap_or_default()
 }
@@ -255,7 +255,7 @@ fn render(response: &UsageResponse) -> anyhow::Result<String> {
 }
 
 impl TopArgs {
-    /// Updates the display until the user presses Ctrl-C.
+    /// Runs `swarm top`: refreshes the display of resource usage until the user presses Ctrl-C.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let pace = if self.no_stream { RefreshMode::Once } else { RefreshMode::Live };
         loop {
@@ -268,7 +268,7 @@ impl TopArgs {
 }
 
 impl StatsArgs {
-    /// Updates the display until the user presses Ctrl-C.
+    /// Runs `swarm service stats`: refreshes the display of resource usage until the user presses Ctrl-C.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let pace = if self.no_stream { RefreshMode::Once } else { RefreshMode::Live };
         let ids = if self.no_trunc { IdTruncation::Full } else { IdTruncation::Short };
@@ -311,7 +311,8 @@ enum RefreshMode {
     Live,
 }
 
-/// Draws a frame over the previous one and waits for the next refresh. Returns whether to continue.
+/// Prints one screen of resource usage over the previous one, and waits for the next refresh. Returns whether to
+/// continue.
 async fn show(shell: &mut Shell, frame: &str, pace: RefreshMode) -> anyhow::Result<bool> {
     if pace == RefreshMode::Once || shell.out.screen() == StdoutKind::Plain {
         shell.out.text(frame)?;

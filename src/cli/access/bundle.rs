@@ -14,15 +14,15 @@ const META_FILE: &str = "meta.json";
 const TLS_DIRECTORY: &str = "tls/docker/";
 const TLS_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 
-/// The content of a context archive.
+/// The content of a Docker context archive (a `.dockercontext` file): its metadata and TLS files.
 pub(in crate::cli) struct ContextArchive {
     pub(in crate::cli) meta: DockerContextMeta,
-    /// The TLS files by name.
+    /// The contents of the archive's TLS files (CA certificate, client certificate and key), by file name.
     pub(in crate::cli) tls_files: BTreeMap<&'static str, Vec<u8>>,
 }
 
 impl ContextArchive {
-    /// Parses an archive, and ignores the files that a context does not need.
+    /// Parses a Docker context archive, and ignores all files except its metadata and TLS files.
     pub(in crate::cli) fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
         let (mut meta, mut tls_files) = (None, BTreeMap::new());
         for entry in tar::Archive::new(bytes).entries()? {
@@ -40,8 +40,8 @@ impl ContextArchive {
     }
 }
 
-/// Returns a context archive that connects to `host` with the client certificate in `issued`. It also lists the other
-/// hosts, which only `swarm` uses.
+/// Builds a Docker context archive that connects to the manager `host` with a newly issued client certificate. The
+/// archive also lists the other managers' addresses, which only the `swarm` client uses.
 pub(super) fn context_archive(
     name: &str,
     (host, hosts): (&String, &[String]),

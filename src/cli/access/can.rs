@@ -6,7 +6,7 @@ use clap::Args;
 use crate::cli::shell::Shell;
 use crate::values::UsageError;
 
-/// `swarm can`.
+/// The arguments of `swarm can`, which checks whether an account is authorized to run a command.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm can anna service update blog_web
@@ -51,10 +51,11 @@ impl CheckPermissionArgs {
     }
 }
 
-/// The request that stands for all commands that only admins may run.
+/// The HTTP method and API route whose authorization is checked in place of any command that only admins may run.
 const ADMIN_REQUEST: (&str, &str) = ("POST", "/swarm/update");
 
-/// Returns the HTTP method, the API route and the object of the request that decides whether a command is allowed.
+/// Maps a CLI command to the API request whose authorization decides whether the command is allowed. Returns the
+/// request's HTTP method, route and target object.
 fn api_request<'a>(words: &[&'a str]) -> Option<(&'static str, String, &'a str)> {
     let word = |index: usize| words.get(index).copied().unwrap_or_default();
     if let Some((method, route)) = top_level_request(word(0), word(1)) {

@@ -24,7 +24,7 @@ use crate::api_types::accounts::{
 use crate::domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
 use crate::domain::text::duration::DurationSyntax;
 
-/// `swarm user`.
+/// The subcommands of `swarm user`, which manage user and service accounts.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// Create an account; for a person, also write a file for `docker context import`
@@ -45,7 +45,7 @@ pub(crate) enum UserCommand {
     Rm(AccountNames),
 }
 
-/// `swarm token`.
+/// The subcommands of `swarm token`, which create API tokens, and list and revoke API tokens and client certificates.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
     /// Create an API token for an account; the token is shown only once
@@ -58,7 +58,7 @@ pub(crate) enum TokenCommand {
     Rm(RemoveKeyArgs),
 }
 
-/// `swarm user add`.
+/// The arguments of `swarm user add`, which creates a user or service account.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm user add anna                                   write anna.dockercontext; import it with
@@ -77,7 +77,7 @@ pub(crate) struct AddUserArgs {
     bundle: ContextFileArgs,
 }
 
-/// `swarm user renew`.
+/// The arguments of `swarm user renew`, which issues a new client certificate for an account.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm user renew anna
@@ -109,7 +109,7 @@ pub(crate) struct AccountNames {
     names: Vec<String>,
 }
 
-/// `swarm user ls`.
+/// The arguments of `swarm user ls`, which lists the accounts and their roles.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm user ls
@@ -120,7 +120,7 @@ pub(crate) struct ListUsersArgs {
     format: Option<String>,
 }
 
-/// `swarm token create`.
+/// The arguments of `swarm token create`, which creates an API token for an account.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm token create ci --expires 90d
@@ -141,7 +141,7 @@ pub(crate) struct CreateTokenArgs {
     ca: Option<std::path::PathBuf>,
 }
 
-/// `swarm token ls`.
+/// The arguments of `swarm token ls`, which lists the API tokens and client certificates of accounts.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm token ls
@@ -154,7 +154,7 @@ pub(crate) struct ListKeysArgs {
     format: Option<String>,
 }
 
-/// `swarm token rm`.
+/// The arguments of `swarm token rm`, which revokes an account's API tokens or client certificates.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm token rm ci 5f0c3a9be712")]
@@ -166,7 +166,8 @@ pub(crate) struct RemoveKeyArgs {
     keys: Vec<String>,
 }
 
-/// `swarm grant` and `swarm revoke`.
+/// The arguments of `swarm grant` and `swarm revoke`, which grant or revoke a role for an account or for an identity
+/// provider's logins.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm grant anna viewer                    read everything except secrets
@@ -212,7 +213,7 @@ fn dashboard_url(connection: &RemoteApiAccessDetails, address: Option<&str>) -> 
     (connection.port != 0).then(|| format!("https://{host}:{}/", connection.port))
 }
 
-/// Whether a command adds a grant or removes it.
+/// Whether a command grants a role or revokes it.
 #[derive(Clone, Copy, Debug)]
 enum GrantChange {
     Grant,
@@ -220,7 +221,8 @@ enum GrantChange {
 }
 
 impl GrantChange {
-    /// Returns the fields `grant` and `revoke` of an update request.
+    /// Returns the values for the `grant` and `revoke` fields of a request that changes roles. Exactly one of them is
+    /// set.
     const fn fields<T>(self, grant: T) -> (Option<T>, Option<T>) {
         match self {
             Self::Grant => (Some(grant), None),

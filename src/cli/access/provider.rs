@@ -16,7 +16,7 @@ use crate::domain::access::{ClaimGrant, Entitlement};
 /// The maximum size of an OIDC client secret, in bytes.
 const MAX_CLIENT_SECRET_BYTES: usize = 4_096;
 
-/// `swarm provider`.
+/// The subcommands of `swarm provider`, which manage OIDC identity providers.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProviderCommand {
     /// Add an OIDC identity provider for CI pipelines or single sign-on
@@ -38,7 +38,7 @@ pub(crate) enum ProviderCommand {
     Rm(ProviderNames),
 }
 
-/// `swarm provider add`.
+/// The arguments of `swarm provider add`, which adds an OIDC identity provider.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm provider add gitlab --issuer https://gitlab.example.com --audience swarm-prod --ca ca.pem
@@ -84,7 +84,7 @@ struct ProviderSettings {
     client_secret: Option<String>,
 }
 
-/// `swarm provider update`.
+/// The arguments of `swarm provider update`, which changes the settings of an OIDC identity provider.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm provider update corp --client-secret FILE
@@ -96,7 +96,7 @@ pub(crate) struct UpdateProviderArgs {
     settings: ProviderSettings,
 }
 
-/// `swarm provider link` and `unlink`.
+/// The arguments of `swarm provider link` and `unlink`, which link an OIDC identity to an account or remove that link.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm provider link corp anna --claim email=anna@example.com
@@ -111,7 +111,7 @@ pub(crate) struct LinkArgs {
     claims: Vec<(String, String)>,
 }
 
-/// `swarm provider ls`.
+/// The arguments of `swarm provider ls`, which lists the OIDC identity providers.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm provider ls
@@ -130,7 +130,7 @@ pub(crate) struct ProviderNames {
     names: Vec<String>,
 }
 
-/// Parses a claim, such as `project_id=42`.
+/// Parses an OIDC token claim given as `NAME=VALUE`, such as `project_id=42`.
 pub(super) fn parse_claim(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() && !value.is_empty() => {
@@ -140,7 +140,8 @@ pub(super) fn parse_claim(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// Grants or revokes a role or an account link for the provider's logins that match `claims`.
+/// Grants or revokes a role, or a link to an account, for those OIDC logins of an identity provider whose token has the
+/// given claims.
 pub(super) async fn update_claim_grant(
     shell: &mut Shell,
     change: GrantChange,

@@ -36,7 +36,7 @@ impl ContextImportArgs {
         // The parser's own message may quote the file, which can contain a private key.
         let archive = ContextArchive::parse(&bytes).ok().with_context(invalid)?;
         let host =
-            archive.meta.address().context("its address is not tcp://").with_context(invalid)?;
+            archive.meta.address().context("the daemon address in the file does not start with tcp://").with_context(invalid)?;
         let directory = store.tls_directory(&name)?;
         store.change(|known| {
             if known.contexts.contains_key(&name) {

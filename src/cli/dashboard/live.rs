@@ -89,7 +89,7 @@ impl EventStream {
         }
     }
 
-    /// Removes the next complete line from the buffer and returns it.
+    /// Removes the next complete line from the buffered cluster state stream, and returns the line.
     fn line(&mut self) -> Option<Vec<u8>> {
         let mut unread = self.buffer.iter().skip(self.searched);
         let end = unread.position(|byte| *byte == b'\n').map(|end| self.searched + end);
@@ -144,7 +144,8 @@ impl EventStream {
     }
 }
 
-/// Returns the next bytes of the stream, or `None` at its end. Never completes if there is no stream.
+/// Returns the next bytes of the daemon's cluster state stream, or `None` at its end. Never completes while the stream is
+/// not connected.
 async fn read(map: &mut Option<ResponseStream>) -> Option<Bytes> {
     match map {
         Some(map) => map.next().await.ok().flatten(),
@@ -152,8 +153,8 @@ async fn read(map: &mut Option<ResponseStream>) -> Option<Bytes> {
     }
 }
 
-/// Returns a line's revision and the event's `id:` field, which the browser sends back when it reconnects. Both are empty
-/// if the line has no revision.
+/// Extracts the cluster state revision from a line of the daemon's stream. Returns the revision and the server-sent event
+/// `id:` field for it, which the browser sends back when it reconnects. Both are empty if the line has no revision.
 fn revision(line: &[u8]) -> (Option<String>, Vec<u8>) {
     let Ok(ClusterMapUpdate { revision: Some(revision), .. }) = serde_json::from_slice(line) else {
         return (None, Vec::new());

@@ -20,7 +20,7 @@ use crate::cli::os;
 use crate::cli::shell::Shell;
 use page::DashboardHandler;
 
-/// `swarm dashboard`.
+/// The arguments of `swarm dashboard`, which serves the web dashboard on this machine.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm dashboard
@@ -34,7 +34,7 @@ pub(crate) struct DashboardArgs {
 }
 
 impl DashboardArgs {
-    /// Serves the page until the user stops the command.
+    /// Serves the web dashboard until the user stops the command.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let status: StatusResponse = serde_json::from_slice(&shell.client.status_raw().await?)
             .context("cannot parse the daemon's status")?;

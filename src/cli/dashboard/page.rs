@@ -19,7 +19,7 @@ const MAX_ACTION_BODY_BYTES: usize = 4096;
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// The body of a response.
+/// The body type of the dashboard's HTTP responses.
 pub(super) type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
 
 /// The dashboard's request handler, with the single-use token and the session ID that authenticate the browser.
@@ -91,7 +91,7 @@ impl DashboardHandler {
         }
     }
 
-    /// Sets the session cookie for the first browser that presents the token.
+    /// Sets the session cookie for the first browser that presents the single-use token from the dashboard's URL.
     fn start_session(&self, token: &str) -> Response<Body> {
         if token != self.token || self.is_used.swap(true, Ordering::Relaxed) {
             return text(

@@ -22,7 +22,7 @@ FROM is a service, `any` (all services), `outside` or an address. TO is a servic
 The most specific rule wins: with `deny any --to db` and `allow web --to db`, only web can connect
 to db.";
 
-/// `swarm network allow` and `swarm network deny`.
+/// The arguments of `swarm network allow` and `swarm network deny`, which add or remove network policy rules.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = RULE_HELP)]
 pub(crate) struct NetworkRuleArgs {
@@ -37,7 +37,7 @@ pub(crate) struct NetworkRuleArgs {
     rm: bool,
 }
 
-/// `swarm network rules`.
+/// The arguments of `swarm network rules`, which lists the network policy rules.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm network rules
@@ -50,7 +50,7 @@ pub(crate) struct ListNetworkRulesArgs {
     format: Option<String>,
 }
 
-/// `swarm network test`.
+/// The arguments of `swarm network test`, which checks whether network policy allows a connection.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm network test web db:5432
@@ -77,7 +77,7 @@ const RULES: TableLayout = TableLayout {
 };
 
 impl NetworkRuleArgs {
-    /// Adds or removes rules. All rules are validated before the first is sent.
+    /// Adds or removes network policy rules. All rules are validated before the first is sent to the daemon.
     pub(crate) async fn run(self, verdict: RuleVerdict, shell: &mut Shell) -> anyhow::Result<()> {
         let rule = |(to, port)| NetworkRule::new(verdict, self.from.clone(), to, port);
         let rules = self.to.iter().cloned().map(rule).collect::<Result<Vec<_>, _>>();
@@ -96,7 +96,7 @@ impl NetworkRuleArgs {
 }
 
 impl ListNetworkRulesArgs {
-    /// Lists the rules.
+    /// Lists the network policy rules.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         if let Some(name) = &self.service {
             // An unknown service is an error, not an empty list.
@@ -119,7 +119,7 @@ impl ListNetworkRulesArgs {
     }
 }
 
-/// `swarm network refused`.
+/// The arguments of `swarm network refused`, which lists the connections that network policy denied in the last hour.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm network refused")]

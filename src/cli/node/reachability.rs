@@ -23,7 +23,7 @@ pub(super) fn reached(node: &ApiNode, nodes: &[ApiNode]) -> String {
     format!("relay {}", relays.join(", "))
 }
 
-/// Returns the reachability lines of `swarm node inspect --pretty`.
+/// Returns the lines of `swarm node inspect --pretty` that describe how other nodes reach this node.
 pub(super) fn lines(node: &ApiNode, nodes: &[ApiNode]) -> Vec<String> {
     let machine = &node.description.machine;
     let mut lines = vec![format!(" Reached:\t\t{}", reached(node, nodes))];

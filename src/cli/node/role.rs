@@ -25,7 +25,8 @@ pub(super) async fn demote(shell: &mut Shell, names: &[String]) -> anyhow::Resul
     change_role(shell, &names, Role::Worker).await
 }
 
-/// Orders the names for demotion. The current node comes last, since it cannot serve further requests as a worker.
+/// Sorts the managers that are to be demoted so that the current node comes last, since it cannot serve further requests
+/// as a worker.
 ///
 /// # Errors
 /// Fails, before anything is changed, if no manager would remain.

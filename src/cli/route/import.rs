@@ -18,10 +18,11 @@ use crate::manifest::text_of_any_size;
 
 /// The maximum size of the imported file, in bytes.
 const MAX_FILE_BYTES: usize = 64 << 20;
-/// The maximum length of the hostname part of a secret's name. A whole name is limited to 64 characters.
+/// The maximum number of hostname characters in the name of the secret that stores an imported certificate. A whole
+/// secret name is limited to 64 characters.
 const MAX_HOST_CHARS: usize = 43;
 
-/// `swarm route import`.
+/// The arguments of `swarm route import`, which imports TLS certificates from Traefik's `acme.json`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm route import acme.json

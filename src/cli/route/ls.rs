@@ -22,7 +22,8 @@ const ROUTES: TableLayout = TableLayout {
     ],
 };
 
-/// The shorter route table that is shown with the resource usage of tasks.
+/// The layout of the short table of per-route traffic (requests, errors and latency) that is shown with the resource
+/// usage of tasks.
 const TRAFFIC: TableLayout = TableLayout {
     template: "{{.Address}}\t{{.Service}}\t{{.Requests}}\t{{.Errors}}\t{{.Latency}}",
     headings: ROUTES.headings,

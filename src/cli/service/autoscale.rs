@@ -19,7 +19,7 @@ use crate::domain::text::duration;
 use crate::values::UsageError;
 use crate::values::number;
 
-/// `swarm service autoscale`.
+/// The arguments of `swarm service autoscale`, which sets, shows or removes a service's autoscaling policy.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service autoscale web --min 2 --max 10 --cpu 70
@@ -155,7 +155,7 @@ impl AutoscaleArgs {
             || self.start_period.is_some()
     }
 
-    /// Returns the service's current policy with the flags applied.
+    /// Returns the service's current autoscaling policy with the command's flags applied.
     fn policy(&self, service: &reply::ApiService) -> anyhow::Result<Policy> {
         let known = service.autoscale.clone().or_else(|| self.max.map(Policy::up_to));
         let Some(known) = known else {

@@ -10,10 +10,10 @@ use crate::api_types::services::CapacityResponse;
 use crate::cli::os;
 use crate::cli::shell::Shell;
 
-/// Replica counts up to this number never need confirmation.
+/// Scaling a service up to this many replicas never prompts for confirmation.
 const MAX_UNCONFIRMED_REPLICAS: u64 = 20;
 
-/// The flag that skips the capacity prompt.
+/// The `--yes` flag, which skips the confirmation prompt when the requested replicas exceed the cluster's capacity.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct CapacityFlags {
     /// Do not prompt for confirmation if the replicas exceed the cluster's capacity
@@ -21,7 +21,7 @@ pub(crate) struct CapacityFlags {
     yes: bool,
 }
 
-/// Describes by how much `count` exceeds the capacity, or returns `None` if all tasks fit.
+/// Returns a message that the requested replica count exceeds the cluster's capacity, or `None` if all tasks fit.
 fn excess(capacity: CapacityResponse, name: &str, count: u64) -> Option<String> {
     let CapacityResponse { running, room } = capacity;
     (count > room.max(running)).then(|| {

@@ -23,7 +23,7 @@ use crate::values::files::SecretOrConfigRef;
 use crate::values::port::Ports;
 use crate::values::{device, env, files, mount, number, placement, port};
 
-/// `swarm service create`.
+/// The arguments of `swarm service create`, which creates a service.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service create --name web --replicas 3 nginx
@@ -143,7 +143,8 @@ impl ServiceCreateArgs {
             .await
     }
 
-    /// Builds the spec without its secrets and configs, whose IDs must be looked up on the daemon.
+    /// Builds the service spec from the flags, without its secrets and configs, whose IDs must be looked up on the
+    /// daemon.
     fn spec(&self, lookup: env::EnvLookup<'_>) -> anyhow::Result<ServiceSpec> {
         let (image, args) = self.words.split_first().context("an image is required")?;
         let mode = self.shared.schedule.mode(self.mode()?);
@@ -242,7 +243,7 @@ pub(super) fn check_unique_targets(
     Ok(())
 }
 
-/// Parses an ID from a response.
+/// Parses an object ID from a response of the daemon.
 pub(super) fn parse_id<T: std::str::FromStr>(text: &str) -> anyhow::Result<T>
 where
     T::Err: std::error::Error + Send + Sync + 'static,

@@ -6,7 +6,8 @@ use crate::api_types::services::{ExplainResponse, PendingTaskRow};
 use crate::cli::shell::Shell;
 use crate::cli::text::table::align;
 
-/// The arguments of `swarm service explain`.
+/// The arguments of `swarm service explain`, which shows on which nodes a service's tasks can be scheduled, and why not
+/// on others.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ExplainArgs {
     /// Service name or ID

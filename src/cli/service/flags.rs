@@ -257,7 +257,7 @@ fn set_option_if_given<T: Clone>(field: &mut Option<T>, given: Option<&T>) {
 }
 
 impl CreateAndUpdateFlags {
-    /// Writes the flags that were given into a spec.
+    /// Writes the flags that the user gave into a service spec.
     ///
     /// # Errors
     /// Fails if flags conflict with each other or with the spec.

@@ -26,7 +26,7 @@ use crate::domain::service::Mode;
 use crate::domain::text::duration;
 use crate::domain::{Nanos, ServiceSpec};
 
-/// The daemon's message for an update without further details.
+/// The update status message that the daemon reports for a rolling update when it has no further details.
 const GENERIC_UPDATE_MESSAGE: &str = "update in progress";
 
 /// The flags that control how a service change is submitted and awaited.
@@ -51,7 +51,7 @@ pub(crate) struct SubmitAndWaitFlags {
 }
 
 impl SubmitAndWaitFlags {
-    /// Returns these flags with `--detach` cleared, for a command that has to wait.
+    /// Returns a copy of the flags with `--detach` cleared, for a command that must wait for the service to converge.
     pub(super) fn attached(&self) -> Self {
         Self { detach: false, ..self.clone() }
     }
@@ -187,7 +187,7 @@ pub(in crate::cli) enum ProgressLine {
 /// The progress display: lines that are overwritten on a terminal and appended elsewhere.
 pub(in crate::cli) struct ProgressDisplay {
     screen: Option<StdoutKind>,
-    /// The number of lines above the cursor that the next drawing overwrites.
+    /// The number of terminal lines that the progress display last printed, which the next redraw overwrites.
     drawn: usize,
     /// The text that was last printed for each line of the display, by the line's key, with addresses and restart counts
     /// removed.
@@ -271,7 +271,8 @@ pub(in crate::cli) struct ConsoleObserver<'a> {
 }
 
 impl<'a> ConsoleObserver<'a> {
-    /// Creates the observer. If `screen` is `None`, progress is not shown.
+    /// Creates an observer that prints a stack operation's output to the console. If `screen` is `None`, progress is not
+    /// shown.
     pub(in crate::cli) const fn new(
         out: &'a mut OutputStreams,
         screen: Option<StdoutKind>,

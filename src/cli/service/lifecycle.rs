@@ -5,7 +5,7 @@ use clap::Args;
 
 use crate::cli::shell::Shell;
 
-/// The services and tasks that a command acts on.
+/// The services or tasks that `swarm service stop`, `start`, `restart`, `pause` or `unpause` acts on.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LifecycleArgs {
     /// Services, or single tasks such as web.2
@@ -14,7 +14,7 @@ pub(crate) struct LifecycleArgs {
 }
 
 impl LifecycleArgs {
-    /// Sends the action to the daemon for each service or task.
+    /// Sends the lifecycle action (stop, start, restart, pause or unpause) to the daemon for each named service or task.
     pub(super) async fn run(self, shell: &mut Shell, action: &str) -> anyhow::Result<()> {
         let mut failures = Vec::new();
         for name in &self.names {

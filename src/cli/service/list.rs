@@ -15,7 +15,7 @@ use crate::domain::Timestamp;
 use crate::domain::service::progress::SlotCounts;
 use crate::domain::service::{PortConfig, PublishMode};
 
-/// `swarm service inspect`.
+/// The arguments of `swarm service inspect`, which displays detailed information on services.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service inspect --pretty web
@@ -144,7 +144,7 @@ pub(super) async fn ps(shell: &mut Shell, names: &[String], args: &PsArgs) -> an
 }
 
 impl ServiceInspectArgs {
-    /// Prints services.
+    /// Prints detailed information on the named services.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let mut found = InspectResults::default();
         for name in &self.services {

@@ -19,7 +19,7 @@ use crate::client::{ResponseStream, combine_failures, is_not_found};
 use crate::domain::container::auxiliary::LABEL_CONTAINER;
 use crate::values::UsageError;
 
-/// `swarm service logs`.
+/// The arguments of `swarm service logs`, which prints the logs of a service or task.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service logs web
@@ -149,7 +149,8 @@ impl LogFlags {
         combine_failures(&failures)
     }
 
-    /// Prints all complete frames. Returns the daemon's error if it reported that the stream is incomplete.
+    /// Prints all complete frames that have been received from a log stream. Returns the daemon's error if it reported
+    /// that the stream is incomplete.
     async fn print_frames(
         &self,
         shell: &mut Shell,

@@ -31,7 +31,7 @@ use super::tasks::PsArgs;
 use super::text::rows::ListArgs;
 use super::usage::StatsArgs;
 
-/// `swarm service`.
+/// The subcommands of `swarm service`, which manage services and their tasks.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ServiceCommand {
     /// Scale a service automatically by CPU, memory or connection rate

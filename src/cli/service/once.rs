@@ -5,7 +5,8 @@ use clap::Args;
 use crate::domain::ServiceSpec;
 use crate::values::UsageError;
 
-/// The `--once` flag, which requests at-most-once execution of each replica.
+/// The `--once` flag, which requests that two containers of the same replica never run at the same time, even during a
+/// network partition.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct AtMostOnceFlag {
     /// Never run two containers for the same replica at once, even during a network partition (label swarm.once)

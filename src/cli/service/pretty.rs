@@ -11,7 +11,7 @@ use crate::domain::service::policy::{RestartPolicy, UpdatePolicy};
 use crate::domain::service::{EndpointMode, Mode, PublishMode};
 use crate::domain::{Labels, Nanos, ServiceSpec, Timestamp};
 
-/// A builder for the `--pretty` output.
+/// A builder for the human-readable output of `swarm service inspect --pretty`.
 #[derive(Default)]
 struct PrettyText(String);
 
@@ -128,7 +128,8 @@ fn probes(page: &mut PrettyText, spec: &ServiceSpec) {
     }
 }
 
-/// Adds the instances of an external service, which has no tasks and no image.
+/// Adds the registered instances of an external service to the `--pretty` output. Such a service has no tasks and no
+/// image.
 fn instances(page: &mut PrettyText, instances: &[reply::ApiInstance]) {
     page.line("Service Mode:\tExternal");
     page.line("Instances:");

@@ -60,7 +60,7 @@ impl ProbeArg {
 }
 
 impl ProbeFlags {
-    /// Replaces the labels of each probe that was given.
+    /// Writes each probe flag that the user gave into the service's labels, replacing the earlier settings of that probe.
     pub(super) fn apply(&self, labels: &mut Labels) {
         let given = [&self.startup, &self.readiness, &self.liveness];
         for (kind, probe) in ProbeKind::ALL.into_iter().zip(given) {

@@ -10,7 +10,7 @@ use crate::client::reply;
 use crate::domain::container::{ConfigReference, SecretReference};
 use crate::values::files::SecretOrConfigRef;
 
-/// Resolves references to secrets.
+/// Resolves the secret names in a service's flags to secret references with IDs.
 ///
 /// # Errors
 /// Fails if a secret does not exist, or two secrets have the same target.
@@ -31,7 +31,7 @@ pub(super) async fn secrets(
         .collect()
 }
 
-/// Resolves references to configs.
+/// Resolves the config names in a service's flags to config references with IDs.
 ///
 /// # Errors
 /// Fails if a config does not exist, or two configs have the same target.

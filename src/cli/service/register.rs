@@ -11,7 +11,7 @@ use crate::domain::text::duration;
 use crate::values::UsageError;
 use crate::values::env;
 
-/// `swarm service register`.
+/// The arguments of `swarm service register`, which registers an instance of a service that runs outside the swarm.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service register db --address 192.0.2.5:5432 --health-tcp
@@ -94,7 +94,8 @@ impl RegisterArgs {
     }
 }
 
-/// `swarm service deregister`.
+/// The arguments of `swarm service deregister`, which removes the registration of an external service or of one of its
+/// instances.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service deregister db

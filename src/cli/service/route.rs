@@ -50,7 +50,7 @@ impl RouteEditFlags {
         edit(labels, &self.route_add, &self.route_rm, self.route_port);
     }
 
-    /// Returns the `--route-rm` values that match no route in the labels.
+    /// Returns the `--route-rm` values that match none of the routes in the service's labels.
     pub(super) fn absent(&self, labels: &Labels) -> Vec<String> {
         let absent = self.route_rm.iter().filter(|route| !has_route(labels, route));
         absent.map(ToString::to_string).collect()

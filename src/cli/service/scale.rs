@@ -10,7 +10,7 @@ use crate::client::follow::AwaitedServiceChange;
 use crate::client::service_actions;
 use crate::values::UsageError;
 
-/// `swarm service scale`.
+/// The arguments of `swarm service scale`, which sets the replica counts of services.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service scale web=5
@@ -25,7 +25,7 @@ pub(crate) struct ScaleArgs {
     follow: SubmitAndWaitFlags,
 }
 
-/// `swarm service rollback`.
+/// The arguments of `swarm service rollback`, which reverts a service to its previous spec.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service rollback web")]

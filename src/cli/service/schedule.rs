@@ -77,7 +77,7 @@ impl ScheduleFlags {
     }
 }
 
-/// `swarm service run`.
+/// The arguments of `swarm service run`, which starts a run of a job immediately.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service run backup
@@ -101,7 +101,7 @@ impl RunJobArgs {
     }
 }
 
-/// `swarm service runs`.
+/// The arguments of `swarm service runs`, which lists the recent runs of a cron job.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service runs backup

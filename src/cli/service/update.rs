@@ -33,7 +33,7 @@ use crate::values::files::SecretOrConfigRef;
 use crate::values::port::Ports;
 use crate::values::{device, env, files, mount, number, placement, port};
 
-/// `swarm service update`.
+/// The arguments of `swarm service update`, which changes a service's spec.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm service update --image nginx:1.27 web
@@ -218,7 +218,8 @@ impl ServiceUpdateArgs {
         self.resolve_image(shell, spec).await
     }
 
-    /// Applies all flags except those for secrets and configs, whose IDs must be looked up on the daemon.
+    /// Applies the flags of `swarm service update` to the service spec, except those for secrets and configs, whose IDs
+    /// must be looked up on the daemon.
     fn edit(&self, spec: &mut ServiceSpec, lookup: env::EnvLookup<'_>) -> anyhow::Result<()> {
         self.shared.apply(spec)?;
         self.maps.apply(spec, lookup)?;

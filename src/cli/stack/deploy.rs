@@ -12,7 +12,8 @@ use crate::client::stack::plan::OrphanedServicePolicy;
 use crate::client::stack::show;
 use crate::values::UsageError;
 
-/// The arguments that `swarm stack deploy` and `plan` share: the files, the stack name and how to compute the plan.
+/// The arguments that `swarm stack deploy` and `swarm stack plan` share: the stack's files, its name, and the options for
+/// pruning services and resolving images.
 #[derive(Args, Clone, Debug)]
 struct StackDeployInput {
     #[command(flatten)]
@@ -38,7 +39,7 @@ enum ResolveImage {
     Never,
 }
 
-/// `swarm stack deploy`.
+/// The arguments of `swarm stack deploy`, which creates or updates a stack from Compose files or Kubernetes manifests.
 #[derive(Args, Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "one per flag")]
 #[command(after_help = "Examples:
@@ -68,7 +69,7 @@ pub(crate) struct DeployArgs {
     with_registry_auth: bool,
 }
 
-/// `swarm stack plan`.
+/// The arguments of `swarm stack plan`, which shows the changes that a deployment would make.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack plan -c stack.yml shop
@@ -85,13 +86,14 @@ pub(crate) struct PlanArgs {
     exit_code: bool,
 }
 
-/// The error that `--exit-code` returns for a plan with changes, which becomes exit status 3.
+/// The error that `swarm stack plan --exit-code` returns if a deployment would change something. It becomes exit status
+/// 3.
 #[derive(Debug, thiserror::Error)]
 #[error("the plan has changes")]
 pub(crate) struct PlanHasChanges;
 
 impl PlanArgs {
-    /// Prints the plan.
+    /// Prints the changes that deploying the stack would make.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let plan = self.target.plan(shell).await?.plan;
         match self.format.as_str() {

@@ -36,7 +36,7 @@ pub(crate) struct StackFileFlags {
     strict: bool,
 }
 
-/// `swarm stack config`.
+/// The arguments of `swarm stack config`, which prints a stack's files merged into one.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack config -c stack.yml -c production.yml > whole.yml
@@ -47,7 +47,7 @@ pub(crate) struct StackConfigArgs {
 }
 
 impl StackConfigArgs {
-    /// Prints all files merged into one.
+    /// Prints the stack's files merged into one.
     pub(crate) fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let text = self.files.to_stack_files().merged(&mut shell.out)?;
         Ok(shell.out.text(text)?)

@@ -8,7 +8,8 @@ use crate::cli::text::rows::{Row, TableLayout};
 use crate::domain::cluster::stack_limits::StackLimits;
 use crate::values::{UsageError, number, units};
 
-/// `swarm stack limit`.
+/// The arguments of `swarm stack limit`, which shows or sets a stack's resource quota, allowed domains and allowed backup
+/// locations.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack limit shop --cpus 4 --memory 8G --tasks 30
@@ -80,7 +81,8 @@ const LIMIT_TABLE: TableLayout = TableLayout {
 };
 
 impl StackLimitArgs {
-    /// Changes the limits that the options name, and prints the resulting limits.
+    /// Changes the stack limits (quota, domains and backup locations) that the user gave options for, and prints the
+    /// resulting limits.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let cluster = shell.client.inspect_swarm().await?;
         let mut spec = cluster.spec.clone();
@@ -101,7 +103,8 @@ impl StackLimitArgs {
             let probe = DeployCheckRequest { steps: Vec::new() };
             anyhow::ensure!(
                 shell.client.check_deploy(&probe).await?.is_some(),
-                "cannot limit stack {name}: this needs the admin role, and managers of this release"
+                "cannot limit stack {name}: this requires the admin role, and managers that run \
+                 a release with stack limits"
             );
             shell.client.update_swarm(cluster.version, &spec, None).await?;
         }

@@ -20,7 +20,7 @@ const STACKS: TableLayout = TableLayout {
     headings: &[("Name", "NAME"), ("Services", "SERVICES")],
 };
 
-/// `swarm stack ls`.
+/// The arguments of `swarm stack ls`, which lists the stacks.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack ls
@@ -31,7 +31,7 @@ pub(crate) struct StackListArgs {
     format: Option<String>,
 }
 
-/// `swarm stack ps`.
+/// The arguments of `swarm stack ps`, which lists the tasks of a stack.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack ps shop
@@ -43,7 +43,7 @@ pub(crate) struct StackPsArgs {
     args: PsArgs,
 }
 
-/// `swarm stack services`.
+/// The arguments of `swarm stack services`, which lists the services of a stack.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack services shop
@@ -55,7 +55,7 @@ pub(crate) struct StackServicesArgs {
     args: ListArgs,
 }
 
-/// `swarm stack logs`.
+/// The arguments of `swarm stack logs`, which prints the logs of a stack's services.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack logs shop

@@ -12,7 +12,7 @@ pub(crate) use deploy::PlanHasChanges;
 
 use super::shell::Shell;
 
-/// `swarm stack`.
+/// The subcommands of `swarm stack`, which deploy and manage stacks.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum StackCommand {
     /// Deploy a new stack or update an existing stack

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::cli::shell::Shell;
 use crate::client::stack::remove::{self, RemovalOrder};
 
-/// `swarm stack rm`.
+/// The arguments of `swarm stack rm`, which removes stacks.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack rm shop

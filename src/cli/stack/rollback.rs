@@ -17,7 +17,7 @@ use crate::client::stack::plan::{PlanAction, StackPlan};
 use crate::client::stack::rollback::{plan_rollback, roll_back_services};
 use crate::client::stack::{scaling, show};
 
-/// `swarm stack rollback`.
+/// The arguments of `swarm stack rollback`, which rolls back the last deployment of a stack.
 #[derive(Args, Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "one per flag")]
 #[command(after_help = "Examples:
@@ -80,7 +80,7 @@ impl StackRollbackArgs {
             .await
     }
 
-    /// Prompts for confirmation if the plan removes services.
+    /// Prompts for confirmation if the stack rollback would remove services.
     async fn confirm_removals(&self, shell: &mut Shell, plan: &StackPlan) -> anyhow::Result<()> {
         let removed = plan.changing_steps().filter(|step| step.action == PlanAction::Remove);
         let removed: Vec<&str> = removed.map(|step| step.name.as_str()).collect();

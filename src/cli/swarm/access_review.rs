@@ -3,7 +3,8 @@
 use crate::api_types::accounts::{AccountResponse, ProviderResponse};
 use crate::cli::shell::Shell;
 
-/// Prints the accounts and identity providers whose access may have been revoked in the changes that were lost.
+/// Prints the accounts and identity providers that an admin must review after a restore or recovery, because recent
+/// revocations of their access may have been lost.
 pub(super) async fn print_access_review(shell: &mut Shell) -> anyhow::Result<()> {
     let accounts = shell.client.list_accounts().await?;
     let providers = shell.client.list_providers().await?;

@@ -30,7 +30,7 @@ pub(crate) struct AcmeFlags {
 }
 
 impl AcmeFlags {
-    /// Writes the flags that were given into a spec.
+    /// Writes the ACME flags that the user gave into the cluster's spec.
     pub(super) fn apply(&self, spec: &mut ClusterSpec) {
         if self.is_empty() {
             return;

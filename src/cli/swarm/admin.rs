@@ -92,7 +92,7 @@ pub(crate) struct ClusterSpecFlags {
 }
 
 impl ClusterSpecFlags {
-    /// Writes the flags that were given into a spec.
+    /// Writes the flags that the user gave into the cluster's spec.
     pub(crate) fn apply(&self, spec: &mut ClusterSpec) {
         if let Some(limit) = self.task_history_limit {
             spec.orchestration.task_history_retention_limit = limit;
@@ -142,7 +142,8 @@ impl ClusterSpecFlags {
         }
     }
 
-    /// Warns about settings of the spec that have no effect, if the user has just changed such a setting.
+    /// Warns about the cluster settings that are stored only for compatibility with Docker and have no effect, if the
+    /// user has just set one of them.
     pub(crate) fn warn(&self, shell: &mut Shell, spec: &ClusterSpec) -> anyhow::Result<()> {
         let raft = self.snapshot_interval.or(self.max_snapshots);
         if self.dispatcher_heartbeat.is_some() || raft.is_some() {
@@ -188,7 +189,7 @@ fn ranges(text: &str) -> Result<IpRangeList, String> {
     Ok(IpRangeList(spec.trusted_proxies))
 }
 
-/// `swarm join-token`.
+/// The arguments of `swarm join-token`, which prints or rotates the token with which nodes join the swarm.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm join-token worker              print the command that adds a worker
@@ -206,7 +207,7 @@ pub(crate) struct JoinTokenArgs {
     quiet: bool,
 }
 
-/// `swarm update`.
+/// The arguments of `swarm update`, which changes cluster-wide settings.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm update --task-history-limit 2
@@ -224,7 +225,7 @@ pub(crate) struct SwarmUpdateArgs {
     spec: ClusterSpecFlags,
 }
 
-/// `swarm unlock-key`.
+/// The arguments of `swarm unlock-key`, which prints or rotates the key that unlocks autolocked managers.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm unlock-key
@@ -239,7 +240,7 @@ pub(crate) struct UnlockKeyArgs {
     quiet: bool,
 }
 
-/// `swarm unlock`.
+/// The arguments of `swarm unlock`, which unlocks an autolocked manager after a restart.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm unlock                read the key from the first line of standard input
@@ -247,7 +248,7 @@ pub(crate) struct UnlockKeyArgs {
 pub(crate) struct UnlockArgs {}
 
 impl JoinTokenArgs {
-    /// Prints a token or the command that uses it.
+    /// Prints a join token, or the `swarm join` command that uses it.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         shell.client.require_admin("join-token").await?;
         if self.rotate {

@@ -8,7 +8,8 @@ use crate::cli::shell::Shell;
 use crate::cli::text::rows::{self, Row, TableLayout};
 use crate::cli::text::units;
 
-/// `swarm backup ls`.
+/// The arguments of `swarm backup ls`, which lists the scheduled backups of the cluster state that this manager has
+/// written.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm backup ls       on a manager with [backup] in its settings; verifies every file's checksum

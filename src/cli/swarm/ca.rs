@@ -25,7 +25,7 @@ const MAX_LISTED_NODES: usize = 5;
 /// The width of a progress bar in characters.
 const BAR_WIDTH: usize = 50;
 
-/// `swarm ca`.
+/// The arguments of `swarm ca`, which displays or rotates the swarm's root CA certificate.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm ca > root.pem      print the root certificate (old and new during a rotation)
@@ -151,8 +151,9 @@ struct RotationProgress {
 }
 
 impl RotationProgress {
-    /// Counts the rotated nodes by Docker's rules: a node certificate counts by its issuer, and a trusted root counts
-    /// only after all node certificates have been replaced.
+    /// Counts the nodes that have completed each phase of a root CA rotation, as Docker does. A node's certificate counts
+    /// as rotated if the new CA issued it. Nodes that trust the new root are counted only after all node certificates
+    /// have been replaced.
     fn of(cluster: &reply::ApiCluster, nodes: &[reply::ApiNode]) -> Self {
         let wanted = &cluster.tls_info;
         let signed = |node: &reply::ApiNode| {
@@ -189,7 +190,8 @@ impl RotationProgress {
         !self.in_progress && (self.certificates, self.roots) == (self.nodes, self.nodes)
     }
 
-    /// Returns the keyed lines of the progress display, with progress bars if the terminal is wide enough.
+    /// Returns the lines of the CA rotation's progress display, each with a key that identifies it between polls. They
+    /// have progress bars if the terminal is wide enough.
     fn lines(&self, columns: usize) -> Vec<(&'static str, String)> {
         let mut lines = Vec::new();
         if !self.digest.is_empty() {

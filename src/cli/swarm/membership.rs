@@ -63,7 +63,7 @@ pub(crate) enum InitialSecurityPolicy {
     Restricted,
 }
 
-/// `swarm init`.
+/// The arguments of `swarm init`, which creates a swarm with this node as its first manager.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm init                                     on a host with a single network address
@@ -99,7 +99,7 @@ pub(crate) struct InitArgs {
     spec: ClusterSpecFlags,
 }
 
-/// `swarm join`.
+/// The arguments of `swarm join`, which adds this node to an existing swarm.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm join --token SWMTKN-1-… 10.0.0.1:2377
@@ -121,7 +121,7 @@ pub(crate) struct JoinArgs {
     address: AddressFlags,
 }
 
-/// `swarm leave`.
+/// The arguments of `swarm leave`, which removes this node from its swarm.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm leave            on a worker: its tasks are rescheduled on other nodes
@@ -236,7 +236,7 @@ fn with_port(address: &str) -> String {
 }
 
 impl LeaveArgs {
-    /// Ends this node's membership.
+    /// Makes this node leave the swarm.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         shell.client.leave_swarm(self.force).await?;
         shell.out.line("Node left the swarm.")?;

@@ -21,7 +21,8 @@ const GRANTS_HELP: &str = "WHAT is one of
   device=PATH          a device, or all devices in a directory such as /dev/snd
   everything           all of the above, as in Docker Swarm; the default in a new swarm";
 
-/// `swarm policy`.
+/// The subcommands of `swarm policy`, which manage the security policy for host mounts, devices and other privileged
+/// options.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
     /// Display the privileged options that services may use
@@ -36,13 +37,13 @@ pub(crate) enum PolicyCommand {
     Restrict(PolicyRestrictArgs),
 }
 
-/// `swarm policy show`.
+/// The arguments of `swarm policy show`, which displays the privileged options that the security policy allows.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm policy show")]
 pub(crate) struct PolicyShowArgs {}
 
-/// `swarm policy allow`.
+/// The arguments of `swarm policy allow`, which allows services to use privileged options, such as host mounts.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = format!("{GRANTS_HELP}
 
@@ -57,7 +58,7 @@ pub(crate) struct PolicyAllowArgs {
     grants: Vec<Grant>,
 }
 
-/// `swarm policy deny`.
+/// The arguments of `swarm policy deny`, which stops allowing services to use privileged options, such as host mounts.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = format!("{GRANTS_HELP}
 
@@ -74,7 +75,8 @@ pub(crate) struct PolicyDenyArgs {
     grants: Vec<Grant>,
 }
 
-/// `swarm policy restrict`.
+/// The arguments of `swarm policy restrict`, which makes the security policy refuse host mounts, devices and other
+/// privileged options.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = "Use `swarm policy allow` to permit individual options. Running services are not affected.
@@ -86,7 +88,7 @@ Examples:
 pub(crate) struct PolicyRestrictArgs {}
 
 impl PolicyCommand {
-    /// Shows or changes the policy.
+    /// Shows or changes the security policy, which decides the privileged options that services may use.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let cluster = shell.client.inspect_swarm().await?;
         let mut policy = cluster.spec.spec_policy();
@@ -128,7 +130,7 @@ fn policy_table(policy: &SpecPolicy) -> String {
     rows.iter().map(|(name, value)| format!("{name}\t{value}\n")).collect()
 }
 
-/// Lists the services whose current spec violates the new policy.
+/// Lists the services whose current spec violates the new security policy.
 async fn list_violating_services(shell: &mut Shell, policy: &SpecPolicy) -> anyhow::Result<()> {
     let services = shell.client.list_services(&FilterArgs::default()).await?;
     let mut named = false;

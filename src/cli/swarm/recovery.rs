@@ -24,7 +24,7 @@ const MAX_BACKUP_BYTES: usize = 256 << 20;
 /// The maximum size of a passphrase file, in bytes.
 const MAX_PASSPHRASE_BYTES: usize = 64 << 10;
 
-/// `swarm backup`.
+/// The subcommands of `swarm backup`, which create, list, verify and restore backups of the cluster state.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// Write a backup of the swarm's state to a file, encrypted with a passphrase
@@ -54,7 +54,7 @@ pub(crate) struct PassphraseSource {
     passphrase: Option<String>,
 }
 
-/// `swarm backup create`.
+/// The arguments of `swarm backup create`, which writes an encrypted backup of the cluster state to a file.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm backup create --passphrase-file /root/backup.key /backup/swarm-$(date +%F).swarm
@@ -72,7 +72,7 @@ pub(crate) struct BackupCreateArgs {
     stale: bool,
 }
 
-/// `swarm backup verify`.
+/// The arguments of `swarm backup verify`, which verifies a backup file of the cluster state without a daemon.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm backup verify --passphrase-file /root/backup.key /backup/swarm-2026-01-31.swarm
@@ -84,7 +84,7 @@ pub struct VerifyBackupArgs {
     secret: PassphraseSource,
 }
 
-/// `swarm backup restore`.
+/// The arguments of `swarm backup restore`, which restores a swarm from a backup, with this host as its only manager.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm backup restore --passphrase-file backup.key --advertise-addr 10.0.0.1 today.swarm
@@ -112,7 +112,7 @@ pub(crate) struct RestoreArgs {
     access: RecoveredAccessFlag,
 }
 
-/// `swarm recover`.
+/// The arguments of `swarm recover`, which recovers from a loss of quorum, or gives this node a manager's new address.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm recover              preview the recovery on each remaining manager; changes nothing
@@ -135,7 +135,8 @@ pub(crate) struct RecoverArgs {
     access: RecoveredAccessFlag,
 }
 
-/// The flag that decides on the accounts and identity providers after a restore or recovery.
+/// The `--keep-access` flag, which decides whether accounts and identity providers stay enabled or are suspended after a
+/// restore or recovery.
 #[derive(Args, Clone, Copy, Debug)]
 struct RecoveredAccessFlag {
     /// Do not suspend accounts and identity providers; access that was revoked in the lost changes is valid again
@@ -286,8 +287,8 @@ impl RestoreArgs {
 }
 
 impl RecoverArgs {
-    /// Gives the node new addresses of its managers, or recovers the cluster. Without `--force` the command only previews
-    /// the recovery.
+    /// Runs `swarm recover`. With `--manager`, it gives this node the new addresses of managers. Otherwise it makes this
+    /// node the only manager, or only previews that recovery unless `--force` is given.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         if !self.managers.is_empty() {
             shell.client.set_manager_addresses(&self.managers).await?;

@@ -19,7 +19,8 @@ use crate::client::context::DEFAULT_STATE_DIR;
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between two attempts to reach the daemon.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of lines from the end of the daemon's log that the error for a failed start quotes.
+/// The number of lines from the end of the daemon's log that are included in the error message if the daemon fails to
+/// start.
 const LOG_TAIL_LINES: usize = 8;
 /// The paths at which a systemd unit may be installed.
 const SYSTEMD_UNIT_PATHS: [&str; 4] = [

@@ -12,7 +12,7 @@ use crate::template::{MissingFieldBehavior, Template};
 pub(crate) struct TableLayout {
     /// The Go template of the command's default table, as in Docker but without the leading word `table`.
     pub(crate) template: &'static str,
-    /// The names of the fields, each with its column heading.
+    /// The names of the fields that a table template can use, each with its column heading.
     pub(crate) headings: &'static [(&'static str, &'static str)],
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct ListArgs {
 pub(crate) struct Row(Map<String, Value>);
 
 impl Row {
-    /// Returns the row with another field.
+    /// Returns the table row with the given field added.
     #[must_use]
     pub(crate) fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
         self.0.insert(field.to_owned(), value.into());

@@ -6,7 +6,7 @@ use super::ls;
 use crate::api_types::volumes::VolumeSelection;
 use crate::cli::shell::Shell;
 
-/// The arguments of `swarm volume use`.
+/// The arguments of `swarm volume use`, which switches a service to a copy of its volumes on another node.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct UseVolumeCopyArgs {
     /// Copies to switch to, as NODE/NAME; all volumes of a service must be on the same node
@@ -27,7 +27,7 @@ pub(super) async fn run(shell: &mut Shell, args: &UseVolumeCopyArgs) -> anyhow::
         let name = format!("{}/{}", volume.hostname, volume.name);
         if volume.as_of.is_some() {
             shell.out.note(format!(
-                "{name} is now the current copy; it was {}",
+                "{name} is now the current copy of the volume (previous status: {})",
                 ls::copy_status(&volume)
             ))?;
         }

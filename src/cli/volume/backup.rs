@@ -12,7 +12,7 @@ use crate::client::extensions::volumes::{
     RestoreSource, RestoreTarget, VolumeBackupOptions, VolumeOnNode, VolumeProgressStream,
 };
 
-/// `swarm volume backup`.
+/// The arguments of `swarm volume backup`, which backs up a volume while its service keeps running.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct VolumeBackupFlags {
     /// Volume name; prefix it with the node if several nodes have a volume of this name
@@ -49,7 +49,7 @@ pub(crate) struct VolumeBackupFlags {
     secret: PassphraseSource,
 }
 
-/// `swarm volume restore`.
+/// The arguments of `swarm volume restore`, which restores a volume from a backup, or loads a database dump.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct VolumeRestoreFlags {
     /// Volume name; prefix it with a node to restore the data onto that node

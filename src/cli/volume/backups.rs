@@ -22,7 +22,7 @@ const BACKUPS: TableLayout = TableLayout {
     ],
 };
 
-/// The arguments of `swarm volume backups`.
+/// The arguments of `swarm volume backups`, which lists the backups of a volume.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct VolumeBackupsArgs {
     /// Volume name; prefix it with a node to read the directory on that node

@@ -7,7 +7,8 @@ use crate::api_types::volumes::VolumeSelection;
 use crate::cli::os;
 use crate::cli::shell::Shell;
 
-/// The arguments of `swarm volume detach`.
+/// The arguments of `swarm volume detach`, which abandons the data of a lost volume so that its services start with an
+/// empty one.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct DetachArgs {
     /// Volume whose data to abandon; NODE/NAME if several nodes have a volume of this name

@@ -10,7 +10,7 @@ use crate::domain::text::base64;
 
 const CONNECTION_LOST: &str = "the connection to the daemon was lost before the end of the dump";
 
-/// Copies the restore's output to standard output and standard error until it ends.
+/// Copies the output of a volume restore, such as a database dump, to standard output and standard error until it ends.
 pub(super) async fn copy_output(
     out: &mut OutputStreams,
     mut steps: VolumeProgressStream,

@@ -19,7 +19,7 @@ use self::backup::{VolumeBackupFlags, VolumeRestoreFlags};
 use self::transfer::{CopyFlags, TransferFlags};
 use super::shell::Shell;
 
-/// `swarm volume`.
+/// The subcommands of `swarm volume`, which manage the volumes on all nodes.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
     /// List the volumes of all nodes

@@ -75,19 +75,20 @@ fn persistent_message(step: &VolumeProgressEvent) -> Option<String> {
             let [first, others @ ..] = volumes.as_slice() else { return None };
             let (names, services) = (others.join(", "), services.join(", "));
             (!others.is_empty())
-                .then(|| format!("{first} moves together with {names}, for {services}"))
+                .then(|| format!("volume {first} moves together with {names}; affected services: {services}"))
         }
         _ => None,
     }
 }
 
-/// Formats a step as a progress line. Percentages are whole numbers, which limits the lines written to files and pipes.
+/// Formats a progress event of a volume operation as one line. Percentages are rounded to whole numbers, so that fewer
+/// lines are written when the output is a file or pipe.
 fn progress_line(step: &VolumeProgressEvent) -> String {
     match step {
         VolumeProgressEvent::Copying(progress) => transfer_line("copying", progress),
         VolumeProgressEvent::Finishing(progress) => transfer_line("finishing", progress),
         VolumeProgressEvent::Switching { services } if services.is_empty() => {
-            "waiting until no container uses it".to_owned()
+            "waiting until no container uses the volume".to_owned()
         }
         VolumeProgressEvent::Switching { services } => {
             format!("restarting {}", services.join(", "))

@@ -78,7 +78,8 @@ pub(super) async fn plan_move(
     planned(shell.client.plan_volume_move(volume, to).await?).await
 }
 
-/// Moves a volume as part of another command, and reports the result on standard error.
+/// Moves a volume to another node as a step of another command, such as a node drain, and reports the result on standard
+/// error.
 pub(super) async fn relocate(
     shell: &mut Shell,
     (from, volume): (&str, &str),
@@ -91,7 +92,7 @@ pub(super) async fn relocate(
 }
 
 impl TransferFlags {
-    /// Moves a volume with its service.
+    /// Runs `swarm volume move`, which moves a volume and its services to another node.
     pub(super) async fn relocate(self, shell: &mut Shell) -> anyhow::Result<()> {
         self.transfer(shell, TransferKind::Move).await?;
         let Self { volume, node, .. } = self;
