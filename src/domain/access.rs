@@ -153,13 +153,13 @@ pub struct Account {
     /// Whether a restore or recovery has disabled the account, and no admin has reviewed it since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
-    /// The account's role grants, which are additive.
+    /// The account's role grants. The account has the permissions of all of them.
     #[serde(deserialize_with = "null_default")]
     pub grants: Vec<RoleGrant>,
     /// The account's client certificates and tokens.
     #[serde(deserialize_with = "null_default")]
     pub keys: Vec<AccessKey>,
-    /// The origin of the account.
+    /// Whether the account is stored in the cluster, comes from an OIDC provider, or stands for a service's containers.
     #[serde(skip)]
     pub origin: AccountOrigin,
     /// Unknown JSON fields, preserved for forward compatibility.
@@ -174,7 +174,8 @@ pub struct PermissionDenied {
     origin: AccountOrigin,
     permission: Permission,
     stack: Option<String>,
-    /// The object labels (`KEY=VALUE`) to which the account's grants of this permission are limited.
+    /// The labels (`KEY=VALUE`) to which the account's role grants are limited, for grants that include the required
+    /// permission.
     labels: Vec<String>,
 }
 

@@ -222,7 +222,8 @@ impl SpecPolicy {
         found
     }
 
-    /// The host paths that mounts of services admitted by this policy may resolve to.
+    /// The host paths that a service's mounts may resolve to, through symbolic links or templates, if this policy
+    /// admitted the service.
     #[must_use]
     pub fn leads(&self) -> MountScope {
         let all = self.docker_socket && self.bind_mounts.iter().any(|entry| entry == "/");

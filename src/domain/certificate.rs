@@ -40,7 +40,7 @@ pub const ACME_URL: &str = super::labels::ACME_URL;
 pub const ACME_FAILURES: &str = super::labels::ACME_FAILURES;
 /// The label with the CA's error message for a failed order; absent during a retry.
 pub const ACME_ERROR: &str = super::labels::ACME_ERROR;
-/// The label with the settings under which an order failed; see [`AcmeSpec::way`].
+/// The label with a summary of the ACME settings under which an order failed; see [`AcmeSpec::way`].
 pub const ACME_CHALLENGE_SETTINGS: &str = super::labels::ACME_WAY;
 /// The label with the DNS records that an order has created: `name value`, separated by commas.
 pub const ACME_RECORDS: &str = super::labels::ACME_RECORDS;

@@ -30,7 +30,7 @@ pub const MANAGERS_MAX: usize = 7;
 pub struct Cluster {
     /// The id of the cluster.
     pub id: ClusterId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of the cluster object's creation and last changes.
     pub meta: Meta,
     /// The settings of the cluster, as the user wrote them.
     pub spec: ClusterSpec,
@@ -44,7 +44,7 @@ pub struct Cluster {
     pub manager_token: u64,
     /// The address pool from which networks get their subnets.
     pub pool: AddressPool,
-    /// Further address pools, used when `pool` has no free subnet.
+    /// Further address pools for networks, used when the first pool has no free subnet.
     pub more_pools: Vec<AddressPool>,
     /// The network of every task whose spec names no network.
     pub default_network: NetworkId,
@@ -167,7 +167,7 @@ pub struct ClusterSpec {
     /// The cluster-wide settings of the reverse proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub front: Option<ProxySpec>,
-    /// Whether the nodes encrypt all networks between them.
+    /// Whether the traffic between nodes is encrypted for all overlay networks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encrypt_networks: Option<bool>,
     /// Whether tasks need a network policy rule to reach cloud metadata services and the hosts' administration ports.
@@ -272,7 +272,8 @@ pub const RAFT_DEFAULTS: [(&str, u64); 5] = [
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DispatcherSpec {
-    /// Docker's heartbeat period. It is stored but has no effect; the actual intervals are in `timing`.
+    /// Docker's heartbeat period. It is stored but has no effect, because the heartbeat intervals are fixed (see the
+    /// `timing` module).
     pub heartbeat_period: Nanos,
 }
 

@@ -130,14 +130,14 @@ impl Nanos {
     }
 }
 
-/// Times and revisions of an object, all set by `state::apply`.
+/// An object's metadata: the timestamps and revisions of its creation and last changes, all set by `state::apply`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Meta {
-    /// When the object was created, in cluster time.
+    /// When the object was created, by the monotonic clock that the Raft leader keeps for the cluster.
     pub created_at: Timestamp,
-    /// When the object last changed, in cluster time.
+    /// When the object last changed, by the monotonic clock that the Raft leader keeps for the cluster.
     pub updated_at: Timestamp,
-    /// The log index of the object's last change of any kind.
+    /// The Raft log index of the object's last change of any kind.
     pub revision: Revision,
     /// The Raft log index of the last change of the object's spec. Clients pass it as a precondition of an update
     /// (`?version=`).

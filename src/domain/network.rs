@@ -96,7 +96,7 @@ impl std::fmt::Display for Subnet {
 pub struct Network {
     /// The id, unique in the cluster.
     pub id: NetworkId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of the network's creation and last changes.
     pub meta: Meta,
     /// The network's name, unique in the cluster.
     pub name: String,
@@ -128,7 +128,7 @@ pub struct Network {
     pub removing: bool,
     /// The network's IPv6 subnet, if it is dual-stack.
     pub ipv6: Option<Subnet6>,
-    /// The IPv6 gateway that the user requested; unused, like `gateway`.
+    /// The IPv6 gateway address that the user requested. It stays unused, since each node has its own gateway address.
     pub gateway6: Option<Ipv6Addr>,
 }
 
@@ -196,7 +196,7 @@ pub struct NetworkNode {
     pub network: NetworkId,
     /// The node.
     pub node: NodeId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of this record's creation and last changes.
     pub meta: Meta,
     /// The address of the node's bridge; each node has a different one.
     pub gateway: Ipv4Addr,

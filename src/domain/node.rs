@@ -23,7 +23,7 @@ use super::{Extra, Labels, Meta, NodeId, RaftId, Revision, Timestamp};
 pub struct Node {
     /// The id of the node, proven by the node's certificate.
     pub id: NodeId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of the node object's creation and last changes.
     pub meta: Meta,
     /// The node's desired role, availability and labels, as set by the user.
     pub spec: NodeSpec,
@@ -42,8 +42,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Whether the leader has contact with both the agent and the Raft member of a manager. A new manager that has not
-    /// reported yet counts as responsive.
+    /// Whether a manager is responsive: the leader has contact with both its agent and its Raft instance. A new manager
+    /// that has not reported yet counts as responsive.
     #[must_use]
     pub fn is_heard_as_manager(&self) -> bool {
         let is_silent = self.manager.is_some_and(|part| part.silent);
@@ -310,7 +310,7 @@ pub struct Plugin {
 /// The status of a node, as the leader observes it.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct NodeStatus {
-    /// Whether the node renews its lease.
+    /// Whether the node is reachable, which means that its heartbeats renew its lease in time.
     pub reachability: Reachability,
     /// When the reachability last changed.
     pub since: Timestamp,
@@ -360,7 +360,7 @@ pub struct ManagerStatus {
     pub raft_id: RaftId,
     /// The address of the manager's port 2377.
     pub addr: SocketAddr,
-    /// The node's progress from joining to voting.
+    /// The manager's membership state in the Raft group, such as learner or voter.
     pub membership: Membership,
     /// Whether the leader has lost Raft contact with this voter, although its agent may still be connected.
     pub silent: bool,
@@ -369,13 +369,13 @@ pub struct ManagerStatus {
 /// A manager's membership state in the Raft group: not yet a member, learner, voter or removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum Membership {
-    /// The manager has joined the cluster and is not yet in the group.
+    /// The manager has joined the cluster and is not yet in the Raft group.
     #[default]
     None,
-    /// The manager receives the log and does not vote.
+    /// The manager receives the Raft log and does not vote.
     Learner,
-    /// The manager votes.
+    /// The manager is a voting member of the Raft group.
     Voter,
-    /// The manager was removed from the group; its raft id is never reused.
+    /// The manager was removed from the Raft group; its Raft ID is never reused.
     Removed,
 }

@@ -58,25 +58,27 @@ pub struct RouteTable {
     pub pools: BTreeMap<String, RouteBackendPool>,
     /// The problems found in the labels.
     pub notes: Vec<RouteDiagnostic>,
-    /// The host names and addresses that routes ask for but do not get. The proxy process does not need them.
+    /// The host names and addresses that routes request but may not use, for example because another stack owns them. The
+    /// proxy process does not need this list.
     #[serde(skip)]
     pub conflicts: Vec<RouteConflict>,
 }
 
-/// A host name or address that a route does not get.
+/// A host name or address that a route requests but may not use, for example because another stack owns it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RouteConflict {
-    /// The service whose route waits.
+    /// The service whose route may not use the host name or address.
     pub service: String,
     /// The label that asks for the host name.
     pub label: String,
-    /// The owner or the limit, and the next step: one sentence without a full stop.
+    /// A message that names the host name's owner or the stack's domain limit, and says what to do: one sentence without
+    /// a full stop.
     pub text: String,
-    /// The reason why the route waits.
+    /// The reason why the route may not use the host name or address.
     pub kind: RouteConflictKind,
 }
 
-/// The reason why a route does not get a host name or address.
+/// The reason why a route may not use a host name or address that it requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RouteConflictKind {
     /// Another stack owns the host name.
@@ -147,7 +149,8 @@ pub enum RouteRule {
     Any(Vec<Self>),
     /// Matches if the rule does not match.
     Not(Box<Self>),
-    /// Matches if the rule matches, and so does one of the listed rules, which describe the hosts that its service may use.
+    /// Restricts a rule to the hosts that its service may use. Matches if the inner rule matches and one of the listed
+    /// host rules does too.
     Restricted(Box<Self>, Vec<Self>),
 }
 
@@ -195,9 +198,11 @@ impl PoolMember {
     /// The maximum value of a pool member's traffic share.
     pub const SHARE_MAX: u32 = 1_000_000;
 
-    /// The load-balancing weight of one task, such that all `tasks` together get the member's traffic share. `own` is the
-    /// task's base weight. It is 1, unless the service has a canary; then the base weights of the tasks of both services
-    /// add up to one million.
+    /// Computes the load-balancing weight of one task, such that the service's `tasks` together get its share of the
+    /// pool's traffic.
+    ///
+    /// `own` is the task's base weight. It is 1, unless the service has a canary; then the base weights of the tasks of
+    /// both services add up to one million.
     #[must_use]
     pub fn weight(&self, own: u32, tasks: usize) -> u32 {
         let Some(share) = self.share.map(u64::from) else { return own };

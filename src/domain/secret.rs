@@ -62,7 +62,7 @@ impl fmt::Debug for Sensitive {
 pub struct Secret {
     /// The id, unique in the cluster.
     pub id: SecretId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of the secret's creation and last changes.
     pub meta: Meta,
     /// The secret's name and labels.
     pub spec: PayloadSpec,
@@ -75,7 +75,7 @@ pub struct Secret {
 pub struct Config {
     /// The id, unique in the cluster.
     pub id: ConfigId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of the config's creation and last changes.
     pub meta: Meta,
     /// The config's name and labels.
     pub spec: PayloadSpec,

@@ -157,8 +157,8 @@ impl TaskTemplate {
         all
     }
 
-    /// Returns `other`'s representation of the template if both are equivalent, because managers of older releases
-    /// compare templates literally.
+    /// Returns this task template in the exact form of `other` if the two are equivalent apart from registry credentials
+    /// and placement, which keep their values. Managers of older releases compare templates literally.
     #[must_use]
     pub fn worded_as(self, other: &Self) -> Self {
         let mut worded = other.clone();
@@ -192,7 +192,7 @@ pub struct SpecVersion {
     pub mount_scope: MountScope,
     /// The host paths that the version's named volumes may expose if they already exist on a node.
     pub volume_limits: VolumeLimits,
-    /// The author of the version's routing labels, and its claims to host names.
+    /// Who wrote the routing labels of this spec version, and the service's precedence for owning each host name.
     pub route_claims: RouteClaims,
 }
 
@@ -201,7 +201,7 @@ pub struct SpecVersion {
 pub struct Service {
     /// The id, unique in the cluster.
     pub id: ServiceId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of the service's creation and last changes.
     pub meta: Meta,
     /// Name of the service in the current spec, copied here for the unique index.
     pub name: String,
@@ -217,7 +217,8 @@ pub struct Service {
     pub virtual_ips: Vec<TaskAddress>,
     /// The service's ports that are open on every node, with the port numbers allocated for them.
     pub ports: Vec<PortConfig>,
-    /// The result of the current version's health check, which decides whether it is a rollback target.
+    /// Whether the tasks of the current spec version have run successfully, which decides whether a rollback may restore
+    /// this version.
     pub trial: VersionHealth,
     /// The current run of a job; absent for other services.
     pub job: Option<JobRun>,
@@ -233,11 +234,12 @@ pub struct Service {
     pub cron_history: CronJobHistory,
     /// The service's network policy rules that were set through the API, in addition to those in its labels.
     pub rules: Vec<NetworkRule>,
-    /// The rules, in the labels or in `rules`, that a deployer or operator set. All other rules count as an admin's.
+    /// The service's network policy rules that a deployer or operator set, through labels or the API. All other rules
+    /// count as set by an admin.
     pub deployer_rules: Vec<NetworkRule>,
 }
 
-/// One run of a job. Its tasks are those with the spec version `since` or a later one.
+/// One run of a job. It includes all tasks whose spec version is at least the one with which the run began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct JobRun {
     /// How many runs the job had before this one.

@@ -167,7 +167,7 @@ enum UnvisitedTreeEntry<'a, K: Ord + Clone, V> {
 }
 
 impl<'a, K: Ord + Clone, V> UnvisitedTreeEntry<'a, K, V> {
-    /// How many times this unvisited part of the tree can be split into smaller parts.
+    /// The height of an unvisited part of the table's tree: how many times it can be split into smaller parts.
     const fn layers(&self) -> u8 {
         match self {
             Self::Row(_) => 0,

@@ -42,7 +42,7 @@ pub fn parse_secret_variables(text: &str) -> impl Iterator<Item = &str> {
 pub struct Task {
     /// The id, unique in the cluster.
     pub id: TaskId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of the task's creation and last changes.
     pub meta: Meta,
     /// The service to which the task belongs.
     pub service: ServiceId,
@@ -59,7 +59,7 @@ pub struct Task {
     /// The earliest time at which the task may start (restart delay). Zero means immediately. The special value of 1 ns
     /// marks a task that was added to its service and that no rolling update waits for.
     pub not_before: Timestamp,
-    /// The number of consecutive quick exits of the slot's earlier tasks.
+    /// The crash loop counter: how many earlier tasks of this replica in a row exited soon after starting.
     pub restarts: RestartStreak,
     /// The status that was reported last.
     pub status: TaskStatus,
@@ -147,7 +147,7 @@ pub struct RestartStreak {
 }
 
 impl RestartStreak {
-    /// A task that runs this long ends the streak.
+    /// The uptime after which a task resets its replica's count of consecutive quick restarts.
     const RESET_UPTIME: Duration = Duration::from_secs(600);
     /// The minimum uptime after which a task counts as stable again.
     const MIN_STABLE_UPTIME: Duration = Duration::from_secs(60);
@@ -163,8 +163,8 @@ impl RestartStreak {
         Self { count: self.count.saturating_add(1), ..self }
     }
 
-    /// Whether a task started at `began` still counts as crash-looping, which it does until it has run three times as
-    /// long as the streak's average.
+    /// Whether a task that started at `began` still counts as crash-looping. It does until it has run three times as long
+    /// as the average of the preceding tasks that exited.
     #[must_use]
     pub fn is_crash_looping(self, began: Timestamp, now: Timestamp) -> bool {
         let average = began.since(self.since) / self.count.max(1);
@@ -349,8 +349,8 @@ impl TaskStatus {
             > (known.state, known.at, &known.message, &known.error)
     }
 
-    /// The join of two reports: the higher state wins; of the same state, the later one. It is
-    /// commutative, associative and idempotent, so duplicates and reorderings are harmless.
+    /// Merges two status reports of a task: the more advanced state wins, and for equal states, the later report. The
+    /// merge is commutative, associative and idempotent, so duplicates and reorderings are harmless.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
         if other.is_newer_than(&self) { other } else { self }

@@ -10,7 +10,7 @@ use crate::domain::ServiceSpec;
 use crate::domain::container::{Mount, MountKind};
 use crate::domain::labels::LabelFamily;
 
-/// The position of a label in a spec.
+/// Identifies an admin-only label in a service spec: the label's key, and the volume that has it, if any.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct AdminLabelLocation {
     /// The volume that has the label; `None` for a label of the service.
@@ -81,7 +81,8 @@ impl ServiceSpec {
             .collect()
     }
 
-    /// The admin's labels that `current` has and this spec lacks. A volume that is no longer mounted needs none.
+    /// Lists the admin-only labels that the service's `current` spec has and this spec lacks. Labels of volumes that are
+    /// no longer mounted are not listed.
     fn omitted_admin_labels(&self, current: &Self) -> BTreeMap<AdminLabelLocation, String> {
         let is_mounted = |volume: &String| self.volume_mounts().any(|it| it.source == *volume);
         let (own, mut omitted) = (self.admin_labels(), current.admin_labels());
@@ -89,7 +90,7 @@ impl ServiceSpec {
         omitted
     }
 
-    /// Whether this spec lacks a label that only an admin may remove from `current`.
+    /// Whether this spec omits an admin-only label that the service's `current` spec has.
     #[must_use]
     pub fn omits_admin_labels(&self, current: &Self) -> bool {
         !self.omitted_admin_labels(current).is_empty()
@@ -115,8 +116,8 @@ impl ServiceSpec {
             .then(|| format!("service {name} keeps the labels that an admin has set: {text}"))
     }
 
-    /// Returns the spec without the admin's labels that are the same in `current`, which is what a deployer must be
-    /// authorized for.
+    /// Returns this spec without the admin-only labels that are unchanged from the service's `current` spec. A deployer's
+    /// update is authorized against the result.
     #[must_use]
     pub fn without_admin_labels_of(&self, current: &Self) -> Self {
         let (mut rest, known) = (self.clone(), current.admin_labels());

@@ -16,7 +16,7 @@ const MAX_AUDIT_TEXT_BYTES: usize = 4_000;
 pub struct AuditRecord {
     /// The sequence number, starting at 1.
     pub number: u64,
-    /// When the record was written, by the cluster's clock.
+    /// When the audit record was written, by the Raft leader's clock.
     pub at: Timestamp,
     /// The hash of the record before this one.
     pub before: [u8; 32],
@@ -73,7 +73,7 @@ pub struct AuditEvent {
     pub result: String,
 }
 
-/// The result in the record that reports the loss of other records.
+/// The `result` value of an audit event which reports that other audit records were lost.
 const LOST: &str = "lost";
 
 impl AuditEvent {

@@ -24,7 +24,7 @@ const PORTS: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 /// Log drivers that keep logs on the node. Other drivers can send them from the host to any address.
 const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
 
-/// The kind of account that makes a change.
+/// Whether a change to a service or another object is made with admin or deployer permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author {
     /// An admin, root on a manager's socket, or the daemon itself.
@@ -86,8 +86,8 @@ impl ServiceSpec {
             .collect()
     }
 
-    /// Lists the settings of the spec that require the admin role, each with its field. Ports that the service already
-    /// published are not listed.
+    /// Lists the settings of a service spec that require the admin role, each with the name of its API field. Ports that
+    /// the service already published are not listed.
     #[must_use]
     pub fn beyond_deployers(&self, before: Option<&Self>) -> Vec<String> {
         let template = &self.task_template;

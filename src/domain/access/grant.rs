@@ -24,7 +24,8 @@ pub struct RoleGrant {
     /// If set, limits the grant to objects with this label, written as `KEY=VALUE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// Whether the grant also allows commands in the containers that it covers, if they have no access to their host.
+    /// Whether the grant also allows `exec` in the containers within its scope, except those with privileged access to
+    /// their host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub exec: bool,
 }
@@ -91,8 +92,8 @@ impl Account {
         self.may(permission, Some(&Labels::from([(STACK.to_owned(), stack.to_owned())])), None)
     }
 
-    /// Checks that a grant allows commands in the containers of a service with these labels. With `None`, a grant for
-    /// any scope is enough.
+    /// Checks that one of the account's grants allows `exec` in the containers of a service with these labels. If the
+    /// labels are `None`, a grant for any scope is enough.
     ///
     /// # Errors
     /// Returns the missing grant.

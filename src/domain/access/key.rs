@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{AccessSpec, Account};
 use crate::domain::Timestamp;
 
-/// How long before a key expires users are warned.
+/// The period before a client certificate or token expires during which its user is warned.
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// How long a key is still accepted after it expires, to allow for clock skew.

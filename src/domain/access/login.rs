@@ -26,12 +26,12 @@ pub trait EncryptedSessionState: Serialize + DeserializeOwned {
 /// The content of a dashboard session cookie.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct BrowserSession {
-    /// The digest of the token; empty if an identity provider authenticated the user.
+    /// The digest of the API token with which the user logged in; empty if an identity provider authenticated the user.
     pub token: String,
     /// The identity that the provider asserted, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provided: Option<FederatedIdentity>,
-    /// The digest of the part of the session secret that the page holds outside the cookie.
+    /// The digest of the second part of the session secret, which the dashboard's web page holds outside the cookie.
     pub page: String,
     /// The expiry time, in seconds since the Unix epoch.
     pub until: u64,

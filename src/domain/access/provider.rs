@@ -110,7 +110,7 @@ impl fmt::Display for ClaimGrant {
     }
 }
 
-/// An identity that a provider has authenticated. It holds only the claims that some grant refers to.
+/// An identity that an OIDC provider has authenticated. It holds only those token claims that a role grant refers to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FederatedIdentity {
     provider: String,

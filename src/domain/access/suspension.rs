@@ -5,12 +5,13 @@
 
 use super::{AccessSpec, Account, AuthenticationError};
 
-/// What a restore or recovery does with the accounts and identity providers in the state.
+/// Whether accounts and identity providers are suspended or stay enabled after the cluster is restored or recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecoveredAccess {
-    /// They are suspended until an admin enables them.
+    /// Accounts and identity providers are suspended until an admin enables them.
     Suspend,
-    /// They work at once, because the admin knows that nothing was revoked since.
+    /// Accounts and identity providers stay enabled, because the admin has confirmed that no access was revoked since the
+    /// state was saved.
     Keep,
 }
 

@@ -16,14 +16,14 @@ pub const LABEL_API: &str = crate::domain::labels::API;
 /// The value of the `swarm.api` label that keeps a service's mount of the Docker Engine socket, instead of replacing it
 /// with the cluster API socket.
 pub const ENGINE: &str = "engine";
-/// The socket's path inside containers.
+/// The path of the cluster API socket inside containers.
 pub const SOCKET: &str = "/var/run/docker.sock";
 
 /// The roles that containers may have at the cluster API. The admin role is excluded, because it is equivalent to root on
 /// all hosts.
 pub const ROLES: [AccessRole; 3] = [AccessRole::Viewer, AccessRole::Deployer, AccessRole::Operator];
 
-/// The socket for a role, below the run directory of a node.
+/// The path of the cluster API socket for a role, below the run directory of a node.
 #[must_use]
 pub fn socket(run_dir: &Path, role: AccessRole) -> PathBuf {
     run_dir.join("api").join(format!("{}.sock", role.as_str()))

@@ -40,7 +40,7 @@ const CAPABILITIES_NON_DEFAULT: [&str; 27] = [
 /// Longest name of a capability or kernel parameter; real ones are shorter.
 const NAME_MAX: usize = 128;
 
-/// A permission that a policy can contain.
+/// A host privilege that the service policy can permit, such as a bind mount, a capability or host networking.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Grant {
     /// Every host privilege that a service can request.
@@ -54,7 +54,7 @@ pub enum Grant {
     /// Mounts of a path of the host and of everything below it; `:ro` at the end permits only
     /// read-only mounts.
     BindMount(String),
-    /// A capability.
+    /// A Linux capability that services may add.
     Capability(String),
     /// A kernel parameter, or with `*` at the end all parameters that begin with the text before
     /// it.
@@ -146,8 +146,8 @@ impl fmt::Display for Grant {
 }
 
 impl Grant {
-    /// Parses a permission to add; a capability must exist in Linux. Permissions to remove are not checked in this way,
-    /// so that invalid entries can be removed.
+    /// Parses a permission that is to be added to the service policy, and rejects capabilities that Linux does not have.
+    /// Permissions that are to be removed skip this check, so that invalid entries can be removed.
     ///
     /// # Errors
     /// Fails if the text is not a permission, or names a capability that Linux does not have.
@@ -168,7 +168,8 @@ impl Grant {
         }
     }
 
-    /// The permission's entry in a list of the policy, or `None` for boolean permissions.
+    /// The text under which the service policy lists this permission, such as a path or a capability; `None` for boolean
+    /// permissions.
     #[must_use]
     pub fn entry(&self) -> Option<&str> {
         match self {

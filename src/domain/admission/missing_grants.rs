@@ -5,8 +5,8 @@ use super::{Grant, MountAccess, SpecPolicy};
 use crate::domain::ServiceSpec;
 
 impl SpecPolicy {
-    /// The permissions that must be added for the services to be accepted. Requests that no
-    /// permission covers are left out.
+    /// Lists the permissions that the service policy lacks to accept the given services. Settings that no permission can
+    /// allow are left out.
     #[must_use]
     pub fn lacks<'a>(&self, specs: impl IntoIterator<Item = &'a ServiceSpec>) -> Vec<Grant> {
         let (mut policy, mut lacks) = (self.clone(), Vec::new());

@@ -70,7 +70,7 @@ pub enum MountScope {
 pub enum PathSensitivity {
     /// A socket of a container engine or of this daemon.
     Socket,
-    /// A directory above such a socket or above the daemon's own directories.
+    /// A parent directory of a container engine's or this daemon's socket, or of the daemon's own directories.
     AboveSocket,
     /// The daemon's own directories for keys and state.
     Private,
@@ -99,7 +99,7 @@ impl PathSensitivity {
         }
     }
 
-    /// Classifies a mount source as the policy saw it, before template expansion.
+    /// Classifies how sensitive a mount's source path is as written in the service spec, before template expansion.
     #[must_use]
     pub fn as_written(source: &str) -> Self {
         let path = mask_templates(source).and_then(|text| normalise(&text));
@@ -149,8 +149,8 @@ pub(super) fn covers(entry: &str, path: &str, access: MountAccess) -> bool {
     }
 }
 
-/// The directory of a path that precedes its first template, or the whole path if it has none. Only this fixed part can
-/// be listed in a policy.
+/// The leading directories of a mount path up to its first template (`{{…}}`), or the whole path if it has none. Only
+/// this fixed part can be listed in the service policy.
 pub(super) fn fixed_part(path: &str) -> &str {
     let templated = path.find(TEMPLATE_PLACEHOLDER).map_or(path, |at| &path[..at]);
     if templated.len() == path.len() {

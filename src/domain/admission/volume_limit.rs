@@ -13,7 +13,8 @@ use crate::domain::access::Author;
 use crate::domain::container::{Mount, MountKind};
 use crate::domain::{ServiceSpec, SpecVersion};
 
-/// The limits of a spec version's volumes, by their names as the spec has them. Other volumes have no limit.
+/// The host paths that each named volume of a service may expose, keyed by the volume's name in the spec. Volumes that
+/// are not listed have no limit.
 pub type VolumeLimits = BTreeMap<String, VolumeLimit>;
 
 /// The host paths that an existing volume may expose to a service.
@@ -24,9 +25,9 @@ pub enum VolumeLimit {
     NoHostPaths,
     /// An admin added the mount under a restricted policy, so the volume may expose what that policy permitted.
     Policy {
-        /// The policy's [`SpecPolicy::bind_mounts`].
+        /// The host paths that the service policy permitted; see [`SpecPolicy::bind_mounts`].
         bind_mounts: Vec<String>,
-        /// The policy's [`SpecPolicy::docker_socket`].
+        /// Whether the service policy permitted mounting the Docker socket; see [`SpecPolicy::docker_socket`].
         docker_socket: bool,
     },
 }
@@ -57,7 +58,8 @@ impl VolumeLimit {
         })
     }
 
-    /// The limit under a cluster's policy, extended by the paths of an earlier limit. `None` if every path is permitted.
+    /// The host paths that a volume may expose under the cluster's service policy, plus those of the volume's earlier
+    /// limit. `None` if every path is permitted.
     fn of_policy(policy: &SpecPolicy, earlier: Option<&Self>) -> Option<Self> {
         if policy.leads() == MountScope::Anywhere {
             return None;
@@ -73,9 +75,11 @@ impl VolumeLimit {
     }
 }
 
-/// Computes the volume limits of a new spec version. A volume that `before` already mounts keeps its limit, so that a
-/// service goes on working with what it was given, and an admin's unrelated update grants nothing that a deployer named.
-/// The limits that `new` already has are those of the version that a rollback restores.
+/// Computes which host paths each named volume may expose in a new version of a service's spec.
+///
+/// A volume that the previous version (`before`) already mounts keeps its limit. The service thus keeps working, and an
+/// admin's unrelated update does not widen a mount that a deployer added. During a rollback, `new` already carries the
+/// limits of the version that is restored.
 #[must_use]
 pub fn volume_limits(
     new: &SpecVersion,

@@ -7,7 +7,7 @@ use crate::domain::volume::data_set::{DataOrigin, DataSet};
 /// The error when no backup can be selected automatically, with the candidates that the user can choose from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoBackupChosen {
-    /// The reason.
+    /// The reason why no backup could be selected automatically.
     pub reason: BackupAmbiguity,
     /// The newest backup of each kind for each data set (one history of writes to the volume), newest first.
     pub candidates: Vec<BackupName>,
@@ -18,15 +18,15 @@ pub struct NoBackupChosen {
 pub enum BackupAmbiguity {
     /// There is no backup of the requested kind.
     Missing,
-    /// A file backup was requested, but a dump is newer.
+    /// A backup of the volume's files was requested, but a backup made by a dump command is newer.
     NewerDump,
     /// The newest backup comes from a volume that started empty, as after `volume detach`, and older backups hold other
     /// data.
     BeganEmpty,
     /// Another volume of the same name, with different data, was in use at the same time, as with replicas.
     Concurrent,
-    /// There is no evidence that the newest backup's data set (one history of writes to a volume) replaced the other data
-    /// sets in the location.
+    /// The backup location holds backups of several volumes with this name, and there is no evidence that the newest
+    /// backup's data replaced the data of the others.
     Unrelated,
 }
 

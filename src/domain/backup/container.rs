@@ -25,7 +25,7 @@ pub enum BackupServiceSelector<'a> {
 }
 
 impl<'a> BackupServiceSelector<'a> {
-    /// Returns `Named` if the user gave a non-empty service name, and this choice otherwise.
+    /// Selects the service by name if the user gave a non-empty name; otherwise returns this selector unchanged.
     #[must_use]
     pub const fn or_named(self, named: &'a str) -> Self {
         if named.is_empty() { self } else { Self::Named(named) }
@@ -124,7 +124,7 @@ fn is_named(spec: &ServiceSpec, name: &str) -> bool {
     spec.name == name || in_stack.as_ref() == Some(&spec.name)
 }
 
-/// Keeps only the preferred mounts, if there are any.
+/// Narrows a list of volume mounts to those that match a condition, unless none matches.
 fn prefer(mounts: &mut Vec<VolumeMount<'_>>, is_better: impl Fn(&VolumeMount<'_>) -> bool) {
     if mounts.iter().any(&is_better) {
         mounts.retain(is_better);

@@ -34,7 +34,8 @@ pub struct BackupName {
     pub time: Timestamp,
     /// The host name of the node that made the backup; `None` if an earlier release made it.
     pub node: Option<String>,
-    /// The data that the backup holds; `None` if the cluster did not track the volume's data.
+    /// The ID of the volume data (one history of writes) that the backup holds; `None` if the cluster did not track the
+    /// volume's data.
     pub data_set: Option<DataSet>,
     /// The format of the content.
     pub kind: BackupKind,
@@ -46,7 +47,7 @@ pub struct BackupName {
 pub enum BackupKind {
     /// The files of the volume, as a `tar` archive.
     Files,
-    /// The output of a command.
+    /// The output of a dump command, such as `pg_dumpall`.
     Dump,
 }
 
@@ -116,8 +117,8 @@ impl BackupName {
         prefixes.find(|volume| Self::parse(volume, file).is_some())
     }
 
-    /// Whether two backups are known to hold the same history of writes. Without a data set, only the node distinguishes
-    /// volumes of the same name.
+    /// Whether two backups are known to come from the same history of writes to a volume. For backups without a data ID,
+    /// only the node distinguishes volumes of the same name.
     #[must_use]
     pub fn has_same_data(&self, other: &Self) -> bool {
         self.volume == other.volume
@@ -125,7 +126,7 @@ impl BackupName {
             && (self.data_set.is_some() || self.node == other.node)
     }
 
-    /// The time as formatted in the name.
+    /// The backup's start time, formatted as in the backup's file name.
     pub(super) fn time_text(&self) -> String {
         let seconds: String = self.time.to_string().chars().take(19).collect();
         format!("{}Z", seconds.replace(':', ""))
@@ -160,8 +161,8 @@ fn parse_time(text: &str) -> Option<Timestamp> {
     u64::try_from(time.unix_timestamp_nanos()).ok().map(Timestamp)
 }
 
-/// Returns the original volume of a snapshot with the default name `VOLUME-TIME`, or of the volume `VOLUME-before-TIME`
-/// in which a restore keeps the previous data.
+/// Returns the name of the volume from which a snapshot was made, given the snapshot's default name `VOLUME-TIME`. Also
+/// accepts `VOLUME-before-TIME`, the volume in which a restore keeps the previous data.
 #[must_use]
 pub fn original_of_snapshot(name: &str) -> Option<&str> {
     let (rest, time) = name.split_at_checked(name.len().checked_sub(TIME_LENGTH)?)?;

@@ -17,7 +17,7 @@ pub(crate) const BACKUP_CREDENTIALS: &str = crate::domain::labels::BACKUP_CREDEN
 const S3_URL_PREFIX: &str = "s3://";
 /// How late a backup may be before it counts as overdue. Large volumes take a long time.
 const OVERDUE_GRACE_PERIOD: Duration = Duration::from_secs(3 * 3600);
-/// The longest timeout of a command.
+/// The maximum timeout of a backup's dump or hook command.
 const MAX_COMMAND_TIMEOUT: Duration = Duration::from_secs(720 * 3600);
 
 /// When and how a volume is backed up. An empty string means that the setting is not set.
@@ -41,14 +41,14 @@ pub struct BackupPlan {
     pub passphrase_file: String,
     /// The name of the secret with the object store's credentials.
     pub credentials: String,
-    /// The service in whose container the commands run.
+    /// The service in whose container the backup's dump and hook commands run.
     pub service: String,
     /// How long each command may run, such as `30m`.
     pub timeout: String,
 }
 
 impl BackupPlan {
-    /// The plan in the labels of a mounted volume, if they have a schedule.
+    /// Parses the backup plan in the labels of a mounted volume, if the labels include a backup schedule.
     #[must_use]
     pub fn of(mount: &Mount) -> Option<Self> {
         Self::from_labels(mount).filter(|plan| !plan.schedule.is_empty())

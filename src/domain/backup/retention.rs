@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use super::name::BackupName;
 
-/// A function that maps a timestamp to the name of its period.
+/// A function that maps a timestamp to the name of the retention period that contains it, such as its day or month.
 type PeriodName = fn(&str) -> String;
 
 /// The number of backups to keep for each kind of period. If all numbers are zero, every backup is kept.
@@ -82,8 +82,11 @@ pub fn expired_backups(
     group.into_iter().filter(|it| !kept.contains(it)).cloned().collect()
 }
 
-/// Whether the new backup `made` counts against `other` in the retention policy. Backups of earlier releases name no
-/// node, and are grouped with all backups that have no data set ID (which identifies a volume's write history).
+/// Whether the retention policy counts the new backup `made` in the same group as the backup `other`, so that `other` may
+/// expire.
+///
+/// Backups of earlier releases name no node, and are grouped with all backups that have no data set ID (which identifies
+/// a volume's write history).
 fn may_displace(made: &BackupName, other: &BackupName) -> bool {
     let are_untracked =
         made.volume == other.volume && made.data_set.is_none() && other.node.is_none();

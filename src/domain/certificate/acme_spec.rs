@@ -66,7 +66,7 @@ impl AcmeSpec {
         if self.server.is_empty() { Self::LETS_ENCRYPT } else { &self.server }
     }
 
-    /// Fills the empty fields of these settings from `kept`.
+    /// Fills the empty fields of these ACME settings from the existing settings (`kept`).
     #[must_use]
     pub fn or(mut self, kept: &Self) -> Self {
         let members = [

@@ -12,7 +12,8 @@ use crate::domain::{Secret, SecretId, Timestamp};
 /// The retry delays after the first failures of an order, in minutes. Later retries wait a day.
 const RETRY_DELAY_MINUTES: [u64; 3] = [1, 10, 100];
 const MAX_BACKOFF: Duration = Duration::from_secs(24 * 3600);
-/// The shortest retry delay that a certificate's expiry can cause. Let's Encrypt allows five failed validations per hour.
+/// The lower bound for an ACME order's retry delay, which shrinks as the certificate nears its expiry. Let's Encrypt
+/// allows five failed validations per hour.
 const MIN_DELAY_NEAR_EXPIRY: Duration = Duration::from_secs(15 * 60);
 /// How long an expired certificate that no route uses is kept, in case the service returns.
 const UNUSED_CERTIFICATE_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -34,7 +35,7 @@ pub struct AcmeOrderRecord {
     pub failures: usize,
     /// The error of the last attempt; cleared when the order is retried.
     pub error: Option<String>,
-    /// The settings under which the order failed; see [`AcmeSpec::way`].
+    /// A summary of the ACME settings under which the order failed; see [`AcmeSpec::way`].
     pub challenge_settings: String,
     /// When the record was last updated.
     pub at: Timestamp,
@@ -243,8 +244,9 @@ impl CertificateInventory {
         (until, progress)
     }
 
-    /// When an order is retried: immediately if the settings changed, since that may have fixed the failure. The delay is
-    /// at most a quarter of the time until, or since, the expiry of a certificate that the order replaces.
+    /// When a failed ACME order is retried: immediately if the ACME settings changed, since that may have fixed the
+    /// failure. If the order replaces a certificate, the delay is at most a quarter of the time between now and that
+    /// certificate's expiry.
     fn next_try(&self, order: &AcmeOrderRecord) -> Timestamp {
         if order.challenge_settings != self.acme.way() {
             return Timestamp::default();
@@ -270,8 +272,8 @@ impl CertificateInventory {
         own.filter(|site| site.from <= now && now < site.last_day()).max_by_key(|site| site.until)
     }
 
-    /// Groups the names to order: one certificate per route, without names that another group already has. A name that a
-    /// wildcard of its group covers is left out, because Let's Encrypt refuses an order with both.
+    /// Groups host names into ACME orders: one certificate per route, without names that another order already has. A
+    /// name is left out if a wildcard in the same order covers it, because Let's Encrypt refuses an order with both.
     fn name_groups(&self, wanted: &[Vec<String>], now: Timestamp) -> Vec<Vec<String>> {
         let is_ours = |name: &&String| {
             self.unorderable_reason(name).is_none() && self.user_supplied(name, now).is_none()
@@ -328,7 +330,8 @@ impl CertificateInventory {
         hint.map_or_else(|| site.last_third(), |hint| (*hint).clamp(first, last))
     }
 
-    /// Lists the secrets that are no longer needed, and adds to `again` the times at which others become garbage.
+    /// Lists the certificate and ACME secrets that are no longer needed. Adds to `again` the times at which further
+    /// secrets can be removed.
     fn garbage(
         &self,
         wanted: &[Vec<String>],

@@ -82,7 +82,8 @@ impl AlertSubject {
     }
 }
 
-/// The identity of a firing alert: the rule, the metric and the object. Each fires at most once at a time.
+/// The key that identifies a firing alert: the alert rule, the metric, and the node or service. At most one alert fires
+/// for each key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AlertKey {
@@ -136,8 +137,8 @@ impl Alert {
         self.service.is_empty()
     }
 
-    /// Whether the alert watches services. An alert that names no node or service watches only the
-    /// health of services, since each service may use what its own limits allow.
+    /// Whether the alert rule applies to services. A rule that names no node or service checks only the health of
+    /// services, not their resource usage, since each service may use as much as its own limits allow.
     #[must_use]
     pub const fn has_services(&self) -> bool {
         !self.service.is_empty() || self.node.is_empty() && self.unhealthy

@@ -87,9 +87,9 @@ impl Format {
     pub const STACK_LIMITS: Self = Self(5);
     /// The first data format version that records which network policy rules and volume mounts came from a deployer.
     pub const AUTHORSHIP: Self = Self(5);
-    /// The first data format version in which spec versions record the author of their routes and their host name claims.
+    /// The first data format version that records who set a service's routing labels and which stack owns each host name.
     pub const ROUTE_CLAIMS: Self = Self(5);
-    /// The first data format version in which a grant can allow commands in containers.
+    /// The first data format version in which a role grant can allow `exec` in containers.
     pub const EXEC_GRANTS: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
@@ -100,8 +100,8 @@ impl Format {
         self.0 >= feature.0
     }
 
-    /// Converts the newest data format version that another manager reports to support. Managers of the first release
-    /// report 0.
+    /// Converts the number that another manager reports as its newest supported data format version. Managers of the
+    /// first release report 0.
     #[must_use]
     pub const fn said(number: u32) -> Self {
         if number == 0 { Self::FIRST } else { Self(number) }

@@ -19,7 +19,7 @@ pub struct Timing {
     pub agent_heartbeat: Duration,
     /// Time without a leader after which a manager closes its agents' sessions.
     pub leaderless_max: Duration,
-    /// Time without a heartbeat after which a node is down.
+    /// The duration of a node's lease: the time without a heartbeat after which the node is marked as down.
     pub lease: Duration,
     /// The grace period after an election during which the new leader declares no node down.
     pub new_leader_grace: Duration,
@@ -34,8 +34,8 @@ pub struct Timing {
     /// The time for which all managers must support a newer data format version before the cluster uses it. Until then,
     /// any manager can be downgraded to the previous release.
     pub format_hold: Duration,
-    /// The time without a confirmed heartbeat after which a node fences itself by stopping the tasks of services that run
-    /// at most once.
+    /// The time without an acknowledged heartbeat after which a node fences itself: it stops the tasks of services
+    /// labelled `swarm.once`, whose replicas must never run twice at the same time.
     pub fence_timeout: Duration,
     /// Longest time from SIGKILL to the end of a container's last process.
     pub kill_timeout: Duration,
@@ -65,15 +65,17 @@ impl Timing {
         address_quarantine: Duration::from_secs(60),
     };
 
-    /// The time after a node's last heartbeat by which its at-most-once tasks have certainly stopped, given their stop
-    /// `grace` period. A fifth is added because each of the two clocks may be off by a twelfth while it is being slewed.
+    /// The time after a node's last heartbeat by which the node has certainly fenced (stopped) the tasks of `swarm.once`
+    /// services, given their stop `grace` period. A margin of one fifth covers clock drift: each of the two clocks may be
+    /// off by a twelfth while it is being slewed.
     #[must_use]
     pub fn fencing_delay(&self, grace: Duration) -> Duration {
         let stopped = self.fence_timeout.saturating_add(grace).saturating_add(self.kill_timeout);
         stopped.saturating_add(stopped / 5).saturating_add(self.stale_confirmation_window)
     }
 
-    /// Whether the timings have the order on which the protocol relies.
+    /// Whether the heartbeat intervals and timeouts are in the order, from shorter to longer, that the cluster protocol
+    /// relies on.
     #[must_use]
     #[cfg(test)]
     pub fn is_ordered(&self) -> bool {

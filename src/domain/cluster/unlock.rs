@@ -9,7 +9,7 @@ use crate::domain::text::base64;
 
 const PREFIX: &str = "SWMKEY-1-";
 
-/// A key for the data on the managers' disks. `Debug` does not show the key.
+/// The autolock key, which protects the data on the managers' disks. `Debug` does not show the key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct UnlockKey([u8; 32]);
 
@@ -63,7 +63,7 @@ impl FromStr for UnlockKey {
     }
 }
 
-/// Whether managers lock themselves, and with which key.
+/// The cluster's autolock state: whether managers need an unlock key after a restart, and the key.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Autolock {
     /// A counter that increases with each change of the unlock key, so that no manager reverts to an older key.
@@ -99,8 +99,8 @@ impl Autolock {
         }
     }
 
-    /// The state to store when `self` was computed from a state that may be older than `current`. A newer key is never
-    /// reverted, and a key exists only while `spec` enables autolock.
+    /// Reconciles this autolock state, which may have been computed from outdated data, with the `current` one. A newer
+    /// unlock key is never reverted, and a key exists only while the cluster's `spec` enables autolock.
     #[must_use]
     pub fn rebased_on(&self, current: &Self, spec: &EncryptionSpec) -> Self {
         let next = |key: &Option<UnlockKey>| Self {

@@ -46,7 +46,8 @@ pub fn engine_name(task: &str, auxiliary: &str) -> String {
 }
 
 impl TaskTemplate {
-    /// The sum of a resource over the main container and its sidecars; 0 if the main container does not set it.
+    /// The sum of a resource limit or reservation over the main container and its sidecars; 0 if the main container does
+    /// not set it.
     #[must_use]
     pub fn together(&self, of: impl Fn(&ResourceRequirements) -> i64) -> i64 {
         let sidecars = self.companions.iter().filter(|it| it.role == AuxiliaryRole::Beside);

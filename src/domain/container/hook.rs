@@ -27,7 +27,7 @@ pub enum HookKind {
 }
 
 impl HookKind {
-    /// All kinds.
+    /// All kinds of lifecycle hooks.
     pub const ALL: [Self; 2] = [Self::PostStart, Self::PreStop];
 
     /// The name of the kind, as used in labels.

@@ -38,7 +38,7 @@ pub enum ProbeKind {
 }
 
 impl ProbeKind {
-    /// All kinds.
+    /// All kinds of probes.
     pub const ALL: [Self; 3] = [Self::Startup, Self::Readiness, Self::Liveness];
 
     /// The name of the kind, as used in labels.
@@ -374,11 +374,11 @@ pub(crate) enum ProbeHandlerSpec {
     Http { tls: bool, port: u16, path: String },
     /// A TCP connection to a port.
     Tcp(u16),
-    /// A gRPC health check. An absent and an empty service mean the same, but give different texts.
+    /// A gRPC health check. An absent and an empty service name mean the same, but are written differently in the label.
     Grpc { port: u16, service: Option<String> },
     /// A program with its arguments.
     Command(Vec<String>),
-    /// The user's own text.
+    /// A probe handler exactly as the user wrote it.
     Verbatim(String),
 }
 
@@ -411,7 +411,7 @@ pub(crate) enum ProbeSetting {
         name: String,
         value: String,
     },
-    /// The user's own name and value.
+    /// A probe setting whose name and value are exactly as the user wrote them.
     Verbatim {
         name: String,
         value: String,

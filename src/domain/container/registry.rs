@@ -111,8 +111,8 @@ impl RegistryAuth {
         Self::of(&first)
     }
 
-    /// Selects the credentials for one image of a service whose main image is `own`. A registry never receives another
-    /// registry's credentials.
+    /// Selects the registry credentials for one of a service's images. `own` is the image of the service's main
+    /// container. A registry never receives another registry's credentials.
     #[must_use]
     pub fn for_image(&self, image: &str, own: &str) -> Option<Self> {
         let (registry, is_own) = (registry_of(image), registry_of(image) == registry_of(own));
@@ -141,7 +141,7 @@ impl RegistryAuth {
     }
 }
 
-/// The registry that credentials name.
+/// The registry that a set of credentials is for.
 fn server_of(credentials: &Value) -> Option<&str> {
     let server = credentials.get("serveraddress")?.as_str()?;
     (!server.is_empty()).then(|| registry_named(server))
@@ -152,7 +152,7 @@ fn server_of(credentials: &Value) -> Option<&str> {
 pub struct DockerConfig(Value);
 
 impl DockerConfig {
-    /// Reads the file's text.
+    /// Parses the text of Docker's `config.json`.
     ///
     /// # Errors
     /// Fails if the text is not JSON.
@@ -172,7 +172,7 @@ impl DockerConfig {
         is_name.then(|| format!("docker-credential-{name}"))
     }
 
-    /// The credentials that the config itself has for a registry.
+    /// The credentials for a registry that are stored directly in Docker's `config.json`.
     ///
     /// # Errors
     /// Fails if the registry's entry in the config is malformed.

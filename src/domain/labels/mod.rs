@@ -16,7 +16,7 @@ pub use warnings::suggestion;
 use super::text::duration::is_unreadable_before_format_5;
 use super::{Format, Labels, ServiceSpec};
 
-/// One label of a family.
+/// The key and description of one `swarm.*` label in the label table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LabelDefinition {
     /// The key. `KIND` stands for a kind of probe, and a final `NAME` for any name.
@@ -26,8 +26,8 @@ pub struct LabelDefinition {
 }
 
 impl LabelFamily {
-    /// Finds the family of a label key: the one with the longest name that equals the key or is a dot-separated prefix of
-    /// it.
+    /// Finds the label family (a group of labels with a common prefix) to which a key belongs. The family with the
+    /// longest name that equals the key or is a dot-separated prefix of it is chosen.
     #[must_use]
     pub fn of(key: &str) -> Option<Self> {
         if !key.starts_with(NAMESPACE_PREFIX) {
@@ -40,7 +40,8 @@ impl LabelFamily {
         Self::all().filter(contains_key).max_by_key(|family| family.name().len())
     }
 
-    /// The label families that a service uses. A family is returned once for each of the service's labels in it.
+    /// The label families (groups of labels with a common prefix) that a service uses. A family is returned once for each
+    /// of the service's labels in it.
     pub fn used_by(spec: &ServiceSpec) -> impl Iterator<Item = Self> {
         reserved_keys(&spec.labels).filter_map(Self::of)
     }

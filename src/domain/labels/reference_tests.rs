@@ -17,7 +17,7 @@ containers or its volumes causes a warning; a misspelled option of a probe, hook
 A duration is a number of seconds, or numbers with the units `ms`, `s`, `m`, `h` and `d`, such as `90`, `1h30m` or `2d`.
 ";
 
-/// The heading of each section with labels for users, and the kinds of objects that it covers.
+/// The sections of the label reference page: each heading, and the kinds of objects whose labels it lists.
 const SECTIONS: [(&str, &[LabelTarget]); 6] = [
     ("Service labels", &[LabelTarget::Service]),
     ("Container labels", &[LabelTarget::Container]),
@@ -36,7 +36,7 @@ fn section(heading: &str, columns: &[&str], rows: impl Iterator<Item = Vec<Strin
     format!("\n## {heading}\n\n| {header} |\n|{rule}\n{rows}")
 }
 
-/// A row for each label of a family: its key, its description, and further cells.
+/// Builds a row of the label reference page for each label in a group: its key, its description, and further cells.
 fn rows(family: LabelFamily, cells: &[&str]) -> Vec<Vec<String>> {
     let rows = family.labels().iter().map(|label| {
         let first = [format!("`{}`", label.key), label.description.to_owned()];

@@ -48,7 +48,7 @@ fn command() -> impl Strategy<Value = Vec<String>> {
     vec("[ -~]{1,8}", 1..4)
 }
 
-/// A handler as it is written, and as it must be read.
+/// Generates a probe handler to write to a label, together with the value that parsing the label must return.
 fn probe_handler() -> impl Strategy<Value = (ProbeHandlerSpec, ProbeHandler)> {
     prop_oneof![
         (any::<bool>(), port(), "[a-z?=,]{0,8}").prop_map(|(tls, port, path)| {
@@ -267,7 +267,7 @@ fn enumerations_and_switches_round_trip() {
     }
 }
 
-/// A changed text would update a service at the next deploy of an unchanged file.
+/// Label values must keep their exact spelling. Otherwise, redeploying an unchanged stack file would update the service.
 #[test]
 fn texts_with_several_valid_spellings_stay_the_same() {
     let mut labels = Labels::new();

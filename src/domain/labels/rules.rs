@@ -50,7 +50,7 @@ impl LabelTarget {
     }
 }
 
-/// Who may set a label.
+/// The role that is required to set a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabelPermission {
     /// Every account that may deploy the object may set the label. Only admins can change the cluster's labels.
@@ -70,9 +70,11 @@ pub enum TaskReplacementRule {
     Never,
     /// A task is replaced if the function reports a difference between the task's spec and the service's current spec.
     IfDifferent(fn(&ServiceSpec, &ServiceSpec) -> bool),
-    /// If the function reports a difference between the old and the new spec, the update increments `ForceUpdate`. This
-    /// is for labels that earlier releases changed without replacing tasks: with `IfDifferent`, upgrading the managers
-    /// would restart those tasks.
+    /// Changing the label replaces tasks by incrementing the service's `ForceUpdate` counter, if the function reports a
+    /// difference between the old and the new spec.
+    ///
+    /// This is for labels that earlier releases changed without replacing tasks: with `IfDifferent`, upgrading the
+    /// managers would restart those tasks.
     ForcedOnUpdate(fn(&ServiceSpec, &ServiceSpec) -> bool),
 }
 
@@ -122,7 +124,7 @@ impl LabelFamily {
         }
     }
 
-    /// Who may set the labels. `access::deploy` also restricts some values.
+    /// The role that is required to set the labels of this group. `access::deploy` also restricts some values.
     #[must_use]
     pub const fn permission(self) -> LabelPermission {
         match self {
@@ -159,7 +161,7 @@ impl LabelFamily {
         }
     }
 
-    /// Validates the family's labels on a service.
+    /// Validates the labels of this group on a service.
     ///
     /// # Errors
     /// Returns a message that names the invalid label and the expected value.
@@ -197,7 +199,7 @@ impl LabelFamily {
         }
     }
 
-    /// Validates the family's labels on the cluster.
+    /// Validates the labels of this group on the cluster.
     ///
     /// # Errors
     /// Returns a message that names the invalid label and the expected value.
@@ -236,7 +238,7 @@ impl LabelFamily {
         }
     }
 
-    /// Whether changing the family's labels on a service replaces its tasks. Replacement is needed for labels that nodes
+    /// Whether changing a service's labels of this group replaces its tasks. Replacement is needed for labels that nodes
     /// read from the version of the spec with which the task was created.
     #[must_use]
     pub const fn task_replacement(self) -> TaskReplacementRule {
@@ -283,7 +285,7 @@ impl LabelFamily {
         }
     }
 
-    /// The data format version that the cluster must have reached before a service can use the family's labels.
+    /// The data format version that the cluster must have reached before a service can use the labels of this group.
     #[must_use]
     pub const fn minimum_format(self) -> Option<FormatRequirement> {
         let (format, feature) = match self {
@@ -322,7 +324,7 @@ impl LabelFamily {
         Some(FormatRequirement { format, feature })
     }
 
-    /// The values of the family's labels that are durations, on a service and its volumes.
+    /// The duration values among the labels of this group, on a service and its volumes.
     pub(super) fn durations(self, spec: &ServiceSpec) -> Vec<String> {
         let keys = match self {
             Self::Backup => {

@@ -13,7 +13,7 @@ pub const PROBE_PREFIX: &str = "swarm.probe.";
 /// The prefix of the options of [`ROUTE`].
 pub const ROUTE_PREFIX: &str = "swarm.route.";
 
-/// Defines [`LabelFamily`], and a constant for each key that has a name before it.
+/// Defines the [`LabelFamily`] enum from the table of labels, and a constant for each entry of the form `NAME = "key"`.
 macro_rules! label_table {
     ($($family:ident $name:literal {
         $($($constant:ident =)? $key:literal: $description:literal,)+
@@ -25,7 +25,7 @@ macro_rules! label_table {
         }
 
         impl LabelFamily {
-            /// All families, in alphabetical order.
+            /// All label families (groups of labels with a common prefix), in alphabetical order.
             pub fn all() -> impl Iterator<Item = Self> {
                 [$(Self::$family),+].into_iter()
             }
@@ -38,7 +38,7 @@ macro_rules! label_table {
                 }
             }
 
-            /// The labels of the family.
+            /// The definitions of the labels in this group.
             #[must_use]
             pub const fn labels(self) -> &'static [LabelDefinition] {
                 match self {

@@ -64,7 +64,7 @@ pub fn suggestion(key: &str) -> Option<String> {
     nearest(known.iter().map(String::as_str), key).map(str::to_owned)
 }
 
-/// The family of a label key, if the label table declares exactly this key.
+/// The group of labels to which a key belongs, if the label table declares exactly this key.
 fn family_declaring(key: &str) -> Option<LabelFamily> {
     let matches = |known: String| match known.strip_suffix(NAME_PLACEHOLDER) {
         Some(prefix) => key.starts_with(prefix),
@@ -73,7 +73,7 @@ fn family_declaring(key: &str) -> Option<LabelFamily> {
     LabelFamily::of(key).filter(|family| expanded_keys(*family).any(matches))
 }
 
-/// The keys of a family, with each kind of probe in place of its placeholder.
+/// The label keys of a group, with the `KIND` placeholder expanded to each kind of probe.
 fn expanded_keys(family: LabelFamily) -> impl Iterator<Item = String> {
     family.labels().iter().flat_map(|label| {
         let count = if label.key.contains(KIND_PLACEHOLDER) { ProbeKind::ALL.len() } else { 1 };

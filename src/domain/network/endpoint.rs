@@ -94,8 +94,8 @@ impl fmt::Display for VipPortMapping {
     }
 }
 
-/// Appends mappings to a service's label. Returns those that were left out because the label maps
-/// their port differently, each with the text of the entry that stays.
+/// Appends virtual IP port mappings to a service's `swarm.ports` label. A mapping is skipped if the label already maps
+/// its port differently. Returns the skipped mappings, each with the text of the existing entry.
 pub(crate) fn add_vip_port_mappings(
     labels: &mut Labels,
     mappings: &[VipPortMapping],
@@ -199,8 +199,8 @@ pub struct Endpoint {
     pub node: NodeId,
     /// The task's address on the network.
     pub addr: IpAddr,
-    /// Whether DNS names resolve to the task: it is running and healthy, its desired state is running, and its node is
-    /// reachable or no other task of the service is more likely to respond.
+    /// Whether the service's DNS names resolve to the task. The task must be running and healthy, and its desired state
+    /// must be running. Its node must be reachable, unless no other task of the service is more likely to respond.
     pub serving: bool,
     /// Whether the task is not serving only because its node's daemon is unreachable. Its per-task DNS names still
     /// resolve, since they cannot refer to another task.

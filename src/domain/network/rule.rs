@@ -41,7 +41,8 @@ pub enum RulePeer {
 /// Whether a rule allows or denies connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RuleVerdict {
-    /// Allows matching connections, and denies other connections of the same kind by default.
+    /// Allows matching connections. Other connections of the same kind, such as from other services to the same
+    /// destination, are then denied by default.
     Allow,
     /// Denies matching connections.
     Deny,
@@ -86,13 +87,14 @@ pub struct ProtectedDestinations {
 /// The network policy's decision about a connection, with its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PolicyDecision<'r> {
-    /// Allowed by default: no rule matches the connection or restricts its kind.
+    /// Allowed by default: no network policy rule matches the connection or implies that it is denied.
     Open,
     /// Allowed: the connection is between tasks of the same service.
     SameService,
     /// Decided by this matching rule.
     Rule(&'r NetworkRule),
-    /// Denied by default, because this rule, and possibly others, allow only other connections.
+    /// Denied by default: the given `allow` rule, and possibly others, restrict this traffic, and none matches the
+    /// connection.
     Closed(&'r NetworkRule),
     /// Denied: the destination is protected and no rule names it.
     Protected,
@@ -188,7 +190,8 @@ impl ProtectedDestinations {
             .or_else(|| port.map(ProtectedSubnetOrPort::Port))
     }
 
-    /// Whether a rule only concerns protected destinations, in which case it does not restrict any others.
+    /// Whether a network policy rule names only protected destinations, such as a cloud metadata service. Such a rule
+    /// does not restrict connections to any other destination.
     fn covers_rule(&self, rule: &NetworkRule) -> bool {
         match &rule.to {
             RulePeer::Subnet(named) => {
@@ -221,7 +224,8 @@ impl RulePeer {
         }
     }
 
-    /// Whether one end of a connection is of the same kind as this selector. Subnets count as external.
+    /// Whether a connection's source or destination is in the same category as this selector: service, host or external
+    /// address. Subnets count as external.
     const fn is_kind_of(&self, end: ConnectionPeer<'_>) -> bool {
         match self {
             Self::Service(_) | Self::Any => matches!(end, ConnectionPeer::Service(_)),
@@ -329,7 +333,7 @@ pub fn rules_from_labels(labels: &Labels) -> Result<Vec<NetworkRule>, String> {
     Ok(rules)
 }
 
-/// Writes rules to a service's label, each once, before the text that the label already has.
+/// Prepends network policy rules to a service's rules label, without duplicates.
 pub(crate) fn add_rules_to_labels(labels: &mut Labels, rules: &[NetworkRule]) {
     let mut texts = Vec::new();
     for text in rules.iter().map(ToString::to_string) {

@@ -21,7 +21,8 @@ use crate::domain::{
 pub struct AssignmentSet {
     /// The Raft log position of the state snapshot from which the set was computed.
     pub position: Position,
-    /// The items other than endpoints, by key.
+    /// The objects assigned to the node, such as tasks, secrets and networks, by key. Service endpoints are stored
+    /// separately.
     pub items: Arc<BTreeMap<AssignmentItemKey, AssignmentItem>>,
     /// The endpoints of each service in each network.
     pub endpoints: Table<(NetworkId, ServiceId), EndpointSet>,
@@ -119,7 +120,7 @@ pub struct AssignmentDiff {
     pub put: Vec<AssignmentItem>,
     /// Keys of items that are gone.
     pub remove: Vec<AssignmentItemKey>,
-    /// Changes of the tasks of services whose other settings stay the same.
+    /// Incremental endpoint updates for the services of which only the tasks have changed.
     pub endpoints: Vec<EndpointsChange>,
 }
 
@@ -203,7 +204,7 @@ impl AssignmentSet {
         }
     }
 
-    /// The items between two keys, which are the items of one kind.
+    /// The items of the assignment set within a key range, which selects one kind of object, such as all tasks.
     fn between(
         &self,
         first: AssignmentItemKey,

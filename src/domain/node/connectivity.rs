@@ -60,7 +60,7 @@ pub enum BackendFailureCause {
     HealthCheck,
 }
 
-/// One way in which a node sends the traffic of tasks to another node.
+/// An overlay network path to another node: the destination node and the protocol (VXLAN or WireGuard).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct OverlayPath {
@@ -90,7 +90,7 @@ impl OverlayTransport {
     }
 }
 
-/// A node's result of the check that precedes the encryption of all networks.
+/// A node's result of the WireGuard port check that runs before encryption is enabled for all networks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TunnelPortReport {
     /// The node has listened on the WireGuard port, and has received nothing from these nodes.
@@ -104,7 +104,7 @@ pub enum TunnelPortReport {
 pub struct ProxyStatus {
     /// The routes that the proxy is to serve.
     pub routes: Arc<RouteTable>,
-    /// The tasks of the pools in which no task passes the health check.
+    /// The tasks of those backend pools in which no task passes the reverse proxy's health check.
     pub unhealthy_tasks: BTreeSet<TaskId>,
     /// Why the proxy serves no requests although there are routes; `None` if it works.
     pub error: Option<String>,

@@ -88,7 +88,7 @@ impl StoredImage {
     }
 }
 
-/// The listed names, without the engine's `<none>` placeholder.
+/// The image names that the Docker Engine lists, without its `<none>` placeholder.
 fn without_placeholder<'a>(names: Option<&'a [String]>, nothing: &str) -> Vec<&'a str> {
     names.unwrap_or_default().iter().map(String::as_str).filter(|it| *it != nothing).collect()
 }

@@ -28,7 +28,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The same reading with the average CPU usage since an earlier reading.
+    /// Returns this usage sample with its average CPU usage computed over the time since an earlier sample.
     #[must_use]
     pub fn since(self, before: &Self, span: Duration) -> Self {
         let spent = u128::from(self.cpu.saturating_sub(before.cpu)) * 1_000_000_000;

@@ -12,7 +12,8 @@ use super::traefik::{TraefikNames, TraefikObjectKind};
 use super::{RouteConflictKind, RouteDiagnostic, RouteTable, TraefikLabelOwner};
 use crate::domain::Labels;
 
-/// A deployer's change to the routing labels of one service. All labels include their [`RouteOrigin`].
+/// A deployer's change to the routing labels of one service. Each label set includes the [`RouteOwnershipMetadata`] that
+/// managers add.
 #[derive(Clone, Copy, Debug)]
 pub struct DeployerRouteChange<'a> {
     /// The name of the service.
@@ -48,15 +49,15 @@ impl DeployerRouteChange<'_> {
         }
     }
 
-    /// The route table if the service had these labels.
+    /// Computes the route table that would result if the service had the given labels.
     fn table(&self, labels: Option<&Labels>) -> RouteTable {
         let others = self.present.iter().filter(|(name, _)| *name != self.service);
         let all = others.map(|(name, it)| (&**name, it)).chain(labels.map(|it| (self.service, it)));
         RouteTable::of(all.map(|(name, labels)| (name, labels, Vec::new())), true)
     }
 
-    /// Checks the host names that are new to the stack, including those of routes that another label disables. Another
-    /// stack's wildcard counts as the owner of the names below it, unless an admin gave this stack their domain.
+    /// Checks that no other stack owns the host names that this change adds to the stack, including those of disabled
+    /// routes. A stack that owns a wildcard also owns the names below it, unless an admin gave this stack their domain.
     fn check_new_hosts(
         &self,
         new: &RoutedService<'_>,
@@ -77,8 +78,8 @@ impl DeployerRouteChange<'_> {
         Ok(())
     }
 
-    /// Checks that no route stops working because an admin's labels become a deployer's, which ends their references to
-    /// other stacks and those of other stacks to them.
+    /// Checks that no route breaks when a deployer edits routing labels that an admin wrote. After such an edit, the
+    /// labels can no longer refer to other stacks, and other stacks can no longer refer to them.
     fn check_references(
         &self,
         new: &RoutedService<'_>,
@@ -106,8 +107,8 @@ impl DeployerRouteChange<'_> {
     }
 }
 
-/// Checks labels that a Traefik service will read. Traefik has one namespace and knows no owners, so the labels must not
-/// gain a name that another stack defines, or a rule for any host.
+/// Checks routing labels that a Traefik service will read. Traefik does not isolate stacks, so the change must add
+/// neither a name that another stack defines nor a rule that matches every host.
 fn check_for_traefik_service(
     new: &RoutedService<'_>,
     present: &RoutedServices<'_>,

@@ -59,7 +59,7 @@ pub fn percent(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "a share from 1% to 99% is expected, such as 10%".to_owned())
 }
 
-/// Adds a canary to all pools of its primary service.
+/// Adds a canary service to all reverse proxy backend pools of its primary service.
 pub(super) fn add_to_pools(table: &mut RouteTable, service: &str, canary: &Canary) {
     for pool in table.pools.values_mut() {
         if let Some(index) = pool.members.iter().position(|it| it.service == canary.of) {

@@ -12,7 +12,7 @@ use crate::domain::{Labels, ServiceSpec};
 /// The role that last changed a service's routing labels. The variants are ordered from most to least trusted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RouteAuthor {
-    /// The service had routing labels before authors were recorded. They count as an admin's.
+    /// The routing labels predate the recording of authors. They are treated as if an admin had written them.
     #[default]
     Unrecorded,
     /// An admin, or root on a manager.
@@ -24,7 +24,7 @@ pub enum RouteAuthor {
 }
 
 impl RouteAuthor {
-    /// The role in which an account deploys a spec.
+    /// The role with which an account deploys a service spec, which is recorded as the author of its routing labels.
     #[must_use]
     pub fn of(account: &Account, spec: &ServiceSpec) -> Self {
         if account.is_admin() {
@@ -36,14 +36,15 @@ impl RouteAuthor {
         }
     }
 
-    /// Whether the labels may refer to other stacks.
+    /// Whether the routing labels count as written by an admin, and may therefore refer to other stacks.
     #[must_use]
     pub const fn is_admin(self) -> bool {
         matches!(self, Self::Unrecorded | Self::Admin)
     }
 
-    /// The author to record when this role changes routing labels that `earlier` wrote. The change must not separate the
-    /// service from those with which it shares host names and pools, nor give it access to others.
+    /// The role to record as the author when this role edits routing labels whose previous author was `earlier`. It is
+    /// chosen so that the service keeps sharing host names and backend pools with the same services, and gains access to
+    /// no others.
     #[must_use]
     pub const fn after(self, earlier: Self) -> Self {
         match (self, earlier) {
@@ -58,25 +59,27 @@ impl RouteAuthor {
     }
 }
 
-/// The author and the host name claims of one version of a service's spec.
+/// Records, for one version of a service's spec, who wrote its routing labels and its precedence for owning each host
+/// name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouteClaims {
     /// The role that last changed the routing labels.
     pub author: RouteAuthor,
-    /// The rank of the claim to each host name; the lowest rank owns the name. A name that the service had before claims
-    /// were recorded has rank 0, and all stacks with that rank own it together.
+    /// The service's rank for each host name that it requests; the stack with the lowest rank owns the name. A name that
+    /// the service had before ranks were recorded has rank 0, and all stacks with that rank own it together.
     pub ranks: BTreeMap<String, u64>,
 }
 
-/// Everything but the routing labels that determines a service's routes. Managers add it to those labels, so that every
-/// node computes the same route table.
+/// The metadata that determines which routes a service may have, such as its stack and its host name ownership. Managers
+/// add it to the service's routing labels, so that every node computes the same route table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouteOrigin {
     /// The service's stack; empty if it has none.
     pub stack: String,
-    /// The claims of the service's current spec.
+    /// The author of the routing labels in the service's current spec, and the service's precedence for owning each host
+    /// name.
     pub claims: RouteClaims,
     /// The domains to which an admin has limited the stack; empty if there is no limit.
     pub domains: Vec<String>,
@@ -87,13 +90,14 @@ pub struct RouteOrigin {
 }
 
 impl RouteOrigin {
-    /// Reads the origin that a manager added to routing labels. The labels of a spec have none, and only tell the stack.
+    /// Reads the ownership metadata that a manager added to routing labels. Labels taken directly from a service spec
+    /// have none, so only the stack is filled in.
     pub(super) fn from_labels(labels: &Labels) -> Self {
         let recorded = labels.get(FRONT_ORIGIN).and_then(|it| serde_json::from_str(it).ok());
         recorded.unwrap_or_else(|| Self { stack: stack_of(labels).to_owned(), ..Self::default() })
     }
 
-    /// Adds the origin to a service's routing labels.
+    /// Adds the ownership metadata to a service's routing labels.
     pub(crate) fn write(&self, labels: &mut Labels) {
         if *self != Self::default()
             && let Ok(text) = serde_json::to_string(self)
@@ -102,7 +106,7 @@ impl RouteOrigin {
         }
     }
 
-    /// The rank of the claim to a host name that the service's labels contain. A removed service ranks last.
+    /// The service's rank for a host name in its labels; the lowest rank owns the name. A removed service ranks last.
     pub(super) fn rank(&self, host: &str) -> u64 {
         let recorded = self.claims.ranks.get(host).copied().unwrap_or_default();
         if self.is_removing { u64::MAX } else { recorded }

@@ -35,8 +35,9 @@ pub(super) fn claimed_hosts(service: &str, labels: &Labels) -> BTreeSet<String> 
     rules.iter().flat_map(hosts_of_rule).map(str::to_owned).collect()
 }
 
-/// Computes the rank of each host name that a service's new labels ask for. A name that its stack already has keeps its
-/// rank, and a new one ranks after all other claims. `present` are the routing labels of all services before the change.
+/// Computes the ownership rank of each host name in a service's new labels; the lowest rank owns the name. A name that
+/// the service's stack already has keeps its rank, and a new name ranks last. `present` are the routing labels of all
+/// services before the change.
 #[must_use]
 pub fn host_ranks(
     service: &str,
@@ -59,23 +60,24 @@ pub fn host_ranks(
     ranks.collect()
 }
 
-/// A service's claim to a host name.
+/// A service's request to use a host name in its routes.
 #[derive(Clone, Copy, Debug)]
 struct HostClaim<'a> {
     rank: u64,
     service: &'a RoutedService<'a>,
 }
 
-/// The claims of all services to host names.
+/// An index of the services that request each host name for their routes, which determines the name's owner.
 #[derive(Debug)]
 pub(super) struct HostOwners<'a> {
     services: &'a RoutedServices<'a>,
-    /// The claims to each host name or wildcard, the owner's first.
+    /// The services that request each host name or wildcard, starting with its owner.
     claims: BTreeMap<String, Vec<HostClaim<'a>>>,
 }
 
 impl<'a> HostOwners<'a> {
-    /// Collects the claims. A stack that is limited to domains has no claim to other names.
+    /// Collects the host names that each service requests. If a stack is limited to certain domains, its other names are
+    /// ignored.
     pub(super) fn of(services: &'a RoutedServices<'a>) -> Self {
         let mut claims: BTreeMap<String, Vec<HostClaim<'a>>> = BTreeMap::new();
         for service in services.iter() {
@@ -91,18 +93,19 @@ impl<'a> HostOwners<'a> {
         Self { services, claims }
     }
 
-    /// Whether any service has a claim to a host name.
+    /// Whether any service requests a host name for its routes.
     pub(super) fn is_claimed(&self, host: &str) -> bool {
         self.claims.contains_key(host)
     }
 
-    /// Whether a service of the same namespace as `service` has a claim to a host name.
+    /// Whether any service in the same namespace (usually the stack) as `service` requests a host name for its routes.
     pub(super) fn is_claimed_by_namespace(&self, service: &RoutedService<'_>, host: &str) -> bool {
         let mut claims = self.claims.get(host).into_iter().flatten();
         claims.any(|it| it.service.namespace() == service.namespace())
     }
 
-    /// The owner that keeps a service from using a host name; `None` if the name is free, its own, or shared with it.
+    /// The owner of a host name, if it prevents a service from using the name. `None` if the name is unowned, or is owned
+    /// by or shared with the service.
     pub(super) fn other_owner(
         &self,
         service: &RoutedService<'_>,
@@ -147,7 +150,8 @@ impl<'a> HostOwners<'a> {
         Some((RouteConflictKind::HostOwned, owned_host_message(host, owner, service)))
     }
 
-    /// Removes from the table what routes may not match, and the certificate names that belong to others.
+    /// Restricts each route in the table to the host names that its service may use, and removes certificate names that
+    /// other stacks own.
     pub(super) fn enforce(&self, table: &mut RouteTable) {
         for route in std::mem::take(&mut table.routes) {
             let Some(service) = self.services.get(&route.service) else { continue };
@@ -213,7 +217,8 @@ impl<'a> HostOwners<'a> {
             && (self.is_claimed_by_namespace(service, name) || !self.claims.keys().any(is_foreign))
     }
 
-    /// The rule for the hosts that a service may match with a host name or wildcard that it is allowed to use.
+    /// Builds the host matching rule for a host name or wildcard that a service may use. A wildcard excludes the names
+    /// that the service may not use.
     fn allowed_hosts(&self, service: &RoutedService<'_>, host: &str, denied: &[&str]) -> RouteRule {
         let domains = &service.origin.domains;
         let whole = if host == ANY_HOST && !domains.is_empty() {
@@ -237,7 +242,8 @@ impl<'a> HostOwners<'a> {
         RouteRule::All(vec![whole, RouteRule::Not(Box::new(RouteRule::Any(excluded)))])
     }
 
-    /// Keeps one route for each `swarm.route` address on a shared host: that of the oldest claim.
+    /// Removes duplicate routes when stacks that share a host name use the same `swarm.route` address. The stack that
+    /// requested the host name first keeps the address.
     fn remove_repeated_addresses(&self, table: &mut RouteTable) {
         let rank = |route: &Route| {
             let origin = &self.services.get(&route.service)?.origin;
@@ -275,7 +281,7 @@ pub(super) fn parent_wildcard(host: &str) -> Option<String> {
     host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
 }
 
-/// Tells the author of a service's labels who owns a host name, and how to get it.
+/// Formats the error message that says who owns a host name and how a service can get to use it.
 pub(super) fn owned_host_message(
     host: &str,
     owner: &RoutedService<'_>,

@@ -68,7 +68,7 @@ impl RoutingLabelGroup {
 pub(super) struct Diagnostics<'a> {
     /// All diagnostics of the route table.
     pub(super) all: &'a mut Vec<RouteDiagnostic>,
-    /// The service with the labels.
+    /// The service whose routing labels are being parsed.
     pub(super) service: &'a str,
     /// The common prefix of the labels.
     pub(super) label: &'a str,

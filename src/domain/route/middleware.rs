@@ -6,7 +6,8 @@ use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
 use super::rule::{is_range, pattern};
 use super::{Middleware, cors, error_pages, forward_auth};
 
-/// Builds the middlewares of one definition. Settings that have no effect remain in `settings`.
+/// Builds the middlewares that the labels of one named Traefik middleware define. Settings that have no effect remain in
+/// `settings`.
 ///
 /// # Errors
 /// Fails if the middleware is invalid or unsupported. A route must not be served without it, since it may restrict

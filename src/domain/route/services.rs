@@ -9,12 +9,14 @@ use super::short_names::resolve_service_name;
 use crate::domain::Labels;
 use crate::domain::labels::ROUTE_SHARE;
 
-/// The unit that owns host names, and within which the names of routers, pools and middlewares resolve.
+/// The isolation scope of routing labels, usually a stack. It owns host names, and the names of routers, pools and
+/// middlewares resolve within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RouteNamespace<'a> {
     /// A stack. The empty name stands for the services outside all stacks.
     Stack(&'a str),
-    /// One service outside all stacks, whose routes a label-scoped role created. Such a role has no rights to the others.
+    /// A single service outside all stacks, whose routes were created by a deployer limited to a label. That deployer has
+    /// no permissions on the other services outside stacks.
     Service(&'a str),
 }
 
@@ -60,7 +62,8 @@ impl<'a> RoutedService<'a> {
             || other.is_by_admin() && (self.is_by_admin() || other.origin.is_shared)
     }
 
-    /// The word with which the label [`ROUTE_SHARE`] of another service names this one.
+    /// The name by which another service's [`ROUTE_SHARE`] label refers to this service or its stack, to share host names
+    /// with it.
     pub(super) fn share_name(&self) -> String {
         match self.origin.stack.as_str() {
             "" => RouteNamespace::Service(self.name).to_string(),
@@ -102,8 +105,9 @@ impl<'a> RoutedServices<'a> {
         self.0.values()
     }
 
-    /// Resolves the host of a URL in the labels of the service `near` to a service that it may use. An admin's labels can
-    /// also use a service that a deployer put into another stack, but only by its full name.
+    /// Resolves the host of a URL in a routing label, such as a forward auth URL, to a service. `near` is the service
+    /// with the label, and must be allowed to use the result. Labels written by an admin can also use a service that a
+    /// deployer put into another stack, but only by its full name.
     pub(super) fn resolve(&self, near: &str, host: &str) -> Option<String> {
         let user = self.get(near);
         let usable = self.iter().filter(|it| user.is_none_or(|user| user.may_use(it)));

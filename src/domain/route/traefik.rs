@@ -19,7 +19,7 @@ use super::{
 };
 use crate::domain::Labels;
 
-/// What follows the name of a router or pool in the route table.
+/// The suffix of the names of Traefik routers and backend pools in the route table.
 const SUFFIX: &str = "@traefik";
 /// The maximum nesting depth of `chain` middlewares.
 const CHAIN_MAX: usize = 8;
@@ -66,7 +66,7 @@ pub(super) fn is_enabled(labels: &Labels) -> bool {
 }
 
 impl<'a> TraefikDefinitions<'a> {
-    /// Creates an empty set. `all` holds all services with routing labels.
+    /// Creates an empty set of Traefik definitions. `all` holds all services with routing labels.
     pub(super) fn new(all: &'a RoutedServices<'a>) -> Self {
         Self {
             all,

@@ -79,7 +79,7 @@ pub(super) fn add(own: &mut ServiceTraefikDefinitions, service: &str, notes: &mu
     }
 }
 
-/// Defines the middlewares of a frontend and returns their names.
+/// Defines the middlewares of a Traefik 1 frontend and returns their names.
 fn middlewares(
     own: &mut ServiceTraefikDefinitions,
     frontend: &str,

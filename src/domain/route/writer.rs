@@ -107,8 +107,8 @@ impl RouteSettings {
         }
     }
 
-    /// Whether a route with these settings and this container port can be added to the labels: they
-    /// have no port yet, or the same port and the same settings.
+    /// Whether a route with these settings and this container port can be added to a service's labels. It can if the
+    /// labels have no route port yet, or have the same port and the same settings.
     pub(crate) fn fits(&self, labels: &Labels, port: u16) -> bool {
         let Some(known_port) = labels.get(ROUTE_PORT) else { return true };
         let known = labels
@@ -133,12 +133,13 @@ pub(crate) fn append_route(labels: &mut Labels, route: &RouteAddress) {
     }
 }
 
-/// Whether the labels have a route, in any spelling.
+/// Whether a service's labels contain the given route address, even if it is spelled differently.
 pub(crate) fn has_route(labels: &Labels, route: &RouteAddress) -> bool {
     route_texts(labels).any(|text| is_same_route(text, route))
 }
 
-/// Removes and adds routes, in any spelling. The port is removed with the last route.
+/// Removes and adds route addresses in a service's labels; equivalent spellings count as the same address. The port label
+/// is removed with the last route.
 pub(crate) fn edit_routes(labels: &mut Labels, add: &[RouteAddress], remove: &[RouteAddress]) {
     if add.is_empty() && remove.is_empty() {
         return;

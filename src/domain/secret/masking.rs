@@ -12,7 +12,7 @@ pub const HIDDEN: &str = "(hidden)";
 /// A variable, option or header whose name contains one of these words holds a credential.
 const CREDENTIAL_NAME_PARTS: [&str; 7] =
     ["PASS", "PW", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH"];
-/// Shorter values are not searched for, because they occur in error texts by chance.
+/// The minimum length of a credential that is masked in error texts. Shorter values occur in such texts by chance.
 const MIN_CREDENTIAL_BYTES: usize = 5;
 /// The text that precedes the options of a volume in the engine's error for a failed mount.
 const MOUNT_OPTIONS_MARKER: &str = "data: ";
@@ -41,8 +41,9 @@ fn mask_error(text: &str, credentials: &[String]) -> String {
     credentials.iter().fold(text, |text, credential| text.replace(credential, HIDDEN))
 }
 
-/// Masks the options in a mount error, from the first credential up to the cause at the end. The options of an existing
-/// volume are in no spec, and a password may contain any separator.
+/// Masks the volume options in the engine's error for a failed mount, from the first credential up to the cause at the
+/// end. The whole range is masked because the service spec does not list an existing volume's options, and a password may
+/// contain any separator.
 fn mask_mount_options(text: &str) -> String {
     let Some((start, rest)) = text.split_once(MOUNT_OPTIONS_MARKER) else { return text.to_owned() };
     let (options, cause) = rest.split_at(rest.rfind(": ").unwrap_or(rest.len()));

@@ -230,7 +230,7 @@ impl Autoscale {
         }
     }
 
-    /// Whether the policy has no target.
+    /// Whether the autoscaling policy has no target for CPU, memory or requests.
     #[must_use]
     pub const fn has_no_target(&self) -> bool {
         self.cpu.is_none() && self.memory.is_none() && self.requests.is_none()
@@ -251,7 +251,7 @@ impl Autoscale {
         policy
     }
 
-    /// Validates the policy for a service.
+    /// Validates the autoscaling policy for a service.
     ///
     /// # Errors
     /// Returns the problem and how to correct it.
@@ -302,7 +302,7 @@ impl Autoscale {
         Ok(())
     }
 
-    /// The number of tasks, limited to the policy's bounds.
+    /// Clamps a replica count to the autoscaling policy's minimum and maximum.
     #[must_use]
     pub fn clamp(&self, replicas: u64) -> u64 {
         replicas.min(self.max).max(self.min)

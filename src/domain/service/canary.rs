@@ -17,19 +17,20 @@ impl ServiceSpec {
         Canary::from_labels(&self.labels)
     }
 
-    /// The name of this service's managed canary.
+    /// The name of the canary service that the cluster manages for this service.
     pub(crate) fn managed_canary_name(&self) -> String {
         managed_name(&self.name)
     }
 
-    /// The name of the primary service, if this is the spec of a managed canary.
+    /// The name of the primary service, if this is the spec of a canary service that the cluster manages for it.
     pub(crate) fn managed_canary_of(&self) -> Option<String> {
         let of = self.canary()?.of;
         (self.name == managed_name(&of) && !self.is_from_stack_file()).then_some(of)
     }
 
-    /// Whether a stack file declares the service. Such a service has its key in the file as a network alias, whereas a
-    /// managed canary has only copies of its primary service's aliases.
+    /// Whether a stack file declares this service, as opposed to a canary that the cluster manages. A declared service
+    /// has its name from the file as a network alias, whereas such a canary only has copies of its primary service's
+    /// aliases.
     fn is_from_stack_file(&self) -> bool {
         let key =
             self.name.strip_prefix(stack_of(&self.labels)).and_then(|it| it.strip_prefix('_'));

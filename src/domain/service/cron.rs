@@ -105,7 +105,8 @@ impl CronSchedule {
         at.with_timezone(&self.zone).naive_local()
     }
 
-    /// The UTC instants, none to two, at which a matching local time fires.
+    /// Converts a local time that matches the cron expression to the UTC times at which it fires. Around a daylight
+    /// saving transition there may be none or two.
     fn moments(&self, local: NaiveDateTime) -> [Option<DateTime<Utc>>; 2] {
         let utc = |it: DateTime<Tz>| Some(it.with_timezone(&Utc));
         match (self.zone.from_local_datetime(&local), self.cron.is_hourly()) {

@@ -66,7 +66,7 @@ pub struct ExternalInstance {
     pub expires_at: Timestamp,
     /// The result of the instance's health checks.
     pub health: InstanceHealth,
-    /// When `health` last changed.
+    /// When the instance's health status last changed.
     pub since: Timestamp,
     /// The error of the health check that last made the instance unhealthy.
     pub message: String,

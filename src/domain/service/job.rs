@@ -71,7 +71,7 @@ impl OverlapPolicy {
 /// The run history of a cron job; empty for other services.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct CronJobHistory {
-    /// The schedule that `last_scheduled` refers to; empty while the schedule is suspended.
+    /// The cron schedule for which the latest scheduled time was recorded; empty while the schedule is suspended.
     pub schedule: String,
     /// The latest scheduled time whose run was started or skipped.
     pub last_scheduled: Timestamp,

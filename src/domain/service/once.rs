@@ -7,10 +7,10 @@
 use super::mode::Mode;
 use crate::domain::{Labels, ServiceSpec};
 
-/// The label of a service whose tasks run at most once: `true` or `false`.
+/// The label (`true` or `false`) of a service that must never run two containers of one replica at the same time.
 pub const LABEL_ONCE: &str = crate::domain::labels::ONCE;
 
-/// Whether a service's labels declare that it runs at most once.
+/// Whether a service's labels set `swarm.once`, which forbids two containers of one replica at the same time.
 pub(crate) fn is_declared(labels: &Labels) -> bool {
     labels.get(LABEL_ONCE).is_some_and(|value| value == "true")
 }
@@ -22,7 +22,7 @@ impl ServiceSpec {
         is_declared(&self.labels)
     }
 
-    /// Marks the service as running at most once.
+    /// Sets the `swarm.once` label, so that the service never runs two containers of one replica at the same time.
     ///
     /// # Errors
     /// Fails if the service is not replicated.
@@ -31,7 +31,7 @@ impl ServiceSpec {
         self.check_once()
     }
 
-    /// Removes the mark that the service runs at most once.
+    /// Removes the `swarm.once` label, which forbids two containers of one replica at the same time.
     pub(crate) fn unset_once(&mut self) {
         self.labels.remove(LABEL_ONCE);
     }

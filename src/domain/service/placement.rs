@@ -315,7 +315,8 @@ impl ConstraintKey {
         }
     }
 
-    /// The node's string value for the subject, empty if it has none; `None` for subjects that are not strings.
+    /// The node's value for the attribute that a placement constraint compares, empty if it has none; `None` for
+    /// attributes that are not strings.
     fn of<'n>(&self, node: &'n Node) -> Option<&'n str> {
         let described = |it: fn(&Description) -> &str| node.description.as_ref().map_or("", it);
         let label = |of: &'n Labels, name: &str| of.get(name).map_or("", String::as_str);

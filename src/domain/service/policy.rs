@@ -14,7 +14,7 @@ pub struct RestartPolicy {
     /// Time between the end of a task and the start of its replacement; 5 s if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<Nanos>,
-    /// Highest number of restarts of one slot within `window`; 0 or absent means no limit.
+    /// The maximum number of restarts of one replica within the restart policy's window; 0 or absent means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u64>,
     /// The time in which restarts count towards `max_attempts`; 0 or absent means for ever.

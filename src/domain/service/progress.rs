@@ -12,7 +12,7 @@ use super::policy::RestartPolicy;
 use crate::domain::task::condition::is_listed_as_not_ready;
 use crate::domain::{Node, ServiceSpec, TaskState, Timestamp};
 
-/// The number of a service's slots that are running, desired, completed and stopped.
+/// The number of a service's replicas (task slots) that are running, desired, completed and stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotCounts {
     /// Slots whose task is running and ready.
@@ -29,7 +29,7 @@ pub struct SlotCounts {
     pub is_job: bool,
 }
 
-/// The slots that a service should fill.
+/// The replicas (task slots) that a service should have: a fixed number, or one on each of certain nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DesiredSlots<P> {
     /// Numbered slots, for replicated services and jobs.
@@ -43,7 +43,7 @@ pub enum DesiredSlots<P> {
     OnNodes(BTreeSet<P>),
 }
 
-/// The fields of a task that determine the state of its slot.
+/// The fields of a task that determine the state of the replica (task slot) to which it belongs.
 #[derive(Clone, Copy, Debug)]
 pub struct SlotTaskSummary<'a, P> {
     /// The slot that the task fills.
@@ -60,7 +60,7 @@ pub struct SlotTaskSummary<'a, P> {
     pub error: &'a str,
 }
 
-/// The state of a slot, derived from its tasks.
+/// The state of one replica (task slot) of a service, derived from its current and earlier tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotState<'a> {
     /// A task is running and ready.

@@ -3,10 +3,10 @@
 use crate::domain::task::Slot;
 use crate::domain::{NodeId, Service};
 
-/// A user's command for one slot of a service, which the planner carries out.
+/// A user's command for one replica (task slot) of a service, such as stop, restart or move. The planner carries it out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotCommand {
-    /// The slot.
+    /// The replica (task slot) to which the command applies.
     pub slot: Slot,
     /// The requested action.
     pub action: SlotCommandKind,
@@ -14,7 +14,7 @@ pub struct SlotCommand {
     pub to: Option<NodeId>,
 }
 
-/// An action that a user can request for one slot of a service.
+/// An action that a user can request for one replica (task slot) of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotCommandKind {
     /// Keep the slot without a task until it is started. This action persists; the others are carried out once.

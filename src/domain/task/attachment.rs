@@ -17,7 +17,8 @@ use crate::domain::{NodeId, ServiceId, ServiceSpec};
 pub const RUNTIME: &str = "attachment";
 /// The runtime of all other tasks.
 pub const CONTAINER: &str = "container";
-/// The label that links a standalone container to the services that represent it.
+/// The label that links a standalone container to the internal services that represent its attachments to cluster
+/// networks.
 pub const LABEL: &str = "com.docker.swarm.attachment";
 
 /// The prefix of the placement constraint that names the container's node.
@@ -54,13 +55,13 @@ impl ServiceSpec {
         self.task_template.runtime == RUNTIME
     }
 
-    /// The container that the service represents; `None` for all other services.
+    /// The standalone container whose network attachment this service represents; `None` for all other services.
     #[must_use]
     pub fn attached(&self) -> Option<&str> {
         self.labels.get(LABEL).filter(|_| self.is_attachment()).map(String::as_str)
     }
 
-    /// The node of the container that the service represents.
+    /// The node of the standalone container whose network attachment this service represents.
     #[must_use]
     pub fn attached_on(&self) -> Option<NodeId> {
         let placement = self.task_template.placement.as_ref().filter(|_| self.is_attachment())?;
@@ -76,7 +77,7 @@ impl ServiceSpec {
         if self.is_attachment() { RUNTIME } else { CONTAINER }
     }
 
-    /// The spec of the service that represents a container in a network.
+    /// Builds the spec of the internal service that represents a standalone container's attachment to a cluster network.
     #[must_use]
     pub fn attachment(
         id: ServiceId,

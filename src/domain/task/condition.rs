@@ -69,7 +69,7 @@ impl fmt::Display for TaskCondition<'_> {
 }
 
 impl TaskStatus {
-    /// The meaning of the status's error.
+    /// Parses the task's condition, such as "not ready" or "unhealthy", from the error text of its status.
     #[must_use]
     pub fn condition(&self) -> TaskCondition<'_> {
         match self.error.as_str() {

@@ -17,7 +17,7 @@ const STANDBY_GRACE_SECONDS: u64 = 600;
 pub struct VolumeClaim {
     /// The id, unique in the cluster.
     pub id: ClaimId,
-    /// Times and revisions of the last changes.
+    /// The timestamps and revisions of the volume claim's creation and last changes.
     pub meta: Meta,
     /// The name of the service.
     pub service: String,

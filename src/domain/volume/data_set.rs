@@ -14,18 +14,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct DataSet {
-    /// What the volume held when the history began.
+    /// The initial content of the volume when this history of writes began.
     pub origin: DataOrigin,
-    /// A random number that distinguishes the data sets of one volume name.
+    /// A random number that distinguishes the write histories of volumes with the same name.
     pub id: u32,
 }
 
-/// The initial content of a volume when its data set began.
+/// The initial content of a volume when its current history of writes began, such as empty or restored from a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DataOrigin {
     /// The volume started empty: on the service's first start, or after `volume detach`.
     Empty,
-    /// Data that existed before the cluster recorded data sets, or that was put there by other means.
+    /// Data that existed before the cluster tracked volume data, or that was put into the volume by other means.
     Existing,
     /// A copy that the user chose with `volume use`.
     Copy,
@@ -36,7 +36,7 @@ pub enum DataOrigin {
 impl DataOrigin {
     const ALL: [Self; 4] = [Self::Empty, Self::Existing, Self::Copy, Self::Restore];
 
-    /// The origin's prefix in the text form of a data set.
+    /// The prefix that stands for this origin in the text form of a volume data ID, such as `new` in `new-1a2b3c4d`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -49,7 +49,7 @@ impl DataOrigin {
 }
 
 impl DataSet {
-    /// Creates a data set ID from its origin and the first four of the `random` bytes.
+    /// Creates a volume data ID from the data's origin and the first four of the `random` bytes.
     #[must_use]
     pub const fn new(origin: DataOrigin, random: [u8; 16]) -> Self {
         Self { origin, id: u32::from_be_bytes([random[0], random[1], random[2], random[3]]) }

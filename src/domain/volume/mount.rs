@@ -10,8 +10,8 @@ use crate::domain::container::{Mount, MountKind};
 use crate::domain::task::Slot;
 use crate::domain::{Labels, ServiceSpec};
 
-/// The service label with the comma-separated names of volumes that it shares with other services, or that must be on the
-/// same node as its own. It lets the scheduler account for services that a deploy creates later.
+/// The service label that lists, separated by commas, the volumes that the service shares with other services or that
+/// must be on the same node as its own volumes. It lets the scheduler account for services that a deploy creates later.
 pub const LABEL_DATA_GROUP: &str = crate::domain::labels::DATA_GROUP;
 
 /// The prefix of the name of a volume that the containers of one task share, such as an `emptyDir`.
@@ -29,8 +29,8 @@ pub enum VolumeAffinity {
     Free,
     /// The task returns to the node if possible, because a label declares that the data can be recreated.
     Prefers,
-    /// Like `Prefers`, but inferred from a mount path such as `/var/log`. This does not apply if a service keeps
-    /// persistent data in the volume.
+    /// The task returns to the volume's node if possible, because a mount path such as `/var/log` suggests that the data
+    /// can be recreated. This does not apply if a service keeps persistent data in the volume.
     Guessed,
     /// The task only reads the volume, and runs on a node that has its current copy.
     Reads,
@@ -193,7 +193,8 @@ impl ServiceSpec {
         sources.iter().filter_map(|it| it.of_slot(&self.name, slot)).collect()
     }
 
-    /// The names of the volumes that all replicas of the service mount and whose current copy they need.
+    /// The names of the volumes that all replicas of the service share, and that require a task to run on the node with
+    /// the up-to-date copy.
     #[must_use]
     pub fn common_volumes(&self) -> BTreeSet<String> {
         let sources = self.tied_sources(&self.labels);

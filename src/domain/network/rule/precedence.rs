@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use super::{ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, RulePeer, decide};
 
 impl NetworkRule {
-    /// The decisions of `rules` that adding this rule would reverse for some connection: those of a matching rule, and
-    /// the denials that an `allow` rule implies for everything else.
+    /// Lists the decisions of the existing network policy `rules` that adding this rule would reverse for some
+    /// connection. This includes both explicit matches and the default denials that an `allow` rule implies.
     #[must_use]
     pub fn overridden_decisions<'r>(&self, rules: &'r [Self]) -> Vec<PolicyDecision<'r>> {
         let mut overridden = Vec::new();
@@ -34,7 +34,8 @@ impl NetworkRule {
     }
 }
 
-/// One end of a connection for each class of ends that `selector` matches and that the selectors in `all` can tell apart.
+/// Returns sample sources or destinations that `selector` matches: one for each group that the rule selectors in `all`
+/// treat differently.
 fn representatives<'a>(
     selector: &RulePeer,
     all: impl Iterator<Item = &'a RulePeer>,

@@ -14,10 +14,11 @@ use crate::domain::route::{BackendScheme, PoolMember};
 pub(super) struct Definition<'a> {
     pub(super) name: String,
     pub(super) settings: RoutingLabelGroup,
-    /// The first of `services`, relative to which the definition's own references resolve.
+    /// The first service that has this Traefik definition. References in the definition are resolved relative to this
+    /// service.
     pub(super) service: &'a RoutedService<'a>,
     pub(super) services: Vec<&'a RoutedService<'a>>,
-    /// Whether the services define it differently, in which case it is not used.
+    /// Whether the services define this router, pool or middleware differently, in which case it is not used.
     pub(super) conflicts: bool,
     /// The members of a pool.
     pub(super) members: Vec<(PoolMember, BackendScheme)>,
@@ -32,8 +33,8 @@ impl Definition<'_> {
         self.services.iter().any(|it| it.origin.claims.author == RouteAuthor::Unrecorded)
     }
 
-    /// Whether admins made this router or pool one with the equally named one of another stack. That takes the label
-    /// `swarm.route.share`, unless both date from when all stacks had one namespace.
+    /// Whether this Traefik router or pool is merged with the one of the same name in another stack. Admins must have
+    /// defined both. The label `swarm.route.share` is also required, unless both predate per-stack namespaces.
     pub(super) fn is_merged_with(&self, other: &Self) -> bool {
         let shares =
             |one: &Self, other: &Self| one.services.iter().any(|it| it.shares_with(other.service));
@@ -52,12 +53,14 @@ impl Definition<'_> {
     }
 }
 
-/// All definitions of one kind: for each name, one per namespace.
+/// All Traefik routers, all pools or all middlewares, by name. Each name has at most one definition per namespace
+/// (usually a stack).
 #[derive(Debug, Default)]
 pub(super) struct Definitions<'a>(BTreeMap<String, Vec<Definition<'a>>>);
 
 impl<'a> Definitions<'a> {
-    /// Adds a service's definition to that of its namespace.
+    /// Adds a service's definition of a Traefik router, pool or middleware to the service's namespace (usually its
+    /// stack).
     pub(super) fn add(
         &mut self,
         service: &'a RoutedService<'a>,
@@ -81,7 +84,7 @@ impl<'a> Definitions<'a> {
         self.0.values().flatten()
     }
 
-    /// The definitions of a name in all namespaces.
+    /// The Traefik routers, pools or middlewares with the given name, from all namespaces.
     pub(super) fn named(&self, name: &str) -> &[Definition<'a>] {
         self.0.get(name).map(Vec::as_slice).unwrap_or_default()
     }
@@ -97,8 +100,8 @@ impl<'a> Definitions<'a> {
         })
     }
 
-    /// The unique name of a router or pool in the route table. Only one admin's definition of a name goes without its
-    /// namespace, so that no deployer can change the name of another stack's route.
+    /// The unique name of a Traefik router or pool in the route table. The name ends with the namespace, except for one
+    /// definition per name that an admin wrote. This keeps a deployer from changing the name of another stack's route.
     pub(super) fn table_name(&self, definition: &Definition<'a>) -> String {
         let Definition { name, service, .. } = definition;
         let by_admins = self.named(name).iter().filter(|it| it.is_by_admins());
@@ -129,8 +132,9 @@ impl<'a> Definitions<'a> {
         self.find(name, user, is_visible, |one, other| one.settings == other.settings)
     }
 
-    /// Finds the definition in the user's namespace, or else among those that admins wrote in others. There, a shared one
-    /// takes precedence, and then one from before stacks had namespaces.
+    /// Looks up a Traefik definition by name: first in the namespace of the referring service (`user`), then among those
+    /// that admins wrote in other namespaces. Among the latter, a shared definition takes precedence, and then one that
+    /// predates per-stack namespaces.
     ///
     /// # Errors
     /// Fails if the definition is in conflict, or if the name is ambiguous.
@@ -164,7 +168,8 @@ impl<'a> Definitions<'a> {
         }
     }
 
-    /// The end of the message about an unresolved name, if the name exists in a stack that is out of reach.
+    /// A hint to append to the error for an unresolved Traefik name, if the name exists in a stack that the service may
+    /// not refer to.
     pub(super) fn hint_about_other_stacks(&self, name: &str) -> &'static str {
         if self.named(name).is_empty() {
             ""
