@@ -2,27 +2,27 @@
 
 use std::process::ExitCode;
 
-use swarm::cli::{self, Invocation};
+use swarm::cli::{self, ProgramMode};
 #[cfg(feature = "daemon")]
 use swarm::{daemon, node, overlay, reverse_proxy};
 
 #[cfg(feature = "daemon")]
 fn main() -> ExitCode {
     match cli::parse(std::env::args_os().collect()) {
-        Ok(Invocation::Command(command)) => ExitCode::from(cli::run(*command)),
-        Ok(Invocation::Daemon(arguments)) => daemon::main(arguments),
-        Ok(Invocation::ReverseProxy) => reverse_proxy::server::run(),
-        Ok(Invocation::Tunnel) => overlay::run_tunnel(),
-        Ok(Invocation::TunnelRelay) => overlay::run_relay(),
-        Ok(Invocation::PortProxy) => overlay::run_port_proxy(),
-        Ok(Invocation::Relay(socket)) => node::relay(&socket),
-        Ok(Invocation::Verify(verify)) => {
+        Ok(ProgramMode::Command(command)) => ExitCode::from(cli::run(*command)),
+        Ok(ProgramMode::Daemon(arguments)) => daemon::main(arguments),
+        Ok(ProgramMode::ReverseProxy) => reverse_proxy::server::run(),
+        Ok(ProgramMode::Tunnel) => overlay::run_tunnel(),
+        Ok(ProgramMode::TunnelRelay) => overlay::run_relay(),
+        Ok(ProgramMode::PortProxy) => overlay::run_port_proxy(),
+        Ok(ProgramMode::Relay(socket)) => node::relay(&socket),
+        Ok(ProgramMode::Verify(verify)) => {
             let verified = verify
                 .input()
                 .and_then(|(file, passphrase)| node::verify_backup(&file, passphrase.as_deref()));
             ExitCode::from(cli::report(verified))
         }
-        Ok(Invocation::Describe(description)) => {
+        Ok(ProgramMode::Describe(description)) => {
             ExitCode::from(cli::report(description.text(Some(daemon::DaemonArgs::command()))))
         }
         Err(usage) => usage.exit(),
@@ -32,8 +32,8 @@ fn main() -> ExitCode {
 #[cfg(not(feature = "daemon"))]
 fn main() -> ExitCode {
     ExitCode::from(match cli::parse(std::env::args_os().collect()) {
-        Ok(Invocation::Command(command)) => cli::run(*command),
-        Ok(Invocation::Describe(description)) => cli::report(description.text(None)),
+        Ok(ProgramMode::Command(command)) => cli::run(*command),
+        Ok(ProgramMode::Describe(description)) => cli::report(description.text(None)),
         Ok(_) => cli::report(Err(anyhow::anyhow!(
             "this command needs the daemon, and this build of swarm has only the command line: \
              run the command on a node"

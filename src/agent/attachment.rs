@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 
-use super::runner::RunnerContext;
+use super::runner::TaskRunnerContext;
 use super::step::DesiredTaskState;
 use super::worker::TaskAssignment;
 use crate::domain::{Position, TaskId, TaskState, TaskStatus};
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Runs the network attachment task that represents a standalone container.
 #[derive(Debug)]
 pub(super) struct NetworkAttachmentTaskRunner {
-    pub(super) context: Arc<RunnerContext>,
+    pub(super) context: Arc<TaskRunnerContext>,
     pub(super) task: TaskId,
     pub(super) wanted: watch::Receiver<TaskAssignment>,
     pub(super) hint: Arc<Notify>,

@@ -43,7 +43,7 @@ const REMOVED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Connects the agent to a manager, and reconnects when the session ends.
 #[derive(Debug)]
-pub(super) struct Connector {
+pub(super) struct ManagerConnector {
     pub(super) env: Env,
     pub(super) shared: Arc<SharedState>,
     pub(super) runtime: Arc<dyn Runtime>,
@@ -68,7 +68,7 @@ enum ManagerConnectFailure {
     Removed,
 }
 
-impl Connector {
+impl ManagerConnector {
     /// Keeps a session open until the node leaves the cluster.
     pub(super) async fn run(self) {
         let mut back_off = BACK_OFF;

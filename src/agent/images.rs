@@ -115,7 +115,7 @@ fn compare(set: &AssignmentSet, found: &EngineImages) -> LocalImages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::admission::{MountScope, VolumeLimits};
+    use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
     use crate::domain::node::assignment::AssignmentItem;
     use crate::domain::task::{RestartStreak, Slot};
     use crate::domain::{
@@ -126,14 +126,14 @@ mod tests {
         let service = ServiceId::from_bytes([number; 16]);
         let mut spec = ServiceSpec { name: format!("s{number}"), ..ServiceSpec::default() };
         spec.task_template.container_spec.image = image.to_owned();
-        let mount_scope = MountScope::default();
+        let mount_scope = AllowedMountPaths::default();
         let version = SpecVersion {
             service,
             number: 1,
             spec: Arc::new(spec),
             mount_scope,
             volume_limits: VolumeLimits::new(),
-            route_claims: crate::domain::route::RouteClaims::default(),
+            route_claims: crate::domain::route::RouteHostOwnership::default(),
         };
         let task = Task {
             id: TaskId::from_bytes([number; 16]),

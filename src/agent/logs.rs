@@ -49,7 +49,7 @@ pub(super) struct LogSubscriptions {
 pub(super) struct OpenLogSubscription {
     scope: Scope,
     /// Weak reference that can no longer be upgraded once the last async task of the subscription has ended.
-    subscription: Weak<SubscriptionContext>,
+    subscription: Weak<LogSubscriptionContext>,
 }
 
 /// Whether a subscription is served or refused.
@@ -85,7 +85,7 @@ impl LogSubscriptions {
             LogSubscriptionAdmission::Served
         };
         let scope = self.scope.child("logs");
-        let subscription = Arc::new(SubscriptionContext {
+        let subscription = Arc::new(LogSubscriptionContext {
             id: request.subscription.clone(),
             node: self.node,
             shared: Arc::clone(&self.shared),
@@ -146,7 +146,7 @@ fn options(wire: crate::wire::node::LogOptions) -> ContainerLogOptions {
 
 /// Data that the tasks of one subscription share.
 #[derive(Debug)]
-struct SubscriptionContext {
+struct LogSubscriptionContext {
     id: Bytes,
     node: NodeId,
     shared: Arc<SharedState>,
@@ -156,7 +156,7 @@ struct SubscriptionContext {
 /// Publishes the logs of one task for one subscription.
 #[derive(Debug)]
 struct TaskLogPublisher {
-    subscription: Arc<SubscriptionContext>,
+    subscription: Arc<LogSubscriptionContext>,
     task: TaskId,
     sender: mpsc::Sender<LogMessage>,
 }

@@ -70,7 +70,7 @@ use crate::runtime::Runtime;
 use crate::transport::ManagerLink;
 use files::TaskFiles;
 use journal::AssignmentJournal;
-use runner::RunnerContext;
+use runner::TaskRunnerContext;
 use shared_state::SharedState;
 
 /// Number of containers per CPU core that are created or started concurrently. The engine spends about as long waiting
@@ -227,7 +227,7 @@ impl Handle {
         };
         let contact = fencing::FencingMonitor::new(env.clone(), Arc::clone(shared), settings);
         let (usage, queries) = mpsc::channel(usage::QUEUE_CAPACITY);
-        let connector = connector::Connector {
+        let connector = connector::ManagerConnector {
             env: env.clone(),
             shared: Arc::clone(shared),
             runtime: Arc::clone(&runtime),
@@ -280,10 +280,10 @@ impl Handle {
         work.spawn("overlay probes", connectivity::peers::run(env.clone(), shared(), node));
     }
 
-    fn runner_context(&self) -> RunnerContext {
+    fn runner_context(&self) -> TaskRunnerContext {
         let AgentDeps { env, runtime, .. } = &self.deps;
         let (work, shared, settings) = (&self.work, &self.shared, &self.settings);
-        RunnerContext {
+        TaskRunnerContext {
             env: env.clone(),
             shared: Arc::clone(shared),
             runtime: Arc::clone(runtime),

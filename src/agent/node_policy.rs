@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 use crate::domain::SpecPolicy;
 use crate::domain::admission::{
-    MountAccess, MountScope, PathSensitivity, VolumeLimit, VolumeLimits, normalise, volume_path,
+    AllowedMountPaths, HostPathSensitivity, MountAccess, VolumeHostPathLimit, VolumeLimits,
+    normalise, volume_path,
 };
 use crate::runtime::spec::{self, BindSource};
 use crate::runtime::{ContainerPlan, Error, Runtime};
@@ -34,7 +35,7 @@ pub(super) struct HostPathVolume {
     /// The access that the task's mount requests.
     access: MountAccess,
     /// The host paths that the user who added this mount to the service was authorized to mount.
-    limit: Option<VolumeLimit>,
+    limit: Option<VolumeHostPathLimit>,
 }
 
 /// Returns the volumes of a container plan that already exist and are backed by host paths. They need a check of their
@@ -90,7 +91,7 @@ impl NodePolicy {
     /// # Errors
     /// The reason for a refusal, as text for users.
     pub(super) fn permits_backups(&self, path: &str, access: MountAccess) -> Result<(), String> {
-        let checked = self.check_bind_source(path, access, MountScope::AsJudged);
+        let checked = self.check_bind_source(path, access, AllowedMountPaths::AsJudged);
         checked.map_err(|reason| {
             format!("backup locations must satisfy the policy for bind mounts: {reason}")
         })
@@ -104,7 +105,7 @@ impl NodePolicy {
         &self,
         plan: &ContainerPlan,
         kept: &[HostPathVolume],
-        leads: MountScope,
+        leads: AllowedMountPaths,
     ) -> Result<(), String> {
         if let Some(violation) = self.policy.violations(&plan.spec).into_iter().next() {
             return Err(format!(
@@ -113,7 +114,7 @@ impl NodePolicy {
         }
         let sources = spec::bind_sources(plan).map_err(|error| error.to_string())?;
         for source in &sources {
-            if leads == MountScope::AsJudged {
+            if leads == AllowedMountPaths::AsJudged {
                 check_expanded_path(source)?;
             }
             self.check_bind_source(&source.path, source.access, leads)?;
@@ -129,7 +130,7 @@ impl NodePolicy {
         &self,
         source: &str,
         access: MountAccess,
-        leads: MountScope,
+        leads: AllowedMountPaths,
     ) -> Result<(), String> {
         let Some(path) = normalise(source) else {
             return Err(format!(
@@ -147,8 +148,8 @@ impl NodePolicy {
         }
         self.check_path(&real, &format!("{source}, a link to {real},"), access)?;
         // The managers have checked only the path in the spec, not the target of the link.
-        if leads == MountScope::AsJudged
-            && PathSensitivity::of(&path).is_exceeded_by(PathSensitivity::of(&real))
+        if leads == AllowedMountPaths::AsJudged
+            && HostPathSensitivity::of(&path).is_exceeded_by(HostPathSensitivity::of(&real))
         {
             return Err(format!(
                 "a mount of {source} is not permitted: it is a link to {real}, which was not \
@@ -164,7 +165,9 @@ impl NodePolicy {
             let is_above = place.starts_with(path) && !self.policy.docker_socket;
             path.starts_with(place) && path != Path::new(&self.socket) || is_above
         };
-        if self.private.iter().any(own) || PathSensitivity::of(path) == PathSensitivity::Private {
+        if self.private.iter().any(own)
+            || HostPathSensitivity::of(path) == HostPathSensitivity::Private
+        {
             return Err(format!(
                 "a mount of {shown} is not permitted: the daemon keeps keys there"
             ));
@@ -184,7 +187,8 @@ fn check_expanded_path(source: &BindSource) -> Result<(), String> {
     let BindSource { path, written, .. } = source;
     match normalise(path) {
         Some(real)
-            if PathSensitivity::as_written(written).is_exceeded_by(PathSensitivity::of(&real)) =>
+            if HostPathSensitivity::as_written(written)
+                .is_exceeded_by(HostPathSensitivity::of(&real)) =>
         {
             Err(format!(
                 "a mount of {written} is not permitted: on this node it expands to {path}, which \
@@ -217,7 +221,7 @@ mod tests {
     fn refused(node_policy: &NodePolicy, path: &Path) -> String {
         let path = path.to_str().unwrap();
         node_policy
-            .check_bind_source(path, MountAccess::Write, MountScope::AsJudged)
+            .check_bind_source(path, MountAccess::Write, AllowedMountPaths::AsJudged)
             .err()
             .unwrap_or_default()
     }
@@ -246,7 +250,7 @@ mod tests {
             node_policy.check_bind_source(
                 at(name).to_str().unwrap(),
                 MountAccess::Write,
-                MountScope::Anywhere,
+                AllowedMountPaths::Anywhere,
             )
         };
         assert_eq!(anywhere("etc"), Ok(()));

@@ -58,7 +58,7 @@ const DESTROYED: &str = "dockerexec: container destroyed";
 
 /// Resources that all task runners on this node share. A task runner manages the containers of one task.
 #[derive(Debug)]
-pub(super) struct RunnerContext {
+pub(super) struct TaskRunnerContext {
     pub(super) env: Env,
     pub(super) shared: Arc<SharedState>,
     pub(super) runtime: Arc<dyn Runtime>,
@@ -77,7 +77,7 @@ pub(super) struct RunnerContext {
 /// Drives the containers of one task to the desired state.
 #[derive(Debug)]
 pub(super) struct Runner {
-    context: Arc<RunnerContext>,
+    context: Arc<TaskRunnerContext>,
     task: TaskId,
     wanted: watch::Receiver<TaskAssignment>,
     hint: Arc<Notify>,
@@ -94,7 +94,7 @@ pub(super) struct Runner {
     probes: probes::TaskProbes,
     /// The time since which the container has been running, as far as the agent can tell.
     running_since: Option<Timestamp>,
-    sidecar_restart: auxiliary_containers::SidecarRestart,
+    sidecar_restart: auxiliary_containers::SidecarRestartBackoff,
     /// The stop grace period, if the container needed all of it to stop.
     exhausted_grace: Option<Duration>,
     due_at: Option<Instant>,
@@ -118,7 +118,7 @@ impl Runner {
     /// Creates the runner of a task from the task's last status and the known state of its
     /// container.
     pub(super) fn new(
-        context: Arc<RunnerContext>,
+        context: Arc<TaskRunnerContext>,
         task: TaskId,
         wanted: watch::Receiver<TaskAssignment>,
         hint: Arc<Notify>,
@@ -139,7 +139,7 @@ impl Runner {
             fencing: at_most_once::TaskFencing::default(),
             probes: probes::TaskProbes::default(),
             running_since: None,
-            sidecar_restart: auxiliary_containers::SidecarRestart::default(),
+            sidecar_restart: auxiliary_containers::SidecarRestartBackoff::default(),
             exhausted_grace: None,
             due_at: None,
             refused: false,
@@ -250,7 +250,7 @@ impl Runner {
             Operation::RunHooks => self.run_post_start_hooks(wanted).await,
             Operation::StopUnhealthy => self.stop_unhealthy(wanted).await,
             Operation::Drain => {
-                let RunnerContext { shared, env, timing, .. } = &*self.context;
+                let TaskRunnerContext { shared, env, timing, .. } = &*self.context;
                 // A task that runs at most once does not wait for the end of long requests.
                 let inputs = wanted.inputs.as_ref().filter(|it| !it.spec.is_once());
                 let service = inputs.map(|it| it.task.service).unwrap_or_default();

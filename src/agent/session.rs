@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::codec;
-use super::connector::Connector;
+use super::connector::ManagerConnector;
 use super::fencing;
 use super::journal::JournalEntry;
 use super::logs::LogSubscriptions;
@@ -69,7 +69,7 @@ pub(super) enum SessionEndReason {
 /// One session with one manager.
 #[derive(Debug)]
 pub(super) struct ManagerSession<'a> {
-    connector: &'a Connector,
+    connector: &'a ManagerConnector,
     addr: SocketAddr,
     link: AgentSessionStreams,
     logs: LogSubscriptions,
@@ -97,7 +97,7 @@ pub(super) struct ManagerSession<'a> {
 impl<'a> ManagerSession<'a> {
     /// Opens a session with a manager, and waits for its Welcome message, which accepts the session.
     pub(super) async fn open(
-        connector: &'a Connector,
+        connector: &'a ManagerConnector,
         addr: SocketAddr,
     ) -> Result<Self, SessionEndReason> {
         let link = connector.link.open(addr).await?;

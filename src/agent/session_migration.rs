@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::connector::Connector;
+use super::connector::ManagerConnector;
 use super::session::ManagerSession;
 use crate::env::ExponentialBackoff;
 
@@ -42,7 +42,7 @@ impl SessionMigration {
     /// already with a manager outside its own process.
     pub(super) async fn connect_to_remote_manager<'a>(
         &mut self,
-        connector: &'a Connector,
+        connector: &'a ManagerConnector,
         from: SocketAddr,
     ) -> ManagerSession<'a> {
         let is_own = |manager: SocketAddr| connector.is_own(manager);

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 use super::*;
-use crate::domain::admission::{MountScope, VolumeLimits};
+use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
 use crate::domain::container::RegistryAuth;
 use crate::domain::node::assignment::AssignmentItem;
 use crate::domain::secret::{PayloadSpec, Sensitive};
@@ -25,7 +25,7 @@ use crate::domain::{
     Meta, Position, Secret, SecretId, ServiceId, ServiceSpec, SpecVersion, Task, TaskState,
     TaskStatus, Timestamp,
 };
-use crate::runtime::model::{EngineAvailability, RecordedCall};
+use crate::runtime::model::{EngineAvailability, RecordedEngineCall};
 use crate::runtime::{ContainerHealth, ContainerPhase, ContainerPlan, NodeInfo, PauseState};
 use crate::wire::node::Trust;
 use crate::wire::node::manager_message::Kind as ToAgent;
@@ -69,9 +69,9 @@ fn set(index: u64, tasks: &[(Task, Value)]) -> AssignmentSet {
             service: task.service,
             number: 1,
             spec: Arc::new(spec),
-            mount_scope: MountScope::default(),
+            mount_scope: AllowedMountPaths::default(),
             volume_limits: VolumeLimits::new(),
-            route_claims: crate::domain::route::RouteClaims::default(),
+            route_claims: crate::domain::route::RouteHostOwnership::default(),
         })));
     }
     set
@@ -104,7 +104,7 @@ async fn task_lives_and_ends_as_assigned() {
     assert_eq!((status.message.as_str(), status.error.as_str()), ("started", ""));
     assert!(status.container.unwrap().pid > 0);
     assert_eq!(life.agent.local().borrow().get(&id), Some(&true));
-    let made = vec![RecordedCall::Create(id), RecordedCall::Start(id)];
+    let made = vec![RecordedEngineCall::Create(id), RecordedEngineCall::Start(id)];
     assert_eq!(world.engine.calls(), made, "nothing else stands before a start");
     let described = world.engine.descriptions();
 
@@ -113,10 +113,14 @@ async fn task_lives_and_ends_as_assigned() {
     assert_eq!(status.message, "shutdown");
     assert_eq!(status.container.unwrap().exit_code, Some(137));
     assert_eq!(life.agent.local().borrow().get(&id), Some(&false));
-    assert_eq!(world.count(&RecordedCall::Remove(id)), 0, "what has stopped stays for its logs");
+    assert_eq!(
+        world.count(&RecordedEngineCall::Remove(id)),
+        0,
+        "what has stopped stays for its logs"
+    );
 
     manager.assign(set(3, &[])).await;
-    world.until("removed", || world.count(&RecordedCall::Remove(id)) == 1).await;
+    world.until("removed", || world.count(&RecordedEngineCall::Remove(id)) == 1).await;
     world.until("forgotten", || life.agent.local().borrow().is_empty()).await;
     assert_eq!(world.engine.descriptions(), described, "assignments are no news of the engine");
     life.kill().await;
@@ -134,7 +138,7 @@ async fn container_is_paused_and_unpaused_on_request() {
         while manager.until(&world.env, id, TaskState::Running).await.message != message {
             manager.receive(&world.env).await;
         }
-        assert_eq!(world.count(&RecordedCall::SetPaused(id, motion)), 1);
+        assert_eq!(world.count(&RecordedEngineCall::SetPaused(id, motion)), 1);
         assert_eq!(
             life.agent.local().borrow().get(&id),
             Some(&!paused),
@@ -197,7 +201,10 @@ async fn restarted_agent_adopts_running_containers() {
     let after = manager.until(&world.env, id, TaskState::Running).await;
     assert_eq!(after.container, before.container, "the same process");
     manager.assign(running).await;
-    assert_eq!(world.engine.calls(), [RecordedCall::Create(id), RecordedCall::Start(id)]);
+    assert_eq!(
+        world.engine.calls(),
+        [RecordedEngineCall::Create(id), RecordedEngineCall::Start(id)]
+    );
     life.kill().await;
 }
 
@@ -256,7 +263,7 @@ async fn agent_recovers_from_crash_between_create_and_start() {
     manager.assign(set(1, &[(task.clone(), spec)])).await;
     manager.until(&world.env, task.id, TaskState::Running).await;
     assert_eq!(world.engine.list().await.unwrap().len(), 1);
-    assert_eq!(world.count(&RecordedCall::Start(task.id)), 1);
+    assert_eq!(world.count(&RecordedEngineCall::Start(task.id)), 1);
     life.kill().await;
 }
 
@@ -280,7 +287,7 @@ async fn unassigned_container_is_removed_once_assignments_arrive() {
     world.env.clock.sleep(Duration::from_millis(50)).await;
     assert_eq!(world.engine.calls(), [], "without a manager's word nothing is removed");
     manager.assign(set(1, &[])).await;
-    world.until("removed", || world.count(&RecordedCall::Remove(stray.id)) == 1).await;
+    world.until("removed", || world.count(&RecordedEngineCall::Remove(stray.id)) == 1).await;
     assert_eq!(world.engine.list().await.unwrap(), []);
     life.kill().await;
 }
@@ -299,13 +306,16 @@ async fn older_assignments_are_refused() {
     manager.assign(set(4, &[])).await;
     let mut next = life.manager().await;
     assert_eq!(life.agent.assignments().borrow().position.index, 5);
-    assert_eq!(world.count(&RecordedCall::Stop(id)), 0);
+    assert_eq!(world.count(&RecordedEngineCall::Stop(id)), 0);
     // The same set again changes nothing.
     next.assign(one(5, TaskState::Running, &spec).1).await;
     next.assign(one(6, TaskState::Running, &spec).1).await;
     let sets = life.agent.assignments();
     world.until("position", || sets.borrow().position.index == 6).await;
-    assert_eq!(world.engine.calls(), [RecordedCall::Create(id), RecordedCall::Start(id)]);
+    assert_eq!(
+        world.engine.calls(),
+        [RecordedEngineCall::Create(id), RecordedEngineCall::Start(id)]
+    );
     life.kill().await;
 }
 
@@ -319,7 +329,7 @@ async fn health_gates_serving_and_ends_the_task() {
     let (id, running) = one(1, TaskState::Running, &spec);
     manager.assign(running).await;
     manager.until(&world.env, id, TaskState::Starting).await;
-    world.until("started", || world.count(&RecordedCall::Start(id)) == 1).await;
+    world.until("started", || world.count(&RecordedEngineCall::Start(id)) == 1).await;
     assert_eq!(life.agent.local().borrow().get(&id), Some(&false));
     world.engine.set_health(id, ContainerHealth::Healthy);
     manager.until(&world.env, id, TaskState::Running).await;
@@ -355,7 +365,7 @@ async fn image_is_pulled_only_when_absent_and_its_absence_rejects() {
     let status = manager.until(&world.env, bad.id, TaskState::Rejected).await;
     assert!(status.error.starts_with("No such image: nope:1"), "{}", status.error);
     assert_eq!(status.message, "preparing");
-    assert_eq!(world.count(&RecordedCall::Pull("there:1".to_owned())), 1);
+    assert_eq!(world.count(&RecordedEngineCall::Pull("there:1".to_owned())), 1);
     life.kill().await;
 }
 
@@ -458,7 +468,7 @@ async fn assignments_are_on_the_disk_before_anything_happens() {
     let mut manager = life.manager().await;
     let (id, running) = one(3, TaskState::Running, &spec(&["sleep"]));
     manager.assign(running.clone()).await;
-    world.until("created", || world.count(&RecordedCall::Create(id)) == 1).await;
+    world.until("created", || world.count(&RecordedEngineCall::Create(id)) == 1).await;
     let copy = world.dir.path().join("copy");
     std::fs::copy(world.dir.path().join("data/ledger"), &copy).unwrap();
     let key = world.dir.path().join("run/ledger.key");
@@ -485,7 +495,7 @@ async fn slow_stops_do_not_block_inspection_of_other_containers() {
     world.engine.set_stops(EngineAvailability::Down);
     let all: Vec<_> = tasks(TaskState::Shutdown).chain([other.clone()]).map(with_spec).collect();
     manager.assign(set(2, &all)).await;
-    let stops = |call: &RecordedCall| matches!(call, RecordedCall::Stop(_));
+    let stops = |call: &RecordedEngineCall| matches!(call, RecordedEngineCall::Stop(_));
     let count = || world.engine.calls().iter().filter(|it| stops(it)).count();
     world.until("all are told to stop", || count() == MAX_CONCURRENT_OPERATIONS).await;
     world.engine.exit(other.id, 3);

@@ -78,14 +78,14 @@ pub(super) struct UsageCollector {
     /// Usage per hour, for billing.
     bills: CumulativeUsageStore,
     overlay_driver: Arc<dyn OverlayDriver>,
-    requests: ConnectionRates,
+    requests: ServiceConnectionRates,
     routes: RouteTrafficWindow,
     disk: Option<Disk>,
 }
 
 /// Connection rates of the services to which this node forwards traffic.
 #[derive(Debug, Default)]
-struct ConnectionRates {
+struct ServiceConnectionRates {
     at: Instant,
     /// Number of connections to each service at the last measurement.
     opened: BTreeMap<ServiceId, u64>,
@@ -93,7 +93,7 @@ struct ConnectionRates {
     rates: BTreeMap<ServiceId, u64>,
 }
 
-impl ConnectionRates {
+impl ServiceConnectionRates {
     /// Records new connection counters and recomputes the rates. A counter that is lower than before was reset, for
     /// example because all nftables rules were reloaded, so its whole value counts as new connections.
     fn update(&mut self, opened: BTreeMap<ServiceId, u64>, now: Instant) {
@@ -145,10 +145,10 @@ impl UsageCollector {
                 env.clock.now(),
             ),
             history: UsageHistory::new(Arc::clone(&env.device), folder),
-            requests: ConnectionRates {
+            requests: ServiceConnectionRates {
                 at: now,
                 opened: overlay_driver.forwarded_connections(),
-                ..ConnectionRates::default()
+                ..ServiceConnectionRates::default()
             },
             overlay_driver,
             env,

@@ -11,9 +11,9 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::attachment::NetworkAttachmentTaskRunner;
 use super::fencing::LeaderContact;
-use super::runner::{Runner, RunnerContext};
+use super::runner::{Runner, TaskRunnerContext};
 use super::step::{DesiredTaskState, ObservedContainer};
-use crate::domain::admission::{MountScope, VolumeLimits};
+use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
 use crate::domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, TaskState};
 use crate::env::InjectedBug;
 use crate::runtime::{ContainerChangeHint, spec};
@@ -28,7 +28,7 @@ pub(super) struct TaskRunnerInputs {
     pub(super) task: Arc<Task>,
     pub(super) spec: Arc<ServiceSpec>,
     /// Whether the task's mounts may resolve to host paths that the managers have not checked.
-    pub(super) leads: MountScope,
+    pub(super) leads: AllowedMountPaths,
     /// The host paths that the task's existing volumes may expose.
     pub(super) volume_limits: VolumeLimits,
     pub(super) secrets: Vec<Arc<Secret>>,
@@ -80,7 +80,7 @@ struct RunnerHandle {
 
 #[derive(Debug)]
 pub(super) struct Worker {
-    context: Arc<RunnerContext>,
+    context: Arc<TaskRunnerContext>,
     runners: BTreeMap<TaskId, RunnerHandle>,
     ended: mpsc::Sender<TaskId>,
 }
@@ -96,7 +96,7 @@ enum AssignmentSource {
 }
 
 /// Starts and updates one task runner for each task that is assigned to this node, for as long as the agent runs.
-pub(super) async fn run(context: Arc<RunnerContext>) {
+pub(super) async fn run(context: Arc<TaskRunnerContext>) {
     let (ended, mut over) = mpsc::channel(QUEUE_CAPACITY);
     let mut sets = context.shared.assignments.subscribe();
     let mut confirmed = context.shared.confirmed.subscribe();
@@ -132,7 +132,7 @@ pub(super) async fn run(context: Arc<RunnerContext>) {
 }
 
 /// Lists containers and task files on request, in a separate async task, so that a slow engine does not block the worker.
-fn sweeper(context: &Arc<RunnerContext>, request: &Arc<Notify>) -> mpsc::Receiver<TaskId> {
+fn sweeper(context: &Arc<TaskRunnerContext>, request: &Arc<Notify>) -> mpsc::Receiver<TaskId> {
     let (orphans, receiver) = mpsc::channel(QUEUE_CAPACITY);
     let (context, request) = (Arc::clone(context), Arc::clone(request));
     let scope = context.scope.clone();

@@ -20,7 +20,7 @@ use crate::state::View;
 
 /// A request that is part of an exec session.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum ExecStep {
+pub(super) enum ExecSessionRequest {
     /// Inspects the named container. Docker's client does this first.
     InspectContainer(String),
     /// Creates an exec session in the named container.
@@ -29,7 +29,7 @@ pub(super) enum ExecStep {
     Session(String),
 }
 
-impl ExecStep {
+impl ExecSessionRequest {
     /// Parses a request; `None` if it is not part of an exec session.
     pub(super) fn of(method: &Method, uri: &Uri) -> Option<Self> {
         let (kind, rest) = uri.path().strip_prefix('/')?.split_once('/')?;
@@ -48,17 +48,17 @@ impl ExecStep {
 /// Authorizes and serves one request of an exec session.
 pub(super) async fn serve(
     ctx: &Ctx,
-    step: ExecStep,
+    step: ExecSessionRequest,
     mut request: Request<Body>,
     version: Option<ApiVersion>,
 ) -> Result<Response, Error> {
     let (view, caller) = (ctx.store()?.view(), Caller::of(request.extensions()));
     let task = match &step {
-        ExecStep::InspectContainer(name) | ExecStep::Create(name) => {
+        ExecSessionRequest::InspectContainer(name) | ExecSessionRequest::Create(name) => {
             let task = name.split_once('/').map_or(name.as_str(), |(task, _)| task);
             remote_access::task_with_container(&view, task)?
         }
-        ExecStep::Session(id) => {
+        ExecSessionRequest::Session(id) => {
             let owner = ctx.execs.owner(id).filter(|owner| owner.account == caller.name());
             let missing =
                 || Error::new(StatusCode::NOT_FOUND, format!("No such exec instance: {id}"));
@@ -67,12 +67,12 @@ pub(super) async fn serve(
     };
     remote_access::authorize_exec(&view, &caller, task)?;
     match step {
-        ExecStep::InspectContainer(_) => return Ok(container_summary(&view, task)),
-        ExecStep::Create(name) => {
+        ExecSessionRequest::InspectContainer(_) => return Ok(container_summary(&view, task)),
+        ExecSessionRequest::Create(name) => {
             let auxiliary = name.split_once('/').map_or("", |(_, auxiliary)| auxiliary);
             request = creation_request(&view, task, auxiliary, request).await?;
         }
-        ExecStep::Session(_) => {}
+        ExecSessionRequest::Session(_) => {}
     }
     let node = task.node.ok_or_else(|| Error::unavailable("the task has no node yet"))?;
     let exec = ctx.execs.before(&mut request)?;

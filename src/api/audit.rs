@@ -17,7 +17,7 @@ pub(super) use calls::AuditedRequest;
 
 /// Whether a request got an audit record before it was handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AuditProgress {
+pub(super) enum AuditRecordState {
     /// The request has a record with the result `begun`.
     Begun,
     /// The request has no record yet.
@@ -37,12 +37,12 @@ impl Ctx {
         &self,
         actor: &Actor,
         call: &AuditedRequest,
-    ) -> Result<AuditProgress, Error> {
+    ) -> Result<AuditRecordState, Error> {
         let Some(event) = call.event_before_handling(self.local_view().as_ref(), actor) else {
-            return Ok(AuditProgress::Unrecorded);
+            return Ok(AuditRecordState::Unrecorded);
         };
         self.app.audit_started(actor, event).await?;
-        Ok(AuditProgress::Begun)
+        Ok(AuditRecordState::Begun)
     }
 
     /// Records a request after its response, unless its outcome already has an audit record.
@@ -50,7 +50,7 @@ impl Ctx {
         &self,
         actor: &Actor,
         call: &AuditedRequest,
-        progress: AuditProgress,
+        progress: AuditRecordState,
         status: StatusCode,
     ) {
         if actor.is_recorded() {
@@ -60,7 +60,7 @@ impl Ctx {
             let event = call.event_before_handling(self.local_view().as_ref(), actor);
             return self.app.audit_denied(actor, event.unwrap_or_else(|| call.to_event()));
         }
-        if !status.is_success() || progress == AuditProgress::Begun {
+        if !status.is_success() || progress == AuditRecordState::Begun {
             return;
         }
         if call.has_side_effects() {

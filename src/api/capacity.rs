@@ -7,7 +7,7 @@ use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::lookup;
-use crate::api_types::services::CapacityResponse;
+use crate::api_types::services::ServiceCapacityResponse;
 use crate::state::fit::ServiceCapacity;
 
 /// Returns the number of running tasks of a service and the cluster's capacity for it.
@@ -18,5 +18,5 @@ pub(super) async fn of_service(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let room = ServiceCapacity::of(&read.view, lookup::service(&read.view, &text)?);
-    Ok(read.json(&CapacityResponse { running: room.running, room: room.total }))
+    Ok(read.json(&ServiceCapacityResponse { running: room.running, room: room.total }))
 }

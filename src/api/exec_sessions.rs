@@ -23,10 +23,10 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// The exec sessions that this daemon tracks, by ID. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ExecSessions(Arc<Mutex<SessionTable>>);
+pub(super) struct ExecSessions(Arc<Mutex<ExecSessionTable>>);
 
 #[derive(Debug, Default)]
-struct SessionTable {
+struct ExecSessionTable {
     sessions: BTreeMap<String, ExecSession>,
     next_sequence: u64,
 }
@@ -91,7 +91,7 @@ struct ExecResponse {
 }
 
 impl ExecSessions {
-    fn lock(&self) -> MutexGuard<'_, SessionTable> {
+    fn lock(&self) -> MutexGuard<'_, ExecSessionTable> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -110,7 +110,7 @@ impl ExecSessions {
     }
 
     fn update(&self, id: &str, change: impl FnOnce(&mut ExecSession)) {
-        let SessionTable { sessions, next_sequence } = &mut *self.lock();
+        let ExecSessionTable { sessions, next_sequence } = &mut *self.lock();
         if sessions.len() >= SESSIONS_MAX && !sessions.contains_key(id) {
             let rank = |it: &ExecSession| (it.stream == ExecStreamState::Open, it.sequence);
             let oldest = sessions.iter().min_by_key(|(_, session)| rank(session));

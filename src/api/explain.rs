@@ -8,7 +8,7 @@ use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::lookup;
-use crate::api_types::services::{ExplainResponse, NodePlacement, PendingTaskRow};
+use crate::api_types::services::{NodePlacement, PendingTaskRow, PlacementExplanationResponse};
 use crate::state::explain::PlacementExplanation;
 
 /// Explains the placement of a service's tasks, node by node.
@@ -29,7 +29,7 @@ pub(super) async fn of_service(
         reasons: it.reasons,
         data: it.data,
     });
-    Ok(read.json(&ExplainResponse {
+    Ok(read.json(&PlacementExplanationResponse {
         service: service.name.clone(),
         waiting: waiting.collect(),
         nodes: nodes.collect(),

@@ -22,8 +22,8 @@ use super::extract::ApiRequest;
 use super::instances;
 use super::view_history::RecentStateSnapshots;
 use crate::api_types::map::{
-    ClusterMapAlert, ClusterMapExternalInstance, ClusterMapNode, ClusterMapRows, ClusterMapService,
-    ClusterMapTask, ClusterMapUpdate,
+    ClusterOverviewAlert, ClusterOverviewExternalInstance, ClusterOverviewNode,
+    ClusterOverviewRows, ClusterOverviewService, ClusterOverviewTask, ClusterOverviewUpdate,
 };
 use crate::app::Caller;
 use crate::domain::node::Role;
@@ -95,7 +95,7 @@ impl ClusterMapStream {
 }
 
 /// Removes from a dashboard update the rows of services that the caller may not see.
-pub(super) fn keep_visible(line: &mut ClusterMapUpdate, caller: &Caller, view: &View) {
+pub(super) fn keep_visible(line: &mut ClusterOverviewUpdate, caller: &Caller, view: &View) {
     if caller.sees_everything() {
         return;
     }
@@ -119,17 +119,17 @@ fn has_visibility_changed(caller: &Caller, view: &View, before: &View) -> bool {
 }
 
 /// Returns a full snapshot of the cluster state for the dashboard, which is sent as one JSON line.
-pub(super) fn snapshot(view: &View) -> ClusterMapUpdate {
-    ClusterMapUpdate { whole: true, ..changes(view, &View::default()) }
+pub(super) fn snapshot(view: &View) -> ClusterOverviewUpdate {
+    ClusterOverviewUpdate { whole: true, ..changes(view, &View::default()) }
 }
 
 /// The difference between two states: rows by id, `null` for removed objects.
-fn changes(view: &View, before: &View) -> ClusterMapUpdate {
-    let mut nodes = ClusterMapRows::new();
+fn changes(view: &View, before: &View) -> ClusterOverviewUpdate {
+    let mut nodes = ClusterOverviewRows::new();
     for id in view.nodes.differences(&before.nodes) {
         nodes.insert(id.to_string(), view.node(*id).map(|it| node(it)));
     }
-    let mut tasks = ClusterMapRows::new();
+    let mut tasks = ClusterOverviewRows::new();
     let mut touched: BTreeSet<ServiceId> =
         view.services.differences(&before.services).into_iter().copied().collect();
     for id in view.tasks.differences(&before.tasks) {
@@ -145,7 +145,7 @@ fn changes(view: &View, before: &View) -> ClusterMapUpdate {
     let services =
         touched.iter().map(|id| (id.to_string(), users(id).and_then(|it| self::service(view, it))));
     let alerts = alerts(view);
-    ClusterMapUpdate {
+    ClusterOverviewUpdate {
         revision: Some(view.position.index),
         nodes: non_empty(nodes),
         services: non_empty(services.collect()),
@@ -155,13 +155,13 @@ fn changes(view: &View, before: &View) -> ClusterMapUpdate {
     }
 }
 
-fn non_empty<T>(rows: ClusterMapRows<T>) -> Option<ClusterMapRows<T>> {
+fn non_empty<T>(rows: ClusterOverviewRows<T>) -> Option<ClusterOverviewRows<T>> {
     (!rows.is_empty()).then_some(rows)
 }
 
-fn node(node: &Node) -> ClusterMapNode {
+fn node(node: &Node) -> ClusterOverviewNode {
     let has = node.description.as_ref().map(|it| it.resources.clone()).unwrap_or_default();
-    ClusterMapNode {
+    ClusterOverviewNode {
         name: name_of(node),
         state: node.status.reachability.as_str().to_owned(),
         availability: node.spec.availability.as_str().to_owned(),
@@ -173,7 +173,7 @@ fn node(node: &Node) -> ClusterMapNode {
     }
 }
 
-fn service(state: &Replicated, service: &Service) -> Option<ClusterMapService> {
+fn service(state: &Replicated, service: &Service) -> Option<ClusterOverviewService> {
     let spec = state.current_spec(service)?;
     let health = service_health(state, service);
     let progress = &health.progress;
@@ -185,7 +185,7 @@ fn service(state: &Replicated, service: &Service) -> Option<ClusterMapService> {
     let needs = spec.labels.get(DEPENDS_ON).into_iter().flat_map(|names| names.split_whitespace());
     let networks = state.networks_of(spec);
     let networks = networks.iter().filter_map(|id| Some(state.networks.get(id)?.name.clone()));
-    Some(ClusterMapService {
+    Some(ClusterOverviewService {
         name: service.name.clone(),
         mode: outside.as_ref().map_or_else(|| spec.mode.as_str(), |_| "external").to_owned(),
         replicas: service.replicas(spec).filter(|_| outside.is_none()),
@@ -206,8 +206,8 @@ fn service(state: &Replicated, service: &Service) -> Option<ClusterMapService> {
     })
 }
 
-fn instance(instance: &ExternalInstance) -> ClusterMapExternalInstance {
-    ClusterMapExternalInstance {
+fn instance(instance: &ExternalInstance) -> ClusterOverviewExternalInstance {
+    ClusterOverviewExternalInstance {
         address: instance.at.to_string(),
         health: instance.health.as_str().to_owned(),
         message: instance.message.clone(),
@@ -215,11 +215,11 @@ fn instance(instance: &ExternalInstance) -> ClusterMapExternalInstance {
 }
 
 /// Returns the alerts that are currently firing, as JSON.
-fn alerts(view: &View) -> Vec<ClusterMapAlert> {
+fn alerts(view: &View) -> Vec<ClusterOverviewAlert> {
     let firing = view.cluster.iter().flat_map(|cluster| &cluster.firing);
     let firing = firing.filter(|it| it.ended.is_none()).map(|it| {
         let (name, kind) = (&it.cause.alert, it.cause.kind.as_str());
-        ClusterMapAlert {
+        ClusterOverviewAlert {
             name: name.clone(),
             subject: format!("{kind} {}", it.name),
             text: it.text.clone(),
@@ -228,12 +228,12 @@ fn alerts(view: &View) -> Vec<ClusterMapAlert> {
     firing.collect()
 }
 
-fn task(task: &Task) -> ClusterMapTask {
+fn task(task: &Task) -> ClusterOverviewTask {
     let slot = match task.slot {
         Slot::Number(number) => Some(number),
         Slot::Node(_) => None,
     };
-    ClusterMapTask {
+    ClusterOverviewTask {
         service: task.service.to_string(),
         node: task.target_node().map(|node| node.to_string()),
         slot,

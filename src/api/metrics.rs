@@ -182,13 +182,25 @@ fn raft(page: &mut MetricsPage, leadership: Leadership, vitals: Option<&RaftVita
     let progress = vitals.progress;
     for (name, help, value) in [
         ("last", "Index of the last entry in this manager's Raft log.", progress.last),
-        ("applied", "Index of the last Raft log entry that this manager has applied.", progress.applied),
-        ("snapshot", "Index of the last Raft log entry in this manager's newest snapshot.", progress.snapshot),
+        (
+            "applied",
+            "Index of the last Raft log entry that this manager has applied.",
+            progress.applied,
+        ),
+        (
+            "snapshot",
+            "Index of the last Raft log entry in this manager's newest snapshot.",
+            progress.snapshot,
+        ),
         ("purged", "Index of the last entry purged from this manager's Raft log.", progress.purged),
     ] {
         page.gauge(&format!("swarm_raft_{name}_index"), help, value);
     }
-    page.gauge("swarm_raft_log_bytes", "Size of the Raft log's entries in bytes.", vitals.log_bytes);
+    page.gauge(
+        "swarm_raft_log_bytes",
+        "Size of the Raft log's entries in bytes.",
+        vitals.log_bytes,
+    );
     page.gauge(
         "swarm_raft_disk_free_bytes",
         "Free bytes on the disk of the Raft log.",

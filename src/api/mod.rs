@@ -87,11 +87,11 @@ pub use log_source::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions}
 
 pub use node_control::{
     BackupStatus, ClientCertificate, ControlError, ExecuteOrDryRun, InitRequest, JoinRequest,
-    JoinTokens, LeaveMode, LocalNodeState, LocalState, NodeAddresses, NodeControl, NodeDiagnostics,
-    RecoverRequest, Recovery, RestoreRequest,
+    JoinTokens, LeaveMode, LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl,
+    NodeDiagnostics, RecoverRequest, Recovery, RestoreRequest,
 };
 pub use oidc_client::ApiControl;
-pub use server::{Handle, LocalApi, RemoteApi, ServeError, serve};
+pub use server::{ApiListenError, Handle, LocalApi, RemoteApi, serve};
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -12,8 +12,8 @@ use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::schemas;
 use crate::api_types::network_rules::{
-    AddRuleRequest, ApiRule, DeniedConnection, DeniedConnectionsResponse, PolicyTestResponse,
-    RulesResponse,
+    AddRuleRequest, ApiNetworkPolicyRule, DeniedConnection, DeniedConnectionsResponse,
+    NetworkPolicyRulesResponse, PolicyTestResponse,
 };
 use crate::app::network_rules;
 use crate::domain::Service;
@@ -29,7 +29,7 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
         let admin_rules = read.view.admin_rules_of(service);
         let shown = rules.map(|rule| {
             let source = if service.rules.contains(&rule) { "command" } else { "stack file" };
-            ApiRule {
+            ApiNetworkPolicyRule {
                 service: service.name.clone(),
                 rule: rule.to_string(),
                 source: source.to_owned(),
@@ -41,7 +41,7 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     let services = read.view.user_services();
     let visible = services.filter(|it| req.by.caller.sees_service(&read.view, it.id));
     let rules = visible.flat_map(of).collect();
-    Ok(read.json(&RulesResponse { rules }))
+    Ok(read.json(&NetworkPolicyRulesResponse { rules }))
 }
 
 /// `GET /x/v1/network/test?from=web&to=db:5432`: checks whether the network policy allows a connection, and gives the

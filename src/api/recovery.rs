@@ -13,9 +13,11 @@ use super::node_control::{
     ExecuteOrDryRun, NodeAddresses, RecoverRequest, Recovery, RestoreRequest,
 };
 use super::swarm::availability;
-use crate::api_types::cluster_backups::{PASSPHRASE_HEADER, RecoverResponse, RemovedManager};
+use crate::api_types::cluster_backups::{
+    ClusterRecoveryResponse, PASSPHRASE_HEADER, RemovedManager,
+};
 use crate::app::backups;
-use crate::domain::access::RecoveredAccess;
+use crate::domain::access::AccountRecoveryPolicy;
 use crate::domain::secret::Sensitive;
 use crate::domain::text::base64;
 
@@ -71,9 +73,9 @@ pub(super) async fn set_manager_addresses(
     Ok(StatusCode::OK.into_response())
 }
 
-fn recovered_access(req: &ApiRequest) -> Result<RecoveredAccess, Error> {
+fn recovered_access(req: &ApiRequest) -> Result<AccountRecoveryPolicy, Error> {
     let keeps = req.params.strict_bool("keep-access")?;
-    Ok(if keeps { RecoveredAccess::Keep } else { RecoveredAccess::Suspend })
+    Ok(if keeps { AccountRecoveryPolicy::Keep } else { AccountRecoveryPolicy::Suspend })
 }
 
 fn node_addresses(req: &ApiRequest) -> NodeAddresses {
@@ -93,12 +95,12 @@ fn passphrase(headers: &HeaderMap) -> Result<Sensitive, Error> {
     Ok(Sensitive::new(&bytes))
 }
 
-fn recover_response(it: &Recovery) -> RecoverResponse {
+fn recover_response(it: &Recovery) -> ClusterRecoveryResponse {
     let removed = it
         .removed
         .iter()
         .map(|(id, hostname)| RemovedManager { id: id.to_string(), hostname: hostname.clone() });
-    RecoverResponse {
+    ClusterRecoveryResponse {
         node: it.node.to_string(),
         addr: it.addr.to_string(),
         epoch: it.epoch,

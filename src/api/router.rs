@@ -12,7 +12,7 @@ use axum::routing::{MethodRouter, any};
 use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use tower::ServiceExt;
 
-use super::account_exec::{self, ExecStep};
+use super::account_exec::{self, ExecSessionRequest};
 use super::container_list::TaskContainerQuery;
 use super::context::Ctx;
 use super::error::Error;
@@ -164,7 +164,8 @@ async fn pass_through(
     mut request: Request<Body>,
 ) -> Result<Response, Error> {
     let caller = Caller::of(request.extensions());
-    if let Some(step) = ExecStep::of(request.method(), request.uri()).filter(|_| !caller.is_admin())
+    if let Some(step) =
+        ExecSessionRequest::of(request.method(), request.uri()).filter(|_| !caller.is_admin())
     {
         return account_exec::serve(&ctx, step, request, version).await;
     }

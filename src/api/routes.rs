@@ -9,7 +9,7 @@ use super::context::Ctx;
 use super::error::Error;
 use super::extract::ApiRequest;
 use crate::api_types::routes::{
-    ListedRoute, RequestMetrics, RouteBackendService, RouteCertificate, RouteLabelNote,
+    ListedRoute, RequestMetrics, RouteBackendService, RouteCertificate, RouteLabelProblem,
     RoutesResponse,
 };
 use crate::domain::certificate::{CertificateProgress, CertificateState};
@@ -32,7 +32,7 @@ pub(super) async fn list(State(ctx): State<Ctx>, req: ApiRequest) -> Result<Resp
     rows.iter_mut().for_each(|row| row.members.retain(|member| sees(&member.service)));
     notes.retain(|note| sees(&note.service));
     let routes = rows.iter().map(|row| listed_route(row, &traffic)).collect();
-    let notes = notes.iter().map(|note| RouteLabelNote {
+    let notes = notes.iter().map(|note| RouteLabelProblem {
         service: note.service.clone(),
         label: note.label.clone(),
         text: note.text.clone(),

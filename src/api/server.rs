@@ -44,7 +44,7 @@ const MONITORING_CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The error for a Unix socket on which the API cannot listen.
 #[derive(Debug, thiserror::Error)]
-pub enum ServeError {
+pub enum ApiListenError {
     /// Another process is listening on the socket.
     #[error(
         "{} is in use: another daemon serves it; stop that one first, or choose another socket",
@@ -183,7 +183,11 @@ impl Handle {
 ///
 /// # Errors
 /// When the socket cannot be opened; the error text says what to do.
-pub async fn serve(settings: Settings, deps: ApiDeps, scope: &Scope) -> Result<Handle, ServeError> {
+pub async fn serve(
+    settings: Settings,
+    deps: ApiDeps,
+    scope: &Scope,
+) -> Result<Handle, ApiListenError> {
     let listener = listen(&settings).await?;
     let scope = scope.child("api");
     let clock = Arc::clone(&deps.env.clock);
@@ -205,9 +209,9 @@ fn use_cases(ctx: &Ctx) -> UseCases {
     UseCases { app: ctx.app.clone(), usage: Arc::clone(&ctx.deps.usage) }
 }
 
-async fn listen(settings: &Settings) -> Result<UnixListener, ServeError> {
+async fn listen(settings: &Settings) -> Result<UnixListener, ApiListenError> {
     let path = &settings.socket;
-    let io_error = |source| ServeError::Io { path: path.clone(), source };
+    let io_error = |source| ApiListenError::Io { path: path.clone(), source };
     refuse_if_taken(path).await?;
     if let Some(folder) = path.parent() {
         tokio::fs::create_dir_all(folder).await.map_err(io_error)?;
@@ -224,24 +228,24 @@ async fn listen(settings: &Settings) -> Result<UnixListener, ServeError> {
     if let Some(name) = &settings.group {
         let group = nix::unistd::Group::from_name(name)
             .map_err(|errno| io_error(errno.into()))?
-            .ok_or_else(|| ServeError::NoSuchGroup { name: name.clone() })?;
+            .ok_or_else(|| ApiListenError::NoSuchGroup { name: name.clone() })?;
         chown(&temp_path, None, Some(group.gid.as_raw())).map_err(io_error)?;
     }
     std::fs::rename(&temp_path, path).map_err(io_error)?;
     Ok(listener)
 }
 
-async fn refuse_if_taken(path: &Path) -> Result<(), ServeError> {
+async fn refuse_if_taken(path: &Path) -> Result<(), ApiListenError> {
     let found = match std::fs::symlink_metadata(path) {
         Ok(found) => found,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(source) => return Err(ServeError::Io { path: path.to_owned(), source }),
+        Err(source) => return Err(ApiListenError::Io { path: path.to_owned(), source }),
     };
     if !found.file_type().is_socket() {
-        return Err(ServeError::NotASocket { path: path.to_owned() });
+        return Err(ApiListenError::NotASocket { path: path.to_owned() });
     }
     match UnixStream::connect(path).await {
-        Ok(_) => Err(ServeError::InUse { path: path.to_owned() }),
+        Ok(_) => Err(ApiListenError::InUse { path: path.to_owned() }),
         Err(_) => Ok(()),
     }
 }
@@ -318,8 +322,10 @@ async fn accept_monitoring(listener: TcpListener, api: Api, clock: Arc<dyn Clock
                     let served = connection(stream, api, owner, RequestSource::Monitor);
                     let served = clock.timeout(MONITORING_CONNECTION_TIMEOUT, served).await;
                     if served.is_err() {
-                        tracing::debug!("closing a connection to the metrics endpoint that was open for too \
-                             long");
+                        tracing::debug!(
+                            "closing a connection to the metrics endpoint that was open for too \
+                             long"
+                        );
                     }
                     drop(permit);
                 });

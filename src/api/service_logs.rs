@@ -71,7 +71,7 @@ pub(super) async fn of_service(
     let format = format(&req.params, &read.view, service);
     let tasks = started(&read.view, service.id);
     let follow = options.follow.then(|| (service.id, read.store.watch()));
-    stream(ctx, LogBody::new(tasks, follow, options, format), version).await
+    stream(ctx, LogResponseStream::new(tasks, follow, options, format), version).await
 }
 
 /// `GET /tasks/{id}/logs`: streams the logs of one task.
@@ -89,7 +89,8 @@ pub(super) async fn of_task(
         .map_or(LogEncoding { terminal: false, timestamps: false, details: false }, |service| {
             format(&req.params, &read.view, service)
         });
-    stream(ctx, LogBody::new(BTreeSet::from([task.id]), None, options, format), version).await
+    stream(ctx, LogResponseStream::new(BTreeSet::from([task.id]), None, options, format), version)
+        .await
 }
 
 fn options(params: &QueryParams) -> Result<ServiceLogOptions, Error> {
@@ -126,7 +127,7 @@ fn started(view: &View, service: ServiceId) -> BTreeSet<TaskId> {
 }
 
 /// The stream of logs to one client.
-struct LogBody {
+struct LogResponseStream {
     /// The finite logs of tasks, which are read to their end and merged in order of time.
     ended: LogMerger,
     /// The logs that are sent as they arrive.
@@ -144,7 +145,7 @@ struct LogBody {
     format: LogEncoding,
 }
 
-impl LogBody {
+impl LogResponseStream {
     fn new(
         pending: BTreeSet<TaskId>,
         follow: Option<(ServiceId, watch::Receiver<View>)>,
@@ -231,7 +232,7 @@ fn has_running_task_without_logs(view: &View, incomplete: &BTreeSet<TaskId>) -> 
 
 async fn stream(
     ctx: Ctx,
-    mut output: LogBody,
+    mut output: LogResponseStream,
     version: Option<ApiVersion>,
 ) -> Result<Response, Error> {
     output.subscribe(&ctx).await?;

@@ -28,7 +28,7 @@ pub(super) async fn inspect(State(ctx): State<Ctx>, req: ApiRequest) -> Result<R
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct InitBody {
+struct SwarmInitBody {
     listen_addr: String,
     advertise_addr: String,
     data_path_addr: String,
@@ -46,7 +46,7 @@ pub(super) async fn init(State(ctx): State<Ctx>, body: Bytes) -> Result<Response
     let mut value = extract::json(&body, schemas::INIT)?;
     let given_limit = value.pointer("/Spec/Orchestration/TaskHistoryRetentionLimit").is_some();
     drop_zeros(&mut value);
-    let mut body: InitBody = extract::typed(value)?;
+    let mut body: SwarmInitBody = extract::typed(value)?;
     if !given_limit {
         body.spec.orchestration = Orchestration::default();
     }
@@ -95,7 +95,7 @@ pub(super) fn availability(text: &str) -> Result<Availability, Error> {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct JoinBody {
+struct SwarmJoinBody {
     listen_addr: String,
     advertise_addr: String,
     data_path_addr: String,
@@ -107,7 +107,7 @@ struct JoinBody {
 
 /// `POST /swarm/join`: joins this node to a cluster.
 pub(super) async fn join(State(ctx): State<Ctx>, body: Bytes) -> Result<Response, Error> {
-    let body: JoinBody = extract::typed(extract::json(&body, schemas::JOIN)?)?;
+    let body: SwarmJoinBody = extract::typed(extract::json(&body, schemas::JOIN)?)?;
     let given = body.remote_addrs.into_iter();
     let request = JoinRequest {
         remote_addrs: given.filter(|addr| !addr.trim().is_empty()).collect(),
@@ -161,13 +161,13 @@ pub(super) async fn unlock_key(State(ctx): State<Ctx>) -> Result<Response, Error
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct UnlockBody {
+struct SwarmUnlockBody {
     unlock_key: String,
 }
 
 /// `POST /swarm/unlock`: unlocks this manager with the unlock key.
 pub(super) async fn unlock(State(ctx): State<Ctx>, body: Bytes) -> Result<Response, Error> {
-    let body: UnlockBody = extract::typed(extract::json(&body, schemas::UNLOCK)?)?;
+    let body: SwarmUnlockBody = extract::typed(extract::json(&body, schemas::UNLOCK)?)?;
     cluster::unlock(&ctx.app, &body.unlock_key).await?;
     Ok(StatusCode::OK.into_response())
 }

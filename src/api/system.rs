@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use super::context::{Ctx, json};
 use super::convert;
 use super::error::Error;
-use super::node_control::{LocalNodeState, LocalState};
+use super::node_control::{LocalNodeInfo, LocalNodeState};
 use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN};
 use crate::app::{Caller, local_images};
 use crate::domain::node::Role;
@@ -120,7 +120,7 @@ fn ineffective_settings(ctx: &Ctx) -> Vec<String> {
 }
 
 /// The `/info` members of a node whose engine does not respond.
-fn without_engine(ctx: &Ctx, state: &LocalState) -> Map<String, Value> {
+fn without_engine(ctx: &Ctx, state: &LocalNodeInfo) -> Map<String, Value> {
     let warning = format!(
         "WARNING: no Docker Engine responds at {}: this node runs no tasks",
         ctx.deps.engine.display()
@@ -150,7 +150,7 @@ fn without_engine(ctx: &Ctx, state: &LocalState) -> Map<String, Value> {
 }
 
 /// Builds `Info.Swarm` from this node's local state, because `/info` must work without a quorum.
-fn swarm(ctx: &Ctx, state: &LocalState) -> Value {
+fn swarm(ctx: &Ctx, state: &LocalNodeInfo) -> Value {
     let view = ctx.deps.store.borrow().as_ref().map(crate::raft::Store::view);
     let managers: Vec<Value> = state
         .managers

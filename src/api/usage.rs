@@ -12,9 +12,9 @@ use super::events::timestamp;
 use super::extract::{ApiRequest, QueryParams};
 use super::lookup;
 use crate::api_types::usage::{
-    CumulativeUsageResponse, CumulativeUsageRow, NodeReadings, ServiceConnectionRate,
-    ServiceConnectionsResponse, ServiceRequestRate, TaskReadings, UsageReading, UsageResponse,
-    UsageValues,
+    CumulativeUsageResponse, CumulativeUsageRow, NodeUsageReadings, ResourceUsageValues,
+    ServiceConnectionRate, ServiceConnectionsResponse, ServiceRequestRate, TaskUsageReadings,
+    UsageReading, UsageResponse,
 };
 use crate::domain::container::resources::Limits;
 use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals};
@@ -180,7 +180,7 @@ pub(super) fn usage_response(
     let nodes = nodes.into_iter().filter_map(|(id, usage)| {
         let node = state.node(id)?;
         let has = node.description.as_ref().map(|it| it.resources.clone()).unwrap_or_default();
-        Some(NodeReadings {
+        Some(NodeUsageReadings {
             id: id.to_string(),
             hostname: name_of(node),
             nano_cpus: has.nano_cpus,
@@ -193,14 +193,14 @@ pub(super) fn usage_response(
     UsageResponse { nodes, tasks: tasks.collect(), silent, services: None }
 }
 
-fn task(state: &Replicated, task: &Task, usage: Vec<UsageReading>) -> Option<TaskReadings> {
+fn task(state: &Replicated, task: &Task, usage: Vec<UsageReading>) -> Option<TaskUsageReadings> {
     let service = state.service(task.service)?;
     let spec = &state.spec(task.service, task.spec)?.spec;
     let limit =
         |of: fn(&Limits) -> i64| spec.task_template.together(|it| it.limits.as_ref().map_or(0, of));
     let container = task.status.container.as_ref().map(|it| it.id.clone());
     let node = task.node.and_then(|id| state.node(id)).map(|node| name_of(node));
-    Some(TaskReadings {
+    Some(TaskUsageReadings {
         id: task.id.to_string(),
         name: format!("{}.{}", service.name, task.slot),
         service: service.name.clone(),
@@ -213,7 +213,7 @@ fn task(state: &Replicated, task: &Task, usage: Vec<UsageReading>) -> Option<Tas
 }
 
 fn usage_reading(at: Timestamp, usage: &Usage) -> UsageReading {
-    let values = UsageValues {
+    let values = ResourceUsageValues {
         nano_cpus: usage.nano_cpus,
         cpu_nanoseconds: usage.cpu,
         memory_bytes: usage.memory,

@@ -17,13 +17,13 @@ pub(crate) struct AccountResponse {
     #[serde(default)]
     pub(crate) suspended: bool,
     pub(crate) grants: Vec<RoleGrant>,
-    pub(crate) keys: Vec<KeyResponse>,
+    pub(crate) keys: Vec<AccountKeyResponse>,
 }
 
 /// An account's token or client certificate, without its secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct KeyResponse {
+pub(crate) struct AccountKeyResponse {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     pub(crate) kind: KeyKind,
@@ -120,7 +120,7 @@ pub(crate) struct AuthorizationResponse {
 /// An identity provider in the response to `GET /x/v1/providers`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ProviderResponse {
+pub(crate) struct IdentityProviderResponse {
     pub(crate) name: String,
     pub(crate) issuer: String,
     pub(crate) audience: String,
@@ -136,7 +136,7 @@ pub(crate) struct ProviderResponse {
 /// The body of `POST /x/v1/providers`, which adds an OIDC identity provider.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(crate) struct CreateProviderRequest {
+pub(crate) struct CreateIdentityProviderRequest {
     #[serde(default)]
     pub(crate) name: String,
     #[serde(default)]
@@ -156,7 +156,7 @@ pub(crate) struct CreateProviderRequest {
 /// The response to `POST /x/v1/providers`, which adds an OIDC identity provider.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CreatedProvider {
+pub(crate) struct CreatedIdentityProvider {
     pub(crate) name: String,
     #[serde(flatten)]
     pub(crate) connection: RemoteApiAccessDetails,
@@ -165,7 +165,7 @@ pub(crate) struct CreatedProvider {
 /// The body of `POST /x/v1/providers/{name}/update`, which changes an OIDC identity provider.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(crate) struct UpdateProviderRequest {
+pub(crate) struct UpdateIdentityProviderRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) audience: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

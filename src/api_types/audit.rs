@@ -23,7 +23,7 @@ pub(crate) struct AuditRecordResponse {
 /// The result for one manager in the response to `GET /x/v1/audit/verify`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "PascalCase")]
-pub(crate) enum VerificationResponse {
+pub(crate) enum AuditLogVerificationResponse {
     /// The manager has checked the integrity of its audit records with the sequence numbers `first` to `last`.
     Checked { manager: String, first: u64, last: u64, flaws: Vec<String> },
     /// The manager is unreachable, or cannot read its log.

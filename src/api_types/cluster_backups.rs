@@ -61,7 +61,7 @@ pub(crate) struct BackupFileSummary {
 /// manager.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RecoverResponse {
+pub(crate) struct ClusterRecoveryResponse {
     #[serde(rename = "NodeID")]
     pub(crate) node: String,
     pub(crate) addr: String,

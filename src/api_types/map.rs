@@ -7,25 +7,25 @@ use serde::{Deserialize, Serialize};
 use crate::domain::Labels;
 
 /// The nodes, services or tasks in an update of the live cluster overview, by ID. A removed object is `None`.
-pub(crate) type ClusterMapRows<T> = BTreeMap<String, Option<T>>;
+pub(crate) type ClusterOverviewRows<T> = BTreeMap<String, Option<T>>;
 
 /// A message in the stream of the live cluster overview (`GET /x/v1/map`), with either all nodes, services and tasks or
 /// only the changed ones. A keepalive message has no fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ClusterMapUpdate {
+pub(crate) struct ClusterOverviewUpdate {
     /// The revision of the cluster state, from which a client can resume the stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) nodes: Option<ClusterMapRows<ClusterMapNode>>,
+    pub(crate) nodes: Option<ClusterOverviewRows<ClusterOverviewNode>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) services: Option<ClusterMapRows<ClusterMapService>>,
+    pub(crate) services: Option<ClusterOverviewRows<ClusterOverviewService>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) tasks: Option<ClusterMapRows<ClusterMapTask>>,
+    pub(crate) tasks: Option<ClusterOverviewRows<ClusterOverviewTask>>,
     /// All firing alerts, if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) alerts: Option<Vec<ClusterMapAlert>>,
+    pub(crate) alerts: Option<Vec<ClusterOverviewAlert>>,
     /// Whether the message is a full snapshot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) whole: bool,
@@ -34,7 +34,7 @@ pub(crate) struct ClusterMapUpdate {
 /// A node, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ClusterMapNode {
+pub(crate) struct ClusterOverviewNode {
     pub(crate) name: String,
     pub(crate) state: String,
     pub(crate) availability: String,
@@ -49,7 +49,7 @@ pub(crate) struct ClusterMapNode {
 /// A service, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ClusterMapService {
+pub(crate) struct ClusterOverviewService {
     pub(crate) name: String,
     pub(crate) mode: String,
     pub(crate) replicas: Option<u64>,
@@ -71,13 +71,13 @@ pub(crate) struct ClusterMapService {
     pub(crate) networks: Vec<String>,
     pub(crate) stack: Option<String>,
     pub(crate) depends_on: Vec<String>,
-    pub(crate) instances: Vec<ClusterMapExternalInstance>,
+    pub(crate) instances: Vec<ClusterOverviewExternalInstance>,
 }
 
 /// An instance of a service that runs outside the cluster, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ClusterMapExternalInstance {
+pub(crate) struct ClusterOverviewExternalInstance {
     pub(crate) address: String,
     pub(crate) health: String,
     pub(crate) message: String,
@@ -86,7 +86,7 @@ pub(crate) struct ClusterMapExternalInstance {
 /// A firing alert, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ClusterMapAlert {
+pub(crate) struct ClusterOverviewAlert {
     pub(crate) name: String,
     pub(crate) subject: String,
     pub(crate) text: String,
@@ -95,7 +95,7 @@ pub(crate) struct ClusterMapAlert {
 /// A task, as shown in the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ClusterMapTask {
+pub(crate) struct ClusterOverviewTask {
     /// The ID of the task's service.
     pub(crate) service: String,
     /// The ID of the task's node.

@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 /// The response to `GET /x/v1/network/rules`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RulesResponse {
-    pub(crate) rules: Vec<ApiRule>,
+pub(crate) struct NetworkPolicyRulesResponse {
+    pub(crate) rules: Vec<ApiNetworkPolicyRule>,
 }
 
 /// A network policy rule and the service that stores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ApiRule {
+pub(crate) struct ApiNetworkPolicyRule {
     pub(crate) service: String,
     pub(crate) rule: String,
     /// What has set the rule: `command` or `stack file`.

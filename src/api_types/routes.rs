@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct RoutesResponse {
     pub(crate) routes: Vec<ListedRoute>,
-    pub(crate) notes: Vec<RouteLabelNote>,
+    pub(crate) notes: Vec<RouteLabelProblem>,
 }
 
 /// A route with its backends, certificate and traffic.
@@ -68,7 +68,7 @@ pub(crate) struct RequestMetrics {
 /// A problem with a routing label of a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RouteLabelNote {
+pub(crate) struct RouteLabelProblem {
     pub(crate) service: String,
     pub(crate) label: String,
     pub(crate) text: String,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The response to `GET /x/v1/services/{id}/room`: how many tasks of the service the cluster has capacity for.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CapacityResponse {
+pub(crate) struct ServiceCapacityResponse {
     pub(crate) running: u64,
     /// The total number of the service's tasks that the cluster has capacity for.
     pub(crate) room: u64,
@@ -15,7 +15,7 @@ pub(crate) struct CapacityResponse {
 /// The response to `GET /x/v1/services/{id}/explain`, which explains the placement of the service's tasks on the nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ExplainResponse {
+pub(crate) struct PlacementExplanationResponse {
     pub(crate) service: String,
     pub(crate) waiting: Vec<PendingTaskRow>,
     pub(crate) nodes: Vec<NodePlacement>,

@@ -8,8 +8,8 @@ use crate::domain::Labels;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct UsageResponse {
-    pub(crate) nodes: Vec<NodeReadings>,
-    pub(crate) tasks: Vec<TaskReadings>,
+    pub(crate) nodes: Vec<NodeUsageReadings>,
+    pub(crate) tasks: Vec<TaskUsageReadings>,
     /// The names of the nodes that did not respond.
     pub(crate) silent: Vec<String>,
     /// The request rate of each service. `GET /api/metrics/{id}` omits this field.
@@ -20,7 +20,7 @@ pub(crate) struct UsageResponse {
 /// The capacity of a node and its usage readings, oldest first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct NodeReadings {
+pub(crate) struct NodeUsageReadings {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     pub(crate) hostname: String,
@@ -33,7 +33,7 @@ pub(crate) struct NodeReadings {
 /// The limits of a task and its usage readings, oldest first. A limit of 0 means unlimited.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TaskReadings {
+pub(crate) struct TaskUsageReadings {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     pub(crate) name: String,
@@ -53,13 +53,13 @@ pub(crate) struct TaskReadings {
 pub(crate) struct UsageReading {
     pub(crate) at: String,
     #[serde(flatten)]
-    pub(crate) values: UsageValues,
+    pub(crate) values: ResourceUsageValues,
 }
 
 /// The values of one resource usage sample. Memory and PIDs are current values; times and I/O are cumulative.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct UsageValues {
+pub(crate) struct ResourceUsageValues {
     /// The average CPU usage since the previous reading.
     #[serde(rename = "NanoCPUs")]
     pub(crate) nano_cpus: u64,

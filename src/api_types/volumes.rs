@@ -92,7 +92,7 @@ pub(crate) struct VolumeSelection {
 /// The response to `POST /x/v1/volumes/detach`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DetachResponse {
+pub(crate) struct VolumeDetachResponse {
     #[serde(default)]
     pub(crate) warnings: Vec<String>,
 }

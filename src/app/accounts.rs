@@ -112,7 +112,7 @@ pub(crate) struct CreateKeyRequest {
 
 /// The secret part of a new access key. It is returned to the owner only once.
 #[derive(Debug)]
-pub(crate) enum KeySecret {
+pub(crate) enum AccessKeySecret {
     Token(String),
     Certificate(ClientCertificate),
 }
@@ -123,7 +123,7 @@ pub(crate) async fn create_key(
     by: &Requester,
     name: &str,
     request: CreateKeyRequest,
-) -> Result<(AccessKey, KeySecret, RemoteApiConnectionInfo), Error> {
+) -> Result<(AccessKey, AccessKeySecret, RemoteApiConnectionInfo), Error> {
     let ttl = request.ttl.unwrap_or(DEFAULT_KEY_TTL);
     if ttl.is_zero() || ttl > MAX_KEY_LIFETIME {
         let text = "Seconds: a key must be valid for at least one second and at most a year (366d)";
@@ -139,11 +139,11 @@ pub(crate) async fn create_key(
             let secret = app.env.entropy.key();
             let secret = base64::encode_url(&secret).trim_end_matches('=').to_owned();
             let token = format!("{TOKEN_PREFIX}{secret}");
-            (digest(token.as_bytes()), KeySecret::Token(token))
+            (digest(token.as_bytes()), AccessKeySecret::Token(token))
         }
         KeyKind::Certificate => {
             let made = app.control.issue_client_certificate(&port.root, name, until)?;
-            (digest(&made.der), KeySecret::Certificate(made))
+            (digest(&made.der), AccessKeySecret::Certificate(made))
         }
     };
     let key = AccessKey { kind: request.kind, digest, from, until };

@@ -3,7 +3,7 @@
 
 use super::error::{Code, Error};
 use super::{App, canaries, lookup, volumes};
-use crate::domain::admission::{MountScope, SpecPolicy};
+use crate::domain::admission::{AllowedMountPaths, SpecPolicy};
 use crate::domain::container::{PullOptions, RegistryAuth};
 use crate::domain::route::check_route_labels;
 use crate::domain::secret::env_value;
@@ -192,7 +192,7 @@ pub(super) fn admit(
     state: &State,
     spec: &ServiceSpec,
     current: Option<&SpecVersion>,
-) -> Result<MountScope, Error> {
+) -> Result<AllowedMountPaths, Error> {
     canaries::check(state, spec, current.map(|it| &*it.spec))?;
     volumes::admission::check(state, spec, current.map(|it| &*it.spec))?;
     if let Some(current) =
@@ -211,7 +211,7 @@ pub(super) fn admit(
     if refused.is_empty() {
         // A manager of the previous release would drop the value.
         let is_known = state.format().has(Format::LINKS);
-        return Ok(if is_known { policy.leads() } else { MountScope::AsJudged });
+        return Ok(if is_known { policy.leads() } else { AllowedMountPaths::AsJudged });
     }
     let what = refused.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     let mut text = format!("{what} by the policy of this swarm");

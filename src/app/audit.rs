@@ -67,43 +67,51 @@ impl Actor {
 /// event. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AuditDeduplicationCache {
-    denials: RecentEvents,
-    accesses: RecentEvents,
+    denials: RecentAuditEvents,
+    accesses: RecentAuditEvents,
 }
 
 impl AuditDeduplicationCache {
     fn should_record_denial(&self, what: String, now: Instant) -> bool {
-        self.denials.insert(what, now, DENIAL_DEDUP_INTERVAL, MAX_RECENT_DENIALS) == Insertion::New
+        self.denials.insert(what, now, DENIAL_DEDUP_INTERVAL, MAX_RECENT_DENIALS)
+            == DeduplicationOutcome::New
     }
 
     fn should_record_access(&self, what: String, now: Instant, interval: Duration) -> bool {
-        self.accesses.insert(what, now, interval, MAX_RECENT_ACCESSES) != Insertion::Duplicate
+        self.accesses.insert(what, now, interval, MAX_RECENT_ACCESSES)
+            != DeduplicationOutcome::Duplicate
     }
 }
 
 /// Audit events, each with the time until which duplicates are suppressed.
 #[derive(Clone, Debug, Default)]
-struct RecentEvents(Arc<Mutex<BTreeMap<String, Instant>>>);
+struct RecentAuditEvents(Arc<Mutex<BTreeMap<String, Instant>>>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Insertion {
+enum DeduplicationOutcome {
     New,
     Duplicate,
     Full,
 }
 
-impl RecentEvents {
-    fn insert(&self, what: String, now: Instant, interval: Duration, capacity: usize) -> Insertion {
+impl RecentAuditEvents {
+    fn insert(
+        &self,
+        what: String,
+        now: Instant,
+        interval: Duration,
+        capacity: usize,
+    ) -> DeduplicationOutcome {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.get(&what).is_some_and(|until| *until > now) {
-            return Insertion::Duplicate;
+            return DeduplicationOutcome::Duplicate;
         }
         known.retain(|_, until| *until > now);
         if known.len() >= capacity {
-            return Insertion::Full;
+            return DeduplicationOutcome::Full;
         }
         known.insert(what, now.after(interval));
-        Insertion::New
+        DeduplicationOutcome::New
     }
 }
 

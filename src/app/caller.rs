@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::audit::Actor;
 use super::error::Error;
-use crate::domain::access::{Account, AuthenticationError, Author, Permission};
+use crate::domain::access::{Account, AuthenticationError, AuthorRole, Permission};
 use crate::domain::route::RouteAuthor;
 use crate::domain::{ServiceId, ServiceSpec};
 use crate::state::{Change, State};
@@ -32,8 +32,8 @@ impl Caller {
     }
 
     /// Returns whether the caller's changes count as made by an admin or by a deployer.
-    pub(super) fn author(&self) -> Author {
-        if self.is_admin() { Author::Admin } else { Author::Deployer }
+    pub(super) fn author(&self) -> AuthorRole {
+        if self.is_admin() { AuthorRole::Admin } else { AuthorRole::Deployer }
     }
 
     /// Checks that the caller may send requests to an engine, which is equivalent to root access on its host.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::admit::{require_networks_format, resolve};
 use super::error::{Code, Error};
 use super::{App, Read, Requester, lookup, services};
-use crate::domain::admission::MountScope;
+use crate::domain::admission::AllowedMountPaths;
 use crate::domain::service::instance::{
     CheckAction, ExternalInstance, IMAGE, INSTANCES_MAX, InstanceCheck, Registration,
 };
@@ -58,7 +58,7 @@ fn admit(state: &State, at: SocketAddrV4, check: Option<&InstanceCheck>) -> Resu
     }
     let policy = super::admit::policy(state);
     let is_command = check.is_some_and(|check| matches!(check.test, CheckAction::Command(_)));
-    if is_command && policy.leads() != MountScope::Anywhere {
+    if is_command && policy.leads() != AllowedMountPaths::Anywhere {
         let text = "Healthcheck.Test: a command on the managers is not permitted by the policy of this \
              swarm; an administrator can allow it: swarm policy allow docker-socket bind-mount=/";
         return Err(Error::control(Code::PermissionDenied, text));

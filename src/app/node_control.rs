@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::io::DuplexStream;
 
-use crate::domain::access::RecoveredAccess;
+use crate::domain::access::AccountRecoveryPolicy;
 use crate::domain::cluster::{CertificateAuthority, ClusterSpec, RootRotation};
 use crate::domain::node::Availability;
 use crate::domain::node::usage::{ProxyTraffic, Usage};
@@ -35,7 +35,7 @@ pub enum LocalNodeState {
     Pending,
     /// The node is a member of a cluster.
     Active,
-    /// The node has failed; [`LocalState::error`] says why.
+    /// The node has failed; [`LocalNodeInfo::error`] says why.
     Error,
     /// The node is a manager whose data is locked.
     Locked,
@@ -57,7 +57,7 @@ impl LocalNodeState {
 
 /// The state of this node that is available without contacting other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct LocalState {
+pub struct LocalNodeInfo {
     /// The node's cluster membership state.
     pub participation: LocalNodeState,
     /// The node's id, once enrolled.
@@ -95,7 +95,7 @@ pub struct BackupStatus {
     pub next: Option<Timestamp>,
 }
 
-impl LocalState {
+impl LocalNodeInfo {
     /// Converts the node's role and membership state to the type that the health checks use.
     #[must_use]
     pub const fn part(&self) -> health::NodePhase {
@@ -182,7 +182,7 @@ pub struct RestoreRequest {
     /// runs.
     pub availability: Availability,
     /// What happens to the accounts and identity providers in the backup.
-    pub access: RecoveredAccess,
+    pub access: AccountRecoveryPolicy,
 }
 
 /// Whether an action is carried out or only described.
@@ -202,7 +202,7 @@ pub struct RecoverRequest {
     /// Whether to carry out the recovery or only describe it.
     pub run: ExecuteOrDryRun,
     /// What happens to the accounts and identity providers if other managers may have had newer changes.
-    pub access: RecoveredAccess,
+    pub access: AccountRecoveryPolicy,
 }
 
 /// The result of recovering a cluster from a loss of quorum: the remaining manager, the Raft state that it starts from,
@@ -355,7 +355,7 @@ pub struct NodeDiagnostics {
 /// package.
 pub trait NodeControl: Send + Sync + Debug {
     /// Returns the node's local state without waiting.
-    fn state(&self) -> LocalState;
+    fn state(&self) -> LocalNodeInfo;
 
     /// Returns the status of this node's components without waiting.
     fn diagnostics(&self) -> NodeDiagnostics;

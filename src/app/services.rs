@@ -8,7 +8,7 @@ use super::{
     App, Caller, Read, Requester, admit, canaries, image_volumes, instances, lookup, names,
     network_rules, volumes,
 };
-use crate::domain::admission::MountScope;
+use crate::domain::admission::AllowedMountPaths;
 use crate::domain::container::RegistryAuth;
 use crate::domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use crate::domain::service::{Service, ServiceSpec, VersionNumber};
@@ -80,7 +80,10 @@ pub(crate) async fn create(
     Ok(CreatedService { id, warnings })
 }
 
-fn creation((service, version): (Service, SpecVersion), mount_scope: MountScope) -> Vec<Change> {
+fn creation(
+    (service, version): (Service, SpecVersion),
+    mount_scope: AllowedMountPaths,
+) -> Vec<Change> {
     let version = SpecVersion { mount_scope, ..version };
     vec![
         Change::Put { object: Object::Service(Arc::new(service)), expect: Precondition::Absent },

@@ -11,7 +11,7 @@ use crate::domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState};
 use crate::state::{Change, Object, Precondition, State};
 
 /// The service, and optionally the slot and task, that a container reference resolves to.
-pub(crate) struct TargetContainerOrService<'a> {
+pub(crate) struct ResolvedContainerReference<'a> {
     pub(crate) service: &'a Arc<Service>,
     /// The slot that the reference names; `None` for the whole service.
     pub(crate) slot: Option<Slot>,
@@ -24,12 +24,12 @@ pub(crate) struct TargetContainerOrService<'a> {
 pub(crate) fn find<'a>(
     state: &'a State,
     text: &str,
-) -> Result<TargetContainerOrService<'a>, Error> {
+) -> Result<ResolvedContainerReference<'a>, Error> {
     let of = |service: &'a Arc<Service>, slot: Option<Slot>| {
         let tasks = state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove);
         let tasks = tasks.filter(|task| slot.is_none_or(|slot| task.slot == slot));
         let task = tasks.max_by_key(|task| (task.is_live(), task.meta.created_at));
-        TargetContainerOrService { service, slot, task }
+        ResolvedContainerReference { service, slot, task }
     };
     if let Ok(service) = lookup::service(state, text) {
         return Ok(of(service, None));
@@ -92,7 +92,7 @@ pub(super) async fn apply_action(
 }
 
 fn changes(read: &Read, text: &str, action: ReplicaSlotAction) -> Result<Vec<Change>, Error> {
-    let TargetContainerOrService { service, slot: place, task } = find(&read.view, text)?;
+    let ResolvedContainerReference { service, slot: place, task } = find(&read.view, text)?;
     let slot = place.ok_or_else(|| Error::not_found("container", text))?;
     admit::require_format(&read.view, Format::PLACES, "actions on single containers")?;
     let is_live = task.is_some_and(|task| task.is_live());
@@ -172,7 +172,7 @@ fn pause_changes(
     set_pause_state: PauseState,
 ) -> Result<Vec<Change>, Error> {
     let paused = set_pause_state == PauseState::Paused;
-    let TargetContainerOrService { service, slot, .. } = find(&read.view, text)?;
+    let ResolvedContainerReference { service, slot, .. } = find(&read.view, text)?;
     admit::require_format(&read.view, Format::PLACES, "actions on single containers")?;
     let runs = |task: &&Arc<Task>| task.is_live() && task.status.state == TaskState::Running;
     let tasks = read.view.tasks_of(service.id).filter(runs);

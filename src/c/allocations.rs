@@ -9,22 +9,22 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::client::Error;
 
-static ALLOCATIONS: Mutex<BTreeMap<usize, Arena>> = Mutex::new(BTreeMap::new());
+static ALLOCATIONS: Mutex<BTreeMap<usize, FfiAllocationArena>> = Mutex::new(BTreeMap::new());
 
 /// The heap buffers that make up one object that is returned to a C caller. Each buffer is a vector, so that its content
 /// keeps its address when the vector is moved.
 #[derive(Default)]
-pub(super) struct Arena(Vec<Box<dyn Any>>);
+pub(super) struct FfiAllocationArena(Vec<Box<dyn Any>>);
 
 // SAFETY: the library only stores the buffers, whose addresses the caller holds, and drops them when the caller frees the
 // object.
-unsafe impl Send for Arena {}
+unsafe impl Send for FfiAllocationArena {}
 
-fn allocations() -> MutexGuard<'static, BTreeMap<usize, Arena>> {
+fn allocations() -> MutexGuard<'static, BTreeMap<usize, FfiAllocationArena>> {
     ALLOCATIONS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Arena {
+impl FfiAllocationArena {
     /// Allocates a C string. The text is truncated at its first NUL byte.
     pub(super) fn text(&mut self, text: &str) -> *const c_char {
         let mut bytes: Vec<u8> = text.bytes().take_while(|byte| *byte != 0).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::{c_char, c_int};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::allocations::{Arena, count, free};
+use super::allocations::{FfiAllocationArena, count, free};
 use super::runtime::{client, ffi_call, null_argument, required_text, run, write_out};
 use super::types::{containerv_application, containerv_service};
 use super::{convert, monitor};
@@ -16,7 +16,7 @@ static KEEP_TAGS: AtomicBool = AtomicBool::new(false);
 
 fn to_c_application(found: &StackInfo) -> *mut containerv_application {
     let StackInfo { name, deploys, services, networks, secrets } = found;
-    let mut memory = Arena::default();
+    let mut memory = FfiAllocationArena::default();
     let all: Vec<containerv_service> =
         services.iter().map(|service| convert::service(&mut memory, name, service)).collect();
     let mounts = services.iter().flat_map(|it| &it.spec.task_template.container_spec.mounts);

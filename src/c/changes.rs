@@ -4,21 +4,21 @@ use std::collections::BTreeMap;
 
 use super::convert::short_name;
 use super::types::containerv_event::{self, *};
-use crate::api_types::map::{ClusterMapService, ClusterMapTask, ClusterMapUpdate};
+use crate::api_types::map::{ClusterOverviewService, ClusterOverviewTask, ClusterOverviewUpdate};
 
 /// An event for the C callback: the event's type, the service's name and a message.
 pub(super) type CallbackEvent = (containerv_event, String, String);
 
 /// The last known state of the services and tasks of a stack that a C caller monitors.
 #[derive(Debug)]
-pub(super) struct WatchedApplication {
+pub(super) struct WatchedStackState {
     application: String,
-    services: BTreeMap<String, ClusterMapService>,
-    tasks: BTreeMap<String, ClusterMapTask>,
+    services: BTreeMap<String, ClusterOverviewService>,
+    tasks: BTreeMap<String, ClusterOverviewTask>,
     is_initialized: bool,
 }
 
-impl WatchedApplication {
+impl WatchedStackState {
     pub(super) fn new(application: String) -> Self {
         let (services, tasks) = (BTreeMap::new(), BTreeMap::new());
         Self { application, services, tasks, is_initialized: false }
@@ -26,7 +26,7 @@ impl WatchedApplication {
 
     /// Applies a message of the daemon's cluster state stream, and returns the resulting events for the C callback. The
     /// first message yields each service's health; later messages yield changes.
-    pub(super) fn next(&mut self, line: ClusterMapUpdate) -> Vec<CallbackEvent> {
+    pub(super) fn next(&mut self, line: ClusterOverviewUpdate) -> Vec<CallbackEvent> {
         let mut services = line.services.unwrap_or_default();
         let mut tasks = line.tasks.unwrap_or_default();
         if line.whole {
@@ -39,7 +39,8 @@ impl WatchedApplication {
             }
         }
         let mut records = Vec::new();
-        let is_ours = |row: &ClusterMapService| row.stack.as_deref() == Some(&*self.application);
+        let is_ours =
+            |row: &ClusterOverviewService| row.stack.as_deref() == Some(&*self.application);
         for (id, row) in services {
             let before = self.services.get(&id);
             let now = row.filter(|row| is_ours(row));
@@ -91,8 +92,8 @@ fn task_event(state: &str) -> Option<containerv_event> {
 
 /// Returns the C callback events that describe how a service changed between its previous and its current state.
 fn service_events(
-    before: Option<&ClusterMapService>,
-    now: Option<&ClusterMapService>,
+    before: Option<&ClusterOverviewService>,
+    now: Option<&ClusterOverviewService>,
 ) -> Vec<(containerv_event, String)> {
     let mut events = Vec::new();
     let Some(now) = now else {
@@ -126,7 +127,7 @@ fn service_events(
     if let Some(event) = update.filter(|_| was != now.update.as_deref()) {
         events.push((event, now.message.clone().unwrap_or_default()));
     }
-    let is_well = |row: &ClusterMapService| row.running >= row.wanted;
+    let is_well = |row: &ClusterOverviewService| row.running >= row.wanted;
     if before.is_none_or(|before| is_well(before) != is_well(now)) {
         let event =
             if is_well(now) { CONTAINERV_SERVICE_HEALTHY } else { CONTAINERV_SERVICE_UNHEALTHY };
@@ -143,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    fn events_for(watched: &mut WatchedApplication, line: Value) -> String {
+    fn events_for(watched: &mut WatchedStackState, line: Value) -> String {
         let records = watched.next(serde_json::from_value(line).unwrap());
         let lines: Vec<String> =
             records.iter().map(|(event, name, text)| format!("{event:?} {name} {text}")).collect();
@@ -151,7 +152,7 @@ mod tests {
     }
 
     fn web(replicas: u64, running: u64, update: &str) -> Value {
-        let service = ClusterMapService {
+        let service = ClusterOverviewService {
             name: "shop_web".into(),
             stack: Some("shop".into()),
             image: "web:1".into(),
@@ -160,28 +161,28 @@ mod tests {
             wanted: replicas,
             update: Some(update.into()),
             message: Some("so".into()),
-            ..ClusterMapService::default()
+            ..ClusterOverviewService::default()
         };
         json!(service)
     }
 
     #[test]
     fn updates_become_events_only_for_the_monitored_application() {
-        let mut watched = WatchedApplication::new("shop".to_owned());
-        let other = ClusterMapService {
+        let mut watched = WatchedStackState::new("shop".to_owned());
+        let other = ClusterOverviewService {
             name: "blog_web".into(),
             stack: Some("blog".into()),
-            ..ClusterMapService::default()
+            ..ClusterOverviewService::default()
         };
         let first = json!({"Whole": true, "Services": {"s": web(2, 1, ""), "o": other}});
         assert_eq!(events_for(&mut watched, first), "SERVICE_UNHEALTHY web 1 of 2 tasks run");
         assert_eq!(events_for(&mut watched, json!({})), "");
-        let task = |state: &str| ClusterMapTask {
+        let task = |state: &str| ClusterOverviewTask {
             service: "s".into(),
             slot: Some(2),
             state: state.into(),
             error: "exit 1".into(),
-            ..ClusterMapTask::default()
+            ..ClusterOverviewTask::default()
         };
         let failed = json!({"Services": {"s": web(2, 2, "")}, "Tasks": {"t": task("failed")}});
         let words = "SERVICE_HEALTHY web 2 of 2 tasks run\nTASK_FAILED web web.2 failed: exit 1";

@@ -5,7 +5,7 @@ use std::ffi::{c_char, c_int};
 
 use serde_json::{Value, json};
 
-use super::allocations::{Arena, count};
+use super::allocations::{FfiAllocationArena, count};
 use super::runtime::text;
 use super::types::{containerv_healthcheck, containerv_service};
 use crate::client::stack::files::service_spec_from_compose;
@@ -32,7 +32,7 @@ pub(super) fn full_name(application: &str, name: &str) -> String {
 
 /// Converts a service to its C struct.
 pub(super) fn service(
-    memory: &mut Arena,
+    memory: &mut FfiAllocationArena,
     application: &str,
     service: &ServiceInfo,
 ) -> containerv_service {
@@ -89,7 +89,10 @@ fn volumes(spec: &ServiceSpec, application: &str) -> Vec<String> {
     own.map(|mount| text(&mount.source, &mount.target, mount.read_only)).collect()
 }
 
-fn healthcheck(memory: &mut Arena, check: &Healthcheck) -> *const containerv_healthcheck {
+fn healthcheck(
+    memory: &mut FfiAllocationArena,
+    check: &Healthcheck,
+) -> *const containerv_healthcheck {
     let seconds = |time: Option<crate::domain::Nanos>| {
         c_int::try_from(time.unwrap_or_default().duration().as_secs()).unwrap_or(c_int::MAX)
     };

@@ -2,7 +2,7 @@
 
 use std::ffi::{c_char, c_int};
 
-use super::allocations::{self, Arena};
+use super::allocations::{self, FfiAllocationArena};
 use super::runtime::{client, ffi_call, null_argument, required_text, run, write_out};
 use super::types::{
     containerv_lb_algorithm, containerv_load_balancer, containerv_service_endpoint,
@@ -21,7 +21,7 @@ pub(super) fn unix_seconds(time: &str) -> i64 {
 }
 
 fn to_c_endpoints(service: &str, found: &[ServiceEndpoint]) -> *mut containerv_service_endpoint {
-    let mut memory = Arena::default();
+    let mut memory = FfiAllocationArena::default();
     let one = |it: &ServiceEndpoint| containerv_service_endpoint {
         service_name: memory.text(service),
         instance_id: memory.text(&it.instance),
@@ -124,7 +124,7 @@ pub unsafe extern "C" fn containerv_resolve_service_address(
             return Err(Error::Failed(format!("{} {words}", found.spec.name)));
         };
         let target = found.ports.first().map(|(_, target)| *target).or(outside_port);
-        let mut memory = Arena::default();
+        let mut memory = FfiAllocationArena::default();
         let text = memory.text(&address).cast_mut();
         // SAFETY: guaranteed by this function's safety contract.
         unsafe {
@@ -179,7 +179,7 @@ pub unsafe extern "C" fn containerv_create_load_balancer(
                 done => done,
             }
         })?;
-        let mut memory = Arena::default();
+        let mut memory = FfiAllocationArena::default();
         let address = memory.array(vec![containerv_load_balancer { service, rule, turn: 0 }]);
         // SAFETY: guaranteed by this function's safety contract.
         unsafe { write_out(lb, memory.register(address)) };

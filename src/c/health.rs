@@ -2,7 +2,7 @@
 
 use std::ffi::{c_char, c_int, c_void};
 
-use super::allocations::{self, Arena, count};
+use super::allocations::{self, FfiAllocationArena, count};
 use super::application::name;
 use super::endpoints::unix_seconds;
 use super::monitor;
@@ -14,7 +14,7 @@ use super::types::{
 use crate::client::ServiceHealth;
 
 fn to_c_health_status(health: &ServiceHealth) -> *mut containerv_health_status {
-    let mut memory = Arena::default();
+    let mut memory = FfiAllocationArena::default();
     let mut instances = Vec::new();
     for it in &health.containers {
         instances.push(containerv_service_instance {

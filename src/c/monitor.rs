@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use super::changes::{CallbackEvent, WatchedApplication};
+use super::changes::{CallbackEvent, WatchedStackState};
 use super::runtime::{client, handle};
 use super::types::containerv_callback;
-use crate::api_types::map::ClusterMapUpdate;
-use crate::client::extensions::map::ClusterMapOptions;
+use crate::api_types::map::ClusterOverviewUpdate;
+use crate::client::extensions::map::ClusterOverviewOptions;
 use crate::client::{Client, Error, os};
 
 /// The capacity of the queue of events for the C callback. While it is full, the daemon's cluster state stream is not
@@ -80,7 +80,7 @@ pub(super) fn start(application: String) -> Result<(), Error> {
     let callback_thread = thread::Builder::new().name("containerv-watch".to_owned()).spawn(run);
     let callback_thread = callback_thread
         .map_err(|error| Error::Failed(format!("cannot start the event thread: {error}")))?;
-    let stream = handle.spawn(follow(client, WatchedApplication::new(application.clone()), sender));
+    let stream = handle.spawn(follow(client, WatchedStackState::new(application.clone()), sender));
     monitors.insert(
         application,
         Monitor { stream: stream.abort_handle(), is_stopped, callback_thread },
@@ -115,12 +115,12 @@ impl EventCallback {
 /// and the changes that were missed are reported then.
 async fn follow(
     client: Client,
-    mut watched: WatchedApplication,
+    mut watched: WatchedStackState,
     sender: mpsc::Sender<CallbackEvent>,
 ) {
     loop {
-        if let Ok(mut stream) = client.stream_map(ClusterMapOptions::default()).await {
-            while let Ok(Some(line)) = stream.next_object::<ClusterMapUpdate>().await {
+        if let Ok(mut stream) = client.stream_map(ClusterOverviewOptions::default()).await {
+            while let Ok(Some(line)) = stream.next_object::<ClusterOverviewUpdate>().await {
                 for event in watched.next(line) {
                     if sender.send(event).await.is_err() {
                         return;

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 
 use super::READ_TIMEOUT;
 use crate::domain::node::Role;
-use crate::identity::{CallerRequirement, NodeIdentity};
+use crate::identity::{NodeIdentity, RpcCallerRequirement};
 use crate::raft::Store;
 use crate::state::State;
 use crate::transport::{ClusterDirectory, MembershipStatus};
@@ -28,7 +28,7 @@ impl StateBackedNodeDirectory {
 fn authorize(
     state: &State,
     peer: NodeIdentity,
-    requirement: CallerRequirement,
+    requirement: RpcCallerRequirement,
 ) -> MembershipStatus {
     let Some(node) = state.node(peer.node) else { return MembershipStatus::Removed };
     if requirement.role() == Some(Role::Manager) && node.certified != Role::Manager {
@@ -42,13 +42,13 @@ impl ClusterDirectory for StateBackedNodeDirectory {
     async fn membership_status(
         &self,
         peer: NodeIdentity,
-        requirement: CallerRequirement,
+        requirement: RpcCallerRequirement,
     ) -> MembershipStatus {
         let local = authorize(&self.store.view(), peer, requirement);
-        if local == MembershipStatus::Authorized || requirement == CallerRequirement::Anyone {
+        if local == MembershipStatus::Authorized || requirement == RpcCallerRequirement::Anyone {
             return MembershipStatus::Authorized;
         }
-        if requirement == CallerRequirement::Peer {
+        if requirement == RpcCallerRequirement::Peer {
             // Raft's messages bring a follower's view up to date, so an old view must not refuse
             // them; only the leader's view may.
             let leads = self.store.leadership().borrow().is_self;

@@ -10,7 +10,7 @@ use super::events::unix_time;
 use super::os;
 use super::shell::Shell;
 use super::text::rows::{Row, TableLayout, explicit_format};
-use crate::api_types::audit::{AuditRecordResponse, VerificationResponse};
+use crate::api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
 use crate::client::extensions::audit::AuditQuery;
 use crate::domain::access::audit::AuditLimits;
 
@@ -155,7 +155,7 @@ impl AuditArgs {
 
 /// Whether a table is printed with its header row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HeaderRow {
+enum TableHeaderMode {
     Shown,
     Omitted,
 }
@@ -180,7 +180,7 @@ impl AuditSearchArgs {
             limit: self.limit,
         };
         let mut last = 0;
-        let mut headings = HeaderRow::Shown;
+        let mut headings = TableHeaderMode::Shown;
         let mut interrupted = std::pin::pin!(os::interrupted());
         loop {
             let found = shell.client.search_audit_log(&query).await?;
@@ -190,7 +190,7 @@ impl AuditSearchArgs {
             if !self.follow {
                 return Ok(());
             }
-            headings = HeaderRow::Omitted;
+            headings = TableHeaderMode::Omitted;
             query.after = Some(last);
             query.limit = MAX_RECORDS_PER_POLL;
             tokio::select! {
@@ -204,9 +204,9 @@ impl AuditSearchArgs {
         &self,
         shell: &mut Shell,
         records: Vec<AuditRecordResponse>,
-        headings: &HeaderRow,
+        headings: &TableHeaderMode,
     ) -> anyhow::Result<()> {
-        let is_first = *headings == HeaderRow::Shown;
+        let is_first = *headings == TableHeaderMode::Shown;
         let format = explicit_format(self.format.as_deref());
         if format == Some("json") {
             return Ok(records.iter().try_for_each(|it| shell.out.line(json!(it)))?);
@@ -228,10 +228,10 @@ async fn verify(shell: &mut Shell) -> anyhow::Result<()> {
     let mut is_whole = true;
     for copy in copies {
         let (manager, first, last, flaws) = match copy {
-            VerificationResponse::Checked { manager, first, last, flaws } => {
+            AuditLogVerificationResponse::Checked { manager, first, last, flaws } => {
                 (manager, first, last, flaws)
             }
-            VerificationResponse::Failed { manager, error } => {
+            AuditLogVerificationResponse::Failed { manager, error } => {
                 (manager, 0, 0, vec![format!("the manager is unreachable: {error}")])
             }
         };
@@ -254,7 +254,9 @@ impl AuditRetentionArgs {
             shell.client.set_audit_limits(limits).await?;
         }
         let AuditLimits { days, megabytes } = limits;
-        shell.out.line(format_args!("audit log retention: {days} days, at most {megabytes} MB on each manager"))?;
+        shell.out.line(format_args!(
+            "audit log retention: {days} days, at most {megabytes} MB on each manager"
+        ))?;
         Ok(())
     }
 }

@@ -24,7 +24,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm complete -- service logs we     list the service names that start with we")]
-pub(crate) struct CompleteArgs {
+pub(crate) struct ShellCompletionArgs {
     /// Arguments after `swarm`, up to and including the one being completed
     #[arg(value_name = "WORDS", trailing_var_arg = true, allow_hyphen_values = true)]
     words: Vec<String>,
@@ -32,7 +32,7 @@ pub(crate) struct CompleteArgs {
 
 /// A type of object whose names can be completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ObjectKind {
+enum CompletableObjectKind {
     Service,
     Node,
     Stack,
@@ -41,7 +41,7 @@ enum ObjectKind {
     Config,
 }
 
-impl CompleteArgs {
+impl ShellCompletionArgs {
     /// Prints the names that can complete the last argument, one per line.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         // Only a local daemon is queried: an SSH connection may take seconds or prompt for a password.
@@ -59,7 +59,7 @@ impl CompleteArgs {
 }
 
 /// Returns the type of object, such as service or node, whose name is expected as the argument that is being completed.
-fn expected_object_kind(words: &[String]) -> Option<ObjectKind> {
+fn expected_object_kind(words: &[String]) -> Option<CompletableObjectKind> {
     let (_, before) = words.split_last()?;
     let mut program = Cli::command();
     program.build();
@@ -85,8 +85,8 @@ fn expected_object_kind(words: &[String]) -> Option<ObjectKind> {
     let arg = option.or_else(positional)?;
     // Secrets and configs share their subcommands, so the value name does not distinguish them.
     match (group, command.get_name()) {
-        ("secret", "inspect" | "rm") if option.is_none() => Some(ObjectKind::Secret),
-        ("config", "inspect" | "rm") if option.is_none() => Some(ObjectKind::Config),
+        ("secret", "inspect" | "rm") if option.is_none() => Some(CompletableObjectKind::Secret),
+        ("config", "inspect" | "rm") if option.is_none() => Some(CompletableObjectKind::Config),
         _ => kind_of(arg),
     }
 }
@@ -100,38 +100,38 @@ fn option_of<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
     command.get_arguments().find(is_it).filter(|arg| arg.get_action().takes_values())
 }
 
-fn kind_of(arg: &Arg) -> Option<ObjectKind> {
+fn kind_of(arg: &Arg) -> Option<CompletableObjectKind> {
     let name = arg.get_value_names()?.first()?;
     match name.split(['|', '=']).next()? {
-        "SERVICE" => Some(ObjectKind::Service),
-        "NODE" => Some(ObjectKind::Node),
-        "STACK" => Some(ObjectKind::Stack),
-        "NETWORK" => Some(ObjectKind::Network),
-        "SECRET" => Some(ObjectKind::Secret),
-        "CONFIG" => Some(ObjectKind::Config),
+        "SERVICE" => Some(CompletableObjectKind::Service),
+        "NODE" => Some(CompletableObjectKind::Node),
+        "STACK" => Some(CompletableObjectKind::Stack),
+        "NETWORK" => Some(CompletableObjectKind::Network),
+        "SECRET" => Some(CompletableObjectKind::Secret),
+        "CONFIG" => Some(CompletableObjectKind::Config),
         _ => None,
     }
 }
 
-async fn names(client: &Client, kind: ObjectKind) -> anyhow::Result<BTreeSet<String>> {
+async fn names(client: &Client, kind: CompletableObjectKind) -> anyhow::Result<BTreeSet<String>> {
     let all = FilterArgs::default();
     let names: Vec<String> = match kind {
-        ObjectKind::Service => {
+        CompletableObjectKind::Service => {
             client.list_services(&all).await?.into_iter().map(|it| it.spec.name).collect()
         }
-        ObjectKind::Stack => {
+        CompletableObjectKind::Stack => {
             let services = client.list_services(&all).await?;
             services.into_iter().filter_map(|mut it| it.spec.labels.remove(NAMESPACE)).collect()
         }
-        ObjectKind::Node => {
+        CompletableObjectKind::Node => {
             let nodes = client.list_nodes(&all).await?;
             nodes.into_iter().map(|it| it.description.machine.hostname).collect()
         }
-        ObjectKind::Network => {
+        CompletableObjectKind::Network => {
             client.list_networks(&all).await?.into_iter().map(|it| it.name).collect()
         }
-        ObjectKind::Secret => payload_names(client, SecretOrConfigKind::Secret).await?,
-        ObjectKind::Config => payload_names(client, SecretOrConfigKind::Config).await?,
+        CompletableObjectKind::Secret => payload_names(client, SecretOrConfigKind::Secret).await?,
+        CompletableObjectKind::Config => payload_names(client, SecretOrConfigKind::Config).await?,
     };
     // Names come from the daemon, and must not expand to several shell words or to an option.
     let is_word = |name: &String| {
@@ -153,19 +153,19 @@ mod tests {
     #[test]
     fn command_and_option_determine_the_object_kind() {
         for (line, kind) in [
-            ("service logs ", Some(ObjectKind::Service)),
-            ("service logs --tail 5 w", Some(ObjectKind::Service)),
-            ("service ps web ", Some(ObjectKind::Service)),
-            ("service scale ", Some(ObjectKind::Service)),
-            ("service update --network-add ", Some(ObjectKind::Network)),
-            ("service create --secret ", Some(ObjectKind::Secret)),
+            ("service logs ", Some(CompletableObjectKind::Service)),
+            ("service logs --tail 5 w", Some(CompletableObjectKind::Service)),
+            ("service ps web ", Some(CompletableObjectKind::Service)),
+            ("service scale ", Some(CompletableObjectKind::Service)),
+            ("service update --network-add ", Some(CompletableObjectKind::Network)),
+            ("service create --secret ", Some(CompletableObjectKind::Secret)),
             ("service create ", None),
             ("service update --image ", None),
-            ("--socket /x node update --availability drain ", Some(ObjectKind::Node)),
+            ("--socket /x node update --availability drain ", Some(CompletableObjectKind::Node)),
             ("node update worker1 ", None),
-            ("node ps ", Some(ObjectKind::Node)),
-            ("stack rm ", Some(ObjectKind::Stack)),
-            ("config inspect ", Some(ObjectKind::Config)),
+            ("node ps ", Some(CompletableObjectKind::Node)),
+            ("stack rm ", Some(CompletableObjectKind::Stack)),
+            ("config inspect ", Some(CompletableObjectKind::Config)),
             ("serv", None),
             ("", None),
         ] {

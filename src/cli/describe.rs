@@ -11,7 +11,7 @@ use super::Cli;
 
 /// The commands that generate completion scripts and man pages from the command definitions.
 #[derive(Debug, Subcommand)]
-pub enum DescribeCommand {
+pub enum CompletionOrManPagesCommand {
     /// Generate a shell completion script
     #[command(after_help = "Examples:
   swarm completion bash > /usr/share/bash-completion/completions/swarm
@@ -29,7 +29,7 @@ pub enum DescribeCommand {
     },
 }
 
-impl DescribeCommand {
+impl CompletionOrManPagesCommand {
     /// Runs the command and returns the text to print: the script, or the location of the man pages. `daemon` is the
     /// definition of `swarm daemon`, or `None` in a build without the daemon.
     ///
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn completions_and_man_pages_cover_all_commands_and_daemon_options() {
         let daemon = || Some(crate::daemon::DaemonArgs::command());
-        let script = DescribeCommand::Completion { shell: clap_complete::Shell::Bash };
+        let script = CompletionOrManPagesCommand::Completion { shell: clap_complete::Shell::Bash };
         let script = script.text(daemon()).unwrap();
         assert!(script.contains("--replicas") && script.contains("--metrics-addr"));
         assert!(script.contains("complete -F _swarm_with_names "));
@@ -114,18 +114,19 @@ mod tests {
             (clap_complete::Shell::Zsh, ":_swarm_names'"),
             (clap_complete::Shell::Fish, "(__fish_swarm_names)"),
         ] {
-            let script = DescribeCommand::Completion { shell }.text(daemon()).unwrap();
+            let script = CompletionOrManPagesCommand::Completion { shell }.text(daemon()).unwrap();
             assert!(script.contains("complete -- ") && script.contains(hook), "{shell}");
         }
 
         let dir = tempfile::tempdir().unwrap();
-        let said = DescribeCommand::ManPages { directory: dir.path().to_owned() }.text(daemon());
+        let said = CompletionOrManPagesCommand::ManPages { directory: dir.path().to_owned() }
+            .text(daemon());
         assert!(said.unwrap().starts_with("Wrote the man pages to "));
         let page = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
         assert!(page("swarm.1").contains("swarm\\-service(1)"));
         assert!(page("swarm-service-create.1").contains("\\-\\-replicas"));
         assert!(page("swarm-daemon.1").contains("SWARM_METRICS_ADDR"));
-        let nowhere = DescribeCommand::ManPages { directory: dir.path().join("none") };
+        let nowhere = CompletionOrManPagesCommand::ManPages { directory: dir.path().join("none") };
         assert!(nowhere.text(daemon()).unwrap_err().to_string().contains("cannot write to"));
     }
 }

@@ -9,7 +9,7 @@ use clap::Args;
 
 use super::os::{self, MonotonicInstant};
 use super::shell::Shell;
-use super::tasks::NameCache;
+use super::tasks::ServiceAndNodeNameCache;
 use super::volume;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
@@ -43,7 +43,7 @@ pub(crate) struct DrainFlags {
 
 /// The tasks that are still on a node that is being drained.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct RemainingTasks {
+struct TasksLeftOnDrainingNode {
     /// The names of the tasks that are still on the draining node.
     tasks: Vec<String>,
     /// The reasons why tasks cannot start on another node; a task that is not stuck has no entry.
@@ -78,7 +78,7 @@ impl DrainFlags {
             return Ok(());
         }
         let id = super::node::resolve(&shell.client, node).await?;
-        let mut names = NameCache::resolving(shell.client.clone());
+        let mut names = ServiceAndNodeNameCache::resolving(shell.client.clone());
         let mut interrupted = std::pin::pin!(os::interrupted());
         let (begin, mut stuck_since, mut said) = (MonotonicInstant::now(), None, String::new());
         loop {
@@ -133,12 +133,12 @@ impl DrainFlags {
 
 async fn remaining_tasks(
     shell: &Shell,
-    names: &mut NameCache,
+    names: &mut ServiceAndNodeNameCache,
     node: &str,
-) -> anyhow::Result<RemainingTasks> {
+) -> anyhow::Result<TasksLeftOnDrainingNode> {
     let filters = FilterArgs::default().with("node", node);
     let tasks = shell.client.list_tasks(&filters).await?;
-    let mut left = RemainingTasks::default();
+    let mut left = TasksLeftOnDrainingNode::default();
     for task in tasks.iter().filter(|task| may_have_container(task)) {
         let service = names.service(&task.service_id).await?;
         let name = match task.slot() {

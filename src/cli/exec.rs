@@ -21,25 +21,25 @@ pub(crate) enum ContainerCommand {
   swarm exec db.1 pg_dumpall -U postgres >all.sql
 
 Accepts the same options as `docker exec`.")]
-    Exec(DockerArgs),
+    Exec(DockerPassthroughArgs),
     /// Attach to the standard streams of a task's container, on any node
     #[command(after_help = "Examples:
   swarm attach --no-stdin web.2
 
 Accepts the same options as `docker attach`.")]
-    Attach(DockerArgs),
+    Attach(DockerPassthroughArgs),
     /// Copy files to or from a task's container, on any node
     #[command(after_help = "Examples:
   swarm cp web.2:/etc/nginx/nginx.conf .
   swarm cp site/index.html web.2:/usr/share/nginx/html/
 
 Accepts the same options as `docker cp`.")]
-    Cp(DockerArgs),
+    Cp(DockerPassthroughArgs),
 }
 
 /// The arguments after the command name, which are passed to `docker` unchanged.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct DockerArgs {
+pub(crate) struct DockerPassthroughArgs {
     /// Arguments of the Docker command of the same name; specify a container as SERVICE.SLOT, such as web.2
     #[arg(
         value_name = "ARGS",
@@ -53,7 +53,7 @@ pub(crate) struct DockerArgs {
 impl ContainerCommand {
     /// Replaces this process with the `docker` client.
     pub(crate) async fn run(self, shell: &Shell) -> anyhow::Result<()> {
-        let (command, DockerArgs { words }) = match self {
+        let (command, DockerPassthroughArgs { words }) = match self {
             Self::Exec(words) => ("exec", words),
             Self::Attach(words) => ("attach", words),
             Self::Cp(words) => ("cp", words),

@@ -19,7 +19,7 @@ pub(crate) enum ImageCommand {
   swarm image ls
   swarm image ls --node host-2"
     )]
-    Ls(LsArgs),
+    Ls(ListImagesArgs),
     /// Remove images that no container or service uses, on all nodes
     #[command(after_help = "Examples:
   swarm image prune
@@ -32,7 +32,7 @@ Images that a rollback needs and images that were built on a node are kept.")]
 
 /// The arguments of `swarm image ls`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct LsArgs {
+pub(crate) struct ListImagesArgs {
     /// Only list the images on this node
     #[arg(long, value_name = "NODE")]
     node: Option<String>,

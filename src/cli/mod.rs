@@ -4,7 +4,7 @@
 //! argv ─▶ clap ─▶ flags ─▶ spec (domain types) ─▶ HTTP on the daemon's socket ─▶ table, JSON, progress
 //! ```
 //!
-//! The CLI contains no cluster logic. For [`Invocation::Daemon`] and [`Invocation::Verify`], `main` runs the daemon's own
+//! The CLI contains no cluster logic. For [`ProgramMode::Daemon`] and [`ProgramMode::Verify`], `main` runs the daemon's own
 //! code. Exit codes: 0 success, 1 failure, 2 usage error.
 
 mod access;
@@ -55,11 +55,11 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use access::{CheckPermissionArgs, GrantArgs, ProviderCommand, TokenCommand, UserCommand};
+use access::{CheckPermissionArgs, GrantArgs, IdentityProviderCommand, TokenCommand, UserCommand};
 use alert::AlertCommand;
 use audit::AuditArgs;
 use context::ContextCommand;
-use describe::DescribeCommand;
+use describe::CompletionOrManPagesCommand;
 use image::ImageCommand;
 use network::NetworkCommand;
 use node::NodeCommand;
@@ -85,7 +85,7 @@ const GLOBAL_OPTIONS_HEADING: &str = "Global options";
 
 /// The mode in which the program runs, as selected by its arguments.
 #[derive(Debug)]
-pub enum Invocation {
+pub enum ProgramMode {
     /// A client command, such as `swarm service ls`, which [`run`] executes.
     Command(Box<ParsedCommand>),
     /// `swarm daemon`, with the program's name and the arguments that follow `daemon`.
@@ -104,7 +104,7 @@ pub enum Invocation {
     Verify(Box<VerifyBackupArgs>),
     /// The commands `swarm completion` and `swarm man-pages`, which run without a daemon. The function [`report`] prints
     /// their output.
-    Describe(DescribeCommand),
+    Describe(CompletionOrManPagesCommand),
 }
 
 /// A parsed command line of a client command, ready to be passed to [`run`].
@@ -116,33 +116,33 @@ pub struct ParsedCommand(Cli);
 /// # Errors
 /// Fails on a usage error. Also returns an error for `--help` and `--version`, which clap prints before exiting with
 /// status 0.
-pub fn parse(arguments: Vec<OsString>) -> Result<Invocation, clap::Error> {
+pub fn parse(arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
     if arguments.get(1).is_some_and(|word| word == "daemon") {
         let rest = arguments.into_iter().enumerate().filter(|(index, _)| *index != 1);
-        return Ok(Invocation::Daemon(rest.map(|(_, word)| word).collect()));
+        return Ok(ProgramMode::Daemon(rest.map(|(_, word)| word).collect()));
     }
     if arguments.len() == 2 && arguments[1] == "front" {
-        return Ok(Invocation::ReverseProxy);
+        return Ok(ProgramMode::ReverseProxy);
     }
     if arguments.len() == 2 && arguments[1] == "tunnel" {
-        return Ok(Invocation::Tunnel);
+        return Ok(ProgramMode::Tunnel);
     }
     if arguments.len() == 2 && arguments[1] == "tunnel-relay" {
-        return Ok(Invocation::TunnelRelay);
+        return Ok(ProgramMode::TunnelRelay);
     }
     if arguments.len() == 2 && arguments[1] == "port-proxy" {
-        return Ok(Invocation::PortProxy);
+        return Ok(ProgramMode::PortProxy);
     }
     if arguments.len() == 3 && arguments[1] == "relay" {
-        return Ok(Invocation::Relay(arguments[2].clone()));
+        return Ok(ProgramMode::Relay(arguments[2].clone()));
     }
     let matches = matches(&arguments).map_err(tips::add)?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     cli.prefer_flags(&matches)?;
     Ok(match cli.action {
-        CliAction::Backup(BackupCommand::Verify(verify)) => Invocation::Verify(Box::new(verify)),
-        CliAction::Describe(description) => Invocation::Describe(description),
-        _ => Invocation::Command(Box::new(ParsedCommand(cli))),
+        CliAction::Backup(BackupCommand::Verify(verify)) => ProgramMode::Verify(Box::new(verify)),
+        CliAction::Describe(description) => ProgramMode::Describe(description),
+        _ => ProgramMode::Command(Box::new(ParsedCommand(cli))),
     })
 }
 
@@ -189,7 +189,7 @@ pub fn run(command: ParsedCommand) -> u8 {
         Ok(()) => 0,
         Err(error) if is_closed_pipe(&error) => 0,
         Err(error) if error.is::<status::Unhealthy>() => 1,
-        Err(error) if error.is::<stack::PlanHasChanges>() => 3,
+        Err(error) if error.is::<stack::PlanHasChangesError>() => 3,
         Err(error) => report_error(&error),
     }
 }
@@ -286,12 +286,12 @@ enum CliAction {
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Recover from a loss of quorum by making this node the only manager
-    Recover(swarm::recovery::RecoverArgs),
+    Recover(swarm::recovery::RecoverQuorumArgs),
     /// Update the swarm
     Update(swarm::admin::SwarmUpdateArgs),
     /// Manage the security policy for host mounts, devices and other privileged options
     #[command(subcommand)]
-    Policy(swarm::policy::PolicyCommand),
+    Policy(swarm::policy::SecurityPolicyCommand),
     /// Manage user and service accounts for the remote API
     #[command(subcommand)]
     User(UserCommand),
@@ -300,7 +300,7 @@ enum CliAction {
     Token(TokenCommand),
     /// Manage OIDC identity providers, such as GitLab, GitHub or single sign-on
     #[command(subcommand, visible_alias = "oidc")]
-    Provider(ProviderCommand),
+    Provider(IdentityProviderCommand),
     /// Grant a role to an account
     Grant(GrantArgs),
     /// Revoke a role from an account
@@ -368,10 +368,10 @@ enum CliAction {
     #[command(subcommand)]
     Config(SecretOrConfigCommand),
     #[command(flatten)]
-    Describe(DescribeCommand),
+    Describe(CompletionOrManPagesCommand),
     /// Print completion candidates for a command line (used by the completion scripts)
     #[command(hide = true)]
-    Complete(complete::CompleteArgs),
+    Complete(complete::ShellCompletionArgs),
     /// Run the node daemon, as a worker or a manager (see `swarm daemon --help`)
     Daemon,
 }

@@ -13,7 +13,7 @@ use crate::client::filters::FilterArgs;
 use crate::domain::network::ENCRYPTED;
 use crate::domain::network::rule::RuleVerdict;
 use crate::values::env::pairs;
-use rules::{DeniedConnectionsArgs, ListNetworkRulesArgs, NetworkRuleArgs, PolicyTestArgs};
+use rules::{DeniedConnectionsArgs, ListNetworkRulesArgs, NetworkPolicyTestArgs, NetworkRuleArgs};
 
 /// The subcommands of `swarm network`, which manage networks and network policy.
 #[derive(Clone, Debug, Subcommand)]
@@ -78,7 +78,7 @@ Tasks and services get IP addresses on the network. Services on it resolve each 
     /// List network policy rules
     Rules(ListNetworkRulesArgs),
     /// Check whether network policy allows a connection, and show the deciding rule
-    Test(PolicyTestArgs),
+    Test(NetworkPolicyTestArgs),
 }
 
 /// The arguments of `swarm network create`.

@@ -53,7 +53,7 @@ pub(crate) enum NodeCommand {
   swarm node update --availability drain worker1     move its tasks away and wait until it is empty
   swarm node update --availability active worker1
   swarm node update --label-add zone=a worker1")]
-    Update(UpdateArgs),
+    Update(NodeUpdateArgs),
     /// Drain a node: move all its tasks to other nodes, such as for maintenance
     #[command(after_help = "Examples:
   swarm node drain worker1
@@ -71,11 +71,11 @@ its replacement runs; if no replacement can start, the task stays and the comman
     /// Promote one or more nodes to manager in the swarm
     #[command(after_help = "Examples:
   swarm node promote worker1 worker2")]
-    Promote(NodeArgs),
+    Promote(NodeNameArgs),
     /// Demote one or more nodes from manager in the swarm
     #[command(after_help = "Examples:
   swarm node demote manager3")]
-    Demote(NodeArgs),
+    Demote(NodeNameArgs),
     /// Remove a node whose state is lost or corrupt, and print how to rejoin its host
     #[command(after_help = "Examples:
   swarm node replace manager3     on another manager; then run the printed commands on the host
@@ -95,7 +95,7 @@ group, and then removes it.")]
     )]
     Rm {
         #[command(flatten)]
-        nodes: NodeArgs,
+        nodes: NodeNameArgs,
         /// Force remove a node from the swarm
         #[arg(short, long)]
         force: bool,
@@ -104,7 +104,7 @@ group, and then removes it.")]
 
 /// The nodes that a command operates on.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct NodeArgs {
+pub(crate) struct NodeNameArgs {
     /// Node names or IDs; `self` is the current node
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
@@ -126,7 +126,7 @@ pub(crate) struct NodeInspectArgs {
 
 /// The arguments of `swarm node update`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct UpdateArgs {
+pub(crate) struct NodeUpdateArgs {
     /// Node name or ID; `self` is the current node
     node: String,
     /// Availability of the node: active, pause or drain
@@ -391,7 +391,7 @@ async fn change(
     Ok(true)
 }
 
-async fn update(shell: &mut Shell, args: &UpdateArgs) -> anyhow::Result<()> {
+async fn update(shell: &mut Shell, args: &NodeUpdateArgs) -> anyhow::Result<()> {
     if let Some(missing) = missing_label(shell, args).await? {
         bail!("key {missing} doesn't exist in node's labels");
     }
@@ -421,7 +421,7 @@ async fn update(shell: &mut Shell, args: &UpdateArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn missing_label(shell: &Shell, args: &UpdateArgs) -> anyhow::Result<Option<String>> {
+async fn missing_label(shell: &Shell, args: &NodeUpdateArgs) -> anyhow::Result<Option<String>> {
     if args.label_rm.is_empty() {
         return Ok(None);
     }
@@ -430,7 +430,7 @@ async fn missing_label(shell: &Shell, args: &UpdateArgs) -> anyhow::Result<Optio
     Ok(args.label_rm.iter().find(|key| !node.spec.labels.contains_key(*key)).cloned())
 }
 
-async fn missing_taint(shell: &Shell, args: &UpdateArgs) -> anyhow::Result<Option<String>> {
+async fn missing_taint(shell: &Shell, args: &NodeUpdateArgs) -> anyhow::Result<Option<String>> {
     if args.taint_rm.is_empty() {
         return Ok(None);
     }

@@ -204,13 +204,13 @@ async fn inspect(
         return found.end();
     }
     for object in &found.objects {
-        let payload: reply::ApiPayload = serde_json::from_str(object)?;
+        let payload: reply::ApiSecretOrConfig = serde_json::from_str(object)?;
         shell.out.text(pretty(kind, &payload))?;
     }
     found.end()
 }
 
-fn pretty(kind: SecretOrConfigKind, payload: &reply::ApiPayload) -> String {
+fn pretty(kind: SecretOrConfigKind, payload: &reply::ApiSecretOrConfig) -> String {
     let mut text = format!("ID:\t\t\t{}\nName:\t\t\t{}\n", payload.id, payload.spec.name);
     if !payload.spec.labels.is_empty() {
         text.push_str("Labels:\n");

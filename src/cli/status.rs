@@ -106,7 +106,9 @@ fn push_cluster_lines(reply: &StatusResponse, cluster: &ClusterStatus, lines: &m
     }
     lines.extend(cluster.hints.iter().map(|it| format!("  hint: {}: {}", it.service, it.text)));
     lines.extend(
-        cluster.omitted_hints.map(|count| format!("  and {count} more similar hints about services")),
+        cluster
+            .omitted_hints
+            .map(|count| format!("  and {count} more similar hints about services")),
     );
 }
 

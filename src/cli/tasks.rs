@@ -67,14 +67,14 @@ const TASK_TABLE: TableLayout = TableLayout {
 
 /// A cache of service and node names by ID. The ID itself stands in for a removed service or node.
 #[derive(Debug)]
-pub(crate) struct NameCache {
+pub(crate) struct ServiceAndNodeNameCache {
     client: Client,
     resolve: bool,
     services: BTreeMap<String, String>,
     nodes: BTreeMap<String, String>,
 }
 
-impl NameCache {
+impl ServiceAndNodeNameCache {
     /// Creates a cache that looks names up on the daemon.
     pub(crate) const fn resolving(client: Client) -> Self {
         Self { client, resolve: true, services: BTreeMap::new(), nodes: BTreeMap::new() }
@@ -150,9 +150,9 @@ pub(crate) async fn print(
     }
     let client = shell.client.clone();
     let mut names = if args.no_resolve {
-        NameCache::non_resolving(client)
+        ServiceAndNodeNameCache::non_resolving(client)
     } else {
-        NameCache::resolving(client)
+        ServiceAndNodeNameCache::resolving(client)
     };
     let now = os::now();
     let mut rows = Vec::new();

@@ -26,15 +26,15 @@ fn after_help_lines_fit_in_100_columns() {
 #[test]
 fn arguments_select_the_invocation_and_usage_is_checked() {
     match parse(words_of("swarm daemon --background")).unwrap() {
-        Invocation::Daemon(rest) => assert_eq!(rest, words_of("swarm --background")),
+        ProgramMode::Daemon(rest) => assert_eq!(rest, words_of("swarm --background")),
         other => panic!("{other:?}"),
     }
     assert_eq!(parse(words_of("swarm nosuch")).unwrap_err().exit_code(), 2);
     assert_eq!(parse(words_of("swarm --help")).unwrap_err().exit_code(), 0);
     let verify = parse(words_of("swarm backup verify today.swarm")).unwrap();
-    assert!(matches!(verify, Invocation::Verify(_)));
+    assert!(matches!(verify, ProgramMode::Verify(_)));
     let list = parse(words_of("swarm --host unix:///a node ls -q")).unwrap();
-    assert!(matches!(list, Invocation::Command(_)));
+    assert!(matches!(list, ProgramMode::Command(_)));
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn negative_number_is_an_invalid_value_not_a_flag() {
     let delay = complaint("swarm service update --restart-delay -1s web");
     assert!(delay.contains("duration cannot be negative"), "{delay}");
     let tail = parse(words_of("swarm service create --replicas 1 image -1 --flag"));
-    assert!(matches!(tail, Ok(Invocation::Command(_))), "{tail:?}");
+    assert!(matches!(tail, Ok(ProgramMode::Command(_))), "{tail:?}");
 }
 
 /// The parsed arguments as a text that tests can compare.
@@ -138,7 +138,7 @@ fn check_usage_errors() {
     let is_misuse = |text: &str| match parse(words_of(&format!(
         "swarm --socket /nonexistent/swarm.sock {text}"
     ))) {
-        Ok(Invocation::Command(command)) => {
+        Ok(ProgramMode::Command(command)) => {
             is_usage_error(&executor.block_on(command.0.run(OutputStreams::system())).unwrap_err())
         }
         Ok(other) => panic!("{other:?}"),
@@ -166,7 +166,7 @@ fn check_usage_errors() {
 #[test]
 fn an_unreachable_daemon_is_explained_in_one_line() {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let Ok(Invocation::Command(command)) =
+    let Ok(ProgramMode::Command(command)) =
         parse(words_of("swarm --socket /nonexistent/swarm.sock node ls"))
     else {
         panic!("not parsed");

@@ -11,7 +11,7 @@ use super::shell::{Shell, StdoutKind};
 use super::text::rows::{Row, TableLayout};
 use super::text::units;
 use crate::api_types::usage::{
-    NodeReadings, TaskReadings, UsageReading, UsageResponse, UsageValues,
+    NodeUsageReadings, ResourceUsageValues, TaskUsageReadings, UsageReading, UsageResponse,
 };
 use crate::domain::service::autoscale::ServiceUsage;
 
@@ -41,7 +41,7 @@ pub(crate) struct TopArgs {
   swarm service stats
   swarm service stats --no-stream web api
   swarm service stats --format '{{.Name}} {{.CPUPerc}} {{.MemUsage}}' web")]
-pub(crate) struct StatsArgs {
+pub(crate) struct ServiceStatsArgs {
     /// Service names or IDs [default: all services]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -103,14 +103,17 @@ const SERVICES: TableLayout = TableLayout {
 };
 
 /// Adds the network and block I/O columns to a row.
-fn with_io_columns(usage: &UsageValues, row: Row) -> Row {
+fn with_io_columns(usage: &ResourceUsageValues, row: Row) -> Row {
     let pair = |one, other| format!("{} / {}", units::human_size(one), units::human_size(other));
     row.with("NetIO", pair(usage.received_bytes, usage.sent_bytes))
         .with("BlockIO", pair(usage.read_bytes, usage.written_bytes))
 }
 
-const fn saturating_add(usage: UsageValues, other: &UsageValues) -> UsageValues {
-    UsageValues {
+const fn saturating_add(
+    usage: ResourceUsageValues,
+    other: &ResourceUsageValues,
+) -> ResourceUsageValues {
+    ResourceUsageValues {
         nano_cpus: usage.nano_cpus.saturating_add(other.nano_cpus),
         cpu_nanoseconds: usage.cpu_nanoseconds.saturating_add(other.cpu_nanoseconds),
         memory_bytes: usage.memory_bytes.saturating_add(other.memory_bytes),
@@ -130,7 +133,7 @@ fn percent(part: u64, whole: u64) -> String {
 }
 
 /// Returns the most recent sample of resource usage, or zeros if there is none.
-fn latest(readings: &[UsageReading]) -> UsageValues {
+fn latest(readings: &[UsageReading]) -> ResourceUsageValues {
     readings.last().map(|reading| reading.values).unwrap_or_default()
 }
 
@@ -162,7 +165,7 @@ pub(crate) fn total_usage(response: &UsageResponse) -> ServiceUsage {
 }
 
 /// Returns the task's memory limit, or its node's memory if it has no limit.
-fn limit_of(response: &UsageResponse, task: &TaskReadings) -> u64 {
+fn limit_of(response: &UsageResponse, task: &TaskUsageReadings) -> u64 {
     if task.limit_memory_bytes > 0 {
         return non_negative(task.limit_memory_bytes);
     }
@@ -170,7 +173,7 @@ fn limit_of(response: &UsageResponse, task: &TaskReadings) -> u64 {
     node.map_or(0, |node| non_negative(node.memory_bytes))
 }
 
-fn task_row(response: &UsageResponse, task: &TaskReadings, ids: IdTruncation) -> Row {
+fn task_row(response: &UsageResponse, task: &TaskUsageReadings, ids: IdTruncation) -> Row {
     let usage = latest(&task.usage);
     let limit = limit_of(response, task);
     let id = |id: &str| match ids {
@@ -191,7 +194,7 @@ fn task_row(response: &UsageResponse, task: &TaskReadings, ids: IdTruncation) ->
 }
 
 fn node_rows(response: &UsageResponse) -> Vec<Row> {
-    let row = |node: &NodeReadings| {
+    let row = |node: &NodeUsageReadings| {
         let usage = latest(&node.usage);
         let (nano_cpus, memory_bytes) =
             (non_negative(node.nano_cpus), non_negative(node.memory_bytes));
@@ -213,7 +216,7 @@ fn node_rows(response: &UsageResponse) -> Vec<Row> {
 }
 
 fn service_rows(response: &UsageResponse) -> Vec<Row> {
-    let mut services: BTreeMap<&str, (usize, UsageValues)> = BTreeMap::new();
+    let mut services: BTreeMap<&str, (usize, ResourceUsageValues)> = BTreeMap::new();
     for task in &response.tasks {
         let (count, sum) = services.entry(&task.service).or_default();
         *count += 1;
@@ -221,7 +224,7 @@ fn service_rows(response: &UsageResponse) -> Vec<Row> {
     }
     let mut services: Vec<_> = services.into_iter().collect();
     services.sort_by_key(|(_, (_, usage))| std::cmp::Reverse(usage.nano_cpus));
-    let row = |(name, (count, usage)): (&str, (usize, UsageValues))| {
+    let row = |(name, (count, usage)): (&str, (usize, ResourceUsageValues))| {
         let known = response.services.iter().flatten().find(|it| it.name == name);
         let rate = known.map_or(0.0, |it| it.requests_per_second);
         let row = Row::default()
@@ -240,7 +243,7 @@ fn render(response: &UsageResponse) -> anyhow::Result<String> {
     let mut text = NODES.text(None, node_rows(response))?;
     if !response.tasks.is_empty() {
         let mut tasks: Vec<_> = response.tasks.iter().collect();
-        let cpu = |task: &TaskReadings| task.usage.last().map(|it| it.values.nano_cpus);
+        let cpu = |task: &TaskUsageReadings| task.usage.last().map(|it| it.values.nano_cpus);
         tasks.sort_by_key(|task| std::cmp::Reverse(cpu(task)));
         tasks.truncate(TOP_TASK_COUNT);
         let rows =
@@ -267,7 +270,7 @@ impl TopArgs {
     }
 }
 
-impl StatsArgs {
+impl ServiceStatsArgs {
     /// Runs `swarm service stats`: refreshes the display of resource usage until the user presses Ctrl-C.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let pace = if self.no_stream { RefreshMode::Once } else { RefreshMode::Live };
@@ -329,18 +332,18 @@ mod tests {
     #[test]
     fn top_shows_nodes_services_and_the_busiest_tasks() {
         let readings = |values| [UsageReading { at: "2026-01-31T12:00:00Z".to_owned(), values }];
-        let host = UsageValues {
+        let host = ResourceUsageValues {
             nano_cpus: 1_000_000_000,
             memory_bytes: 1 << 28,
-            ..UsageValues::default()
+            ..ResourceUsageValues::default()
         };
         let task = |name: &str, nano_cpus: u64| {
-            let values = UsageValues {
+            let values = ResourceUsageValues {
                 nano_cpus,
                 memory_bytes: 1 << 20,
                 received_bytes: 1500,
                 pids: 2,
-                ..UsageValues::default()
+                ..ResourceUsageValues::default()
             };
             serde_json::json!({
                 "ID": "k4x0wazur26nfs8sm441cyzbz", "Name": name, "Service": "web", "Node": "host-1",

@@ -15,7 +15,7 @@ use tokio::process::Command;
 use super::os;
 use crate::domain::ServiceSpec;
 use crate::domain::container::RegistryAuth;
-use crate::domain::container::registry::{self, DockerConfig, HelperOutput};
+use crate::domain::container::registry::{self, CredentialHelperOutput, DockerConfig};
 
 /// The timeout of a credential helper, which may prompt the user to unlock a keychain.
 const CREDENTIAL_HELPER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,7 +95,8 @@ async fn run_credential_helper(
             format!("{helper} did not respond within {} s", CREDENTIAL_HELPER_TIMEOUT.as_secs())
         })?
         .with_context(|| format!("cannot run {helper} to get the credentials for {registry}"))?;
-    let response = HelperOutput { is_success: status.success(), output: &stdout, stderr: &stderr };
+    let response =
+        CredentialHelperOutput { is_success: status.success(), output: &stdout, stderr: &stderr };
     Ok(response.credentials(helper, registry)?)
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::reply;
 use crate::domain::node::{NodeStatus, Reachability};
 use crate::domain::service::progress::{
-    DesiredSlots, SlotCounts, SlotState, SlotTaskSummary, has_slot_on, slot_states,
+    DesiredReplicas, ReplicaCounts, ReplicaState, ReplicaTaskSummary, has_slot_on, slot_states,
 };
 use crate::domain::{Node, ServiceSpec, TaskState, Timestamp};
 use crate::values::units;
@@ -72,15 +72,15 @@ pub(crate) fn service_progress(
     let stopped = service.stopped.iter().map(|key| parse_slot_key(spec, key));
     let states = slot_states(&spec.restart_policy(), stopped, tried.collect());
     let began = job.and_then(|job| job.last_execution.as_deref()).and_then(units::parse_time);
-    let places = DesiredSlots::of(&spec.mode, spec.replicas(), &states, || {
+    let places = DesiredReplicas::of(&spec.mode, spec.replicas(), &states, || {
         let known = nodes.iter().filter(|node| is_eligible_node(node, spec, began));
         let known =
             known.filter(|node| service.data_nodes.as_ref().is_none_or(|it| it.contains(&node.id)));
         known.map(|node| (0, node.id.as_str())).collect()
     });
-    let progress = SlotCounts::new(&spec.mode, &places, &states);
+    let progress = ReplicaCounts::new(&spec.mode, &places, &states);
     let errors = states.iter().filter(|(key, _)| places.has(key)).filter_map(|(_, state)| {
-        if let SlotState::GivenUp(error) = state { Some((*error).to_owned()) } else { None }
+        if let ReplicaState::GivenUp(error) = state { Some((*error).to_owned()) } else { None }
     });
     let mut errors: Vec<String> = errors.collect();
     let count = |places: u64| usize::try_from(places).unwrap_or(usize::MAX);
@@ -97,18 +97,18 @@ pub(crate) fn service_progress(
 /// Returns the replicas (slots) to show in the progress display. Each comes with its display label and, if it has had
 /// tasks, with its slot number or node ID.
 fn slots<'a>(
-    places: &DesiredSlots<SlotKey<'a>>,
-    states: &BTreeMap<SlotKey<'a>, SlotState<'_>>,
+    places: &DesiredReplicas<SlotKey<'a>>,
+    states: &BTreeMap<SlotKey<'a>, ReplicaState<'_>>,
     nodes: &[reply::ApiNode],
 ) -> Vec<(String, Option<SlotKey<'a>>)> {
     match places {
-        DesiredSlots::Numbered { total, .. }
+        DesiredReplicas::Numbered { total, .. }
             if usize::try_from(*total).is_ok_and(|it| it <= MAX_DISPLAYED_SLOTS) =>
         {
             let mut known = states.keys().copied();
             (1..=*total).map(|number| (format!("{number}/{total}"), known.next())).collect()
         }
-        DesiredSlots::OnNodes(all) if all.len() <= MAX_DISPLAYED_SLOTS => {
+        DesiredReplicas::OnNodes(all) if all.len() <= MAX_DISPLAYED_SLOTS => {
             let name = |id: &str| {
                 let node = nodes.iter().find(|known| known.id == id);
                 let name = node.map(|known| known.description.machine.hostname.clone());
@@ -116,7 +116,7 @@ fn slots<'a>(
             };
             all.iter().map(|key| (name(key.1), Some(*key))).collect()
         }
-        DesiredSlots::Numbered { .. } | DesiredSlots::OnNodes(_) => vec![],
+        DesiredReplicas::Numbered { .. } | DesiredReplicas::OnNodes(_) => vec![],
     }
 }
 
@@ -129,11 +129,14 @@ fn parse_slot_key<'a>(spec: &ServiceSpec, name: &'a str) -> SlotKey<'a> {
     if spec.mode.is_per_node() { (0, name) } else { (name.parse().unwrap_or_default(), "") }
 }
 
-fn slot_task<'a>(task: &'a reply::ApiTask, key: SlotKey<'a>) -> SlotTaskSummary<'a, SlotKey<'a>> {
+fn slot_task<'a>(
+    task: &'a reply::ApiTask,
+    key: SlotKey<'a>,
+) -> ReplicaTaskSummary<'a, SlotKey<'a>> {
     let time = |text: &str| units::parse_time(text).unwrap_or_default();
     // Docker reports `complete` as the desired state of a job's tasks.
     let desired = Some(state(&task.desired_state)).filter(|state| *state != TaskState::Complete);
-    SlotTaskSummary {
+    ReplicaTaskSummary {
         slot: key,
         created_at: time(&task.created_at),
         ended_at: time(&task.updated_at),
@@ -166,7 +169,7 @@ fn is_eligible_node(node: &reply::ApiNode, spec: &ServiceSpec, began: Option<Tim
 /// in the task lifecycle; ties are broken by the earliest actual state.
 fn slot_progress<'a, T: Iterator<Item = &'a reply::ApiTask>>(
     label: String,
-    key: Option<SlotState<'_>>,
+    key: Option<ReplicaState<'_>>,
     tasks: impl Fn() -> T,
 ) -> SlotProgress {
     let rank = |task: &&reply::ApiTask| (state(&task.desired_state), state(&task.status.state));
@@ -179,8 +182,8 @@ fn slot_progress<'a, T: Iterator<Item = &'a reply::ApiTask>>(
         failed.max_by(|a, b| a.status.timestamp.cmp(&b.status.timestamp))
     };
     let error = match key {
-        Some(SlotState::Running | SlotState::Completed | SlotState::Stopped) => None,
-        Some(SlotState::Starting | SlotState::Vacant | SlotState::GivenUp(_)) | None => {
+        Some(ReplicaState::Running | ReplicaState::Completed | ReplicaState::Stopped) => None,
+        Some(ReplicaState::Starting | ReplicaState::Vacant | ReplicaState::GivenUp(_)) | None => {
             own.or_else(last_failed)
         }
     };

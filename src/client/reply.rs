@@ -184,8 +184,8 @@ pub(crate) struct ApiService {
     pub(crate) autoscale: Option<Autoscale>,
     pub(crate) autoscaled: Option<AutoscaleEvent>,
     pub(crate) job_status: Option<JobStatus>,
-    pub(crate) schedule: Option<ApiSchedule>,
-    pub(crate) instances: Vec<ApiInstance>,
+    pub(crate) schedule: Option<ApiCronJobSchedule>,
+    pub(crate) instances: Vec<ApiExternalServiceInstance>,
     /// The replicas (slots) that a user has stopped, as slot numbers or node IDs.
     pub(crate) stopped: Vec<String>,
     /// Whether a node has a newer image than the one that the tasks run, although the spec is unchanged.
@@ -215,17 +215,17 @@ impl ApiService {
 /// The schedule status of a cron job.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ApiSchedule {
+pub(crate) struct ApiCronJobSchedule {
     /// The time of the next run; `None` while the schedule is suspended.
     pub(crate) next: Option<String>,
     /// The recent runs, oldest first.
-    pub(crate) runs: Vec<ApiRun>,
+    pub(crate) runs: Vec<ApiCronJobRun>,
 }
 
 /// A run of a cron job.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ApiRun {
+pub(crate) struct ApiCronJobRun {
     pub(crate) number: u64,
     pub(crate) due: Option<String>,
     pub(crate) began: Option<String>,
@@ -237,7 +237,7 @@ pub(crate) struct ApiRun {
 /// A registered instance of an external service, which runs outside the cluster.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ApiInstance {
+pub(crate) struct ApiExternalServiceInstance {
     pub(crate) address: String,
     pub(crate) version: String,
     pub(crate) health: String,
@@ -393,7 +393,7 @@ pub(crate) struct PruneResponse {
 /// A secret or config with its spec.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ApiPayload {
+pub(crate) struct ApiSecretOrConfig {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     pub(crate) version: ObjectVersion,
@@ -401,13 +401,13 @@ pub(crate) struct ApiPayload {
     pub(crate) updated_at: String,
     pub(crate) spec: PayloadSpec,
     /// The objects that use the secret or config. Only set in the response to `?users=true`.
-    pub(crate) used_by: Vec<ApiPayloadUser>,
+    pub(crate) used_by: Vec<ApiSecretOrConfigConsumer>,
 }
 
 /// An object that uses a secret or config.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ApiPayloadUser {
+pub(crate) struct ApiSecretOrConfigConsumer {
     /// Whether the object switches to a new version of the secret or config automatically, as happens with a certificate.
     pub(crate) takes_any_replacement: bool,
 }

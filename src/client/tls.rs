@@ -68,7 +68,7 @@ impl fmt::Display for ManagerAddress {
 
 /// The order in which the managers of an endpoint are tried.
 #[derive(Debug, Default)]
-struct ManagerSelection {
+struct ManagerFailoverState {
     /// The index of the manager that is tried first.
     first: usize,
     /// Whether the manager that is tried first has accepted a connection. If so, the other managers are tried only after
@@ -81,7 +81,7 @@ struct ManagerSelection {
 pub(crate) struct TlsEndpoint {
     /// The managers; never empty.
     managers: Arc<[ManagerAddress]>,
-    selection: Arc<Mutex<ManagerSelection>>,
+    selection: Arc<Mutex<ManagerFailoverState>>,
     config: Arc<ClientConfig>,
     /// The directory with the TLS files.
     pub(crate) directory: PathBuf,
@@ -146,17 +146,17 @@ impl TlsEndpoint {
     pub(super) fn skip_current_manager(&self) {
         let mut selection = self.selection();
         let first = (selection.first + 1) % self.managers.len();
-        *selection = ManagerSelection { first, is_established: false };
+        *selection = ManagerFailoverState { first, is_established: false };
     }
 
-    fn selection(&self) -> MutexGuard<'_, ManagerSelection> {
+    fn selection(&self) -> MutexGuard<'_, ManagerFailoverState> {
         self.selection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Connects to the manager that accepted the last connection, or else to the first manager that completes a TLS
     /// handshake. No request has been sent at this point, so failing over is safe for every request.
     pub(super) async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
-        let ManagerSelection { first, is_established } = *self.selection();
+        let ManagerFailoverState { first, is_established } = *self.selection();
         let count = self.managers.len();
         if is_established
             && count > 1
@@ -174,7 +174,7 @@ impl TlsEndpoint {
             }
         });
         let (first, stream) = first_success(attempts.collect()).await?;
-        *self.selection() = ManagerSelection { first, is_established: true };
+        *self.selection() = ManagerFailoverState { first, is_established: true };
         Ok(stream)
     }
 

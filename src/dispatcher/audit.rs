@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-use backlog::{AuditBacklog, BacklogFiles};
+use backlog::{AuditBacklog, AuditBacklogFiles};
 use files::AuditFiles;
 pub use files::AuditStorage;
 
@@ -82,7 +82,7 @@ impl AuditLog {
         tunnels: NodeTunnels,
     ) -> Self {
         let backlog_files =
-            storage.clone().map(|storage| BacklogFiles { storage, env: env.clone() });
+            storage.clone().map(|storage| AuditBacklogFiles { storage, env: env.clone() });
         let files = storage.map(|storage| AuditFiles::new(storage, env.clone()));
         let (env, store, scope) = (env.clone(), store.clone(), scope.clone());
         let log =
@@ -101,7 +101,7 @@ impl AuditLog {
 
     /// Saves the backlog of uncommitted audit records to disk and commits it through Raft, until the async task is
     /// cancelled. A record appears twice if an attempt with an unknown outcome was committed.
-    async fn commit_backlog(self, files: Option<BacklogFiles>, node: NodeId) {
+    async fn commit_backlog(self, files: Option<AuditBacklogFiles>, node: NodeId) {
         let mut changes = self.backlog.subscribe();
         // The backlog that the files hold; `None` after a failed attempt to save it.
         let mut saved = None;

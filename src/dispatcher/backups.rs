@@ -44,7 +44,7 @@ pub enum DumpOutputChunk {
 
 /// The stream that a node sends while it restores a database dump from a volume backup.
 #[derive(Debug)]
-pub struct DumpStream {
+pub struct DatabaseDumpRestoreStream {
     node: String,
     tunnel: Tunnel,
 }
@@ -87,16 +87,16 @@ impl NodeTunnels {
         node: NodeId,
         backup: RestoreOptions,
         command: Option<DumpLoadCommand>,
-    ) -> Result<DumpStream, TunnelError> {
+    ) -> Result<DatabaseDumpRestoreStream, TunnelError> {
         let DumpLoadCommand { command, service, timeout_seconds } = command.unwrap_or_default();
         let wanted = DumpRestore { backup: Some(backup.into()), command, service, timeout_seconds };
         let tunnel =
             self.open(node, LineRequest { kind: Some(Request::DumpRestore(wanted)) }).await?;
-        Ok(DumpStream { node: self.name(node), tunnel })
+        Ok(DatabaseDumpRestoreStream { node: self.name(node), tunnel })
     }
 }
 
-impl DumpStream {
+impl DatabaseDumpRestoreStream {
     /// The next output; `None` when the restore has succeeded.
     ///
     /// # Errors

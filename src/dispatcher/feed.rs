@@ -105,11 +105,11 @@ impl StateFeedSnapshot {
 
 /// Publishes the newest cluster state to the agent sessions as a [`StateFeedSnapshot`]. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct StateFeed {
+pub(crate) struct ClusterStateFeed {
     frames: watch::Receiver<StateFeedSnapshot>,
 }
 
-impl StateFeed {
+impl ClusterStateFeed {
     /// Returns a watch receiver that always has the newest state snapshot.
     pub(crate) fn watch(&self) -> watch::Receiver<StateFeedSnapshot> {
         self.frames.clone()
@@ -117,13 +117,13 @@ impl StateFeed {
 }
 
 /// Starts the async task that publishes a [`StateFeedSnapshot`] when the cluster state in the store changes.
-pub(crate) fn start(store: &Store, env: &Env, scope: &Scope) -> StateFeed {
+pub(crate) fn start(store: &Store, env: &Env, scope: &Scope) -> ClusterStateFeed {
     let mut views = store.watch();
     let view = views.borrow_and_update().clone();
     let shared = endpoints::all(&view, None);
     let (sender, frames) = watch::channel(StateFeedSnapshot::default().next(view, shared));
     scope.spawn("feed", follow(views, sender, Arc::clone(&env.clock)));
-    StateFeed { frames }
+    ClusterStateFeed { frames }
 }
 
 async fn follow(

@@ -39,12 +39,12 @@ struct SessionLease {
 /// to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaseReporter {
-    inner: Arc<Inner>,
+    inner: Arc<LeaseReporterState>,
     has_leader: watch::Receiver<bool>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct LeaseReporterState {
     env: Env,
     /// The lease of each node's session with this manager. The lock is held for map operations only.
     table: Mutex<BTreeMap<NodeId, SessionLease>>,
@@ -55,7 +55,7 @@ struct Inner {
     reported_until: watch::Sender<Instant>,
 }
 
-impl Inner {
+impl LeaseReporterState {
     fn table(&self) -> MutexGuard<'_, BTreeMap<NodeId, SessionLease>> {
         // The map is consistent after every operation, so a panic of another lock holder does no harm.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
@@ -185,7 +185,7 @@ pub(crate) fn start(
     scope: &Scope,
 ) -> LeaseReporter {
     let (has_leader, led_reader) = watch::channel(true);
-    let inner = Inner {
+    let inner = LeaseReporterState {
         env: env.clone(),
         table: Mutex::default(),
         changed: Notify::new(),

@@ -25,16 +25,16 @@ pub(crate) async fn run(env: Env, store: Store, usage: UsageBroker, loads: Servi
 }
 
 /// Discards the measured loads when the leadership ends, so that a later term does not scale by them.
-struct ClearOnDrop<'a>(&'a ServiceLoadTable);
+struct ClearLoadsOnDrop<'a>(&'a ServiceLoadTable);
 
-impl Drop for ClearOnDrop<'_> {
+impl Drop for ClearLoadsOnDrop<'_> {
     fn drop(&mut self) {
         self.0.clear();
     }
 }
 
 async fn sample_services(env: &Env, store: &Store, usage: &UsageBroker, loads: &ServiceLoadTable) {
-    let _clear = ClearOnDrop(loads);
+    let _clear = ClearLoadsOnDrop(loads);
     let mut views = store.watch();
     loop {
         // Without a service with autoscaling, this async task only waits for changes of the state.

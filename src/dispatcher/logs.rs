@@ -43,7 +43,7 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The tasks and log lines that a reader requests.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct LogSelection {
+pub struct TaskLogSelection {
     /// The tasks whose logs are requested.
     pub tasks: Vec<TaskId>,
     /// Start time, number of lines, and streams (stdout, stderr).
@@ -127,7 +127,7 @@ impl LogBroker {
     /// reader keeps its tasks when their agent or manager goes away and comes back. Tasks whose
     /// output is incomplete have a last item with an error.
     #[must_use]
-    pub fn subscribe(&self, selection: LogSelection) -> mpsc::Receiver<AgentLogItem> {
+    pub fn subscribe(&self, selection: TaskLogSelection) -> mpsc::Receiver<AgentLogItem> {
         let (items, receiver) = mpsc::channel(QUEUE_CAPACITY);
         self.read(LogCursor::new(selection, &self.env), items);
         receiver
@@ -217,7 +217,7 @@ impl LogBroker {
     fn subscribe_local(
         &self,
         id: SubscriptionId,
-        selection: &LogSelection,
+        selection: &TaskLogSelection,
     ) -> mpsc::Receiver<LogMessage> {
         let (lines, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let view = self.store.view();
@@ -251,7 +251,7 @@ impl LogBroker {
     async fn subscribe_remote(
         &self,
         id: SubscriptionId,
-        selection: &LogSelection,
+        selection: &TaskLogSelection,
     ) -> Vec<MessageStream> {
         let mut parts: Vec<MessageStream> = Vec::new();
         for addr in self.tunnels.other_managers() {
@@ -429,7 +429,7 @@ impl logs_server::Logs for LogBroker {
         let tasks =
             tasks.ok_or_else(|| Status::invalid_argument("a task ID must have 16 bytes"))?;
         let options = wanted.options.unwrap_or_default();
-        let mut local = self.subscribe_local(id, &LogSelection { tasks, options });
+        let mut local = self.subscribe_local(id, &TaskLogSelection { tasks, options });
         let (lines, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let broker = self.clone();
         self.scope.spawn("log-part", async move {

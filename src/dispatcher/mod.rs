@@ -31,7 +31,7 @@ mod volumes;
 pub use attachments::{AttachError, NetworkAttachments};
 pub use audit::{AuditLog, AuditStorage, AuditVerification};
 pub use backups::{BackupLocationContent, DumpLoadCommand, DumpOutputChunk};
-pub use logs::{AgentLogItem, LogBroker, LogSelection};
+pub use logs::{AgentLogItem, LogBroker, TaskLogSelection};
 pub use tunnels::NodeTunnels;
 pub use usage::UsageBroker;
 pub use volumes::{
@@ -88,9 +88,9 @@ pub(crate) struct SessionContext {
     pub(crate) timing: Timing,
     pub(crate) store: Store,
     pub(crate) scope: Scope,
-    pub(crate) feed: feed::StateFeed,
+    pub(crate) feed: feed::ClusterStateFeed,
     pub(crate) reporter: lease_reporter::LeaseReporter,
-    pub(crate) reports: status::ReportQueue,
+    pub(crate) reports: status::StatusReportQueue,
     /// Sessions that have not sent their Hello yet.
     pub(crate) handshakes: Arc<ConnectionSlots<NodeId>>,
     pub(crate) tunnels: NodeTunnels,

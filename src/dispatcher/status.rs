@@ -35,11 +35,11 @@ pub(crate) struct StatusBatch {
 
 /// The queue of agents' status reports that wait to be proposed. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct ReportQueue {
+pub(crate) struct StatusReportQueue {
     queue: mpsc::Sender<StatusBatch>,
 }
 
-impl ReportQueue {
+impl StatusReportQueue {
     /// Queues a report; waits while the queue is full.
     pub(crate) async fn push(&self, report: StatusBatch) {
         // The queue closes only when the whole dispatcher ends, and sessions end with it.
@@ -50,10 +50,10 @@ impl ReportQueue {
 }
 
 /// Starts the async task that proposes reports.
-pub(crate) fn start(env: &Env, store: &Store, scope: &Scope) -> ReportQueue {
+pub(crate) fn start(env: &Env, store: &Store, scope: &Scope) -> StatusReportQueue {
     let (queue, reports) = mpsc::channel(QUEUE_CAPACITY);
     scope.spawn("reports", propose_all(env.clone(), store.clone(), reports));
-    ReportQueue { queue }
+    StatusReportQueue { queue }
 }
 
 async fn propose_all(env: Env, store: Store, mut reports: mpsc::Receiver<StatusBatch>) {

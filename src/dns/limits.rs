@@ -37,7 +37,7 @@ struct PermitCounts {
 
 /// A permit for one forwarded DNS query or one TCP connection, which is released when dropped.
 #[derive(Debug)]
-pub(super) struct Permit {
+pub(super) struct ConcurrencyLimitPermit {
     taken: Arc<Mutex<PermitCounts>>,
     client: IpAddr,
 }
@@ -48,7 +48,7 @@ impl ConcurrencyLimit {
     }
 
     /// Takes a permit for a client, unless the total limit or the per-client limit is reached.
-    pub(super) fn take(&self, client: IpAddr) -> Option<Permit> {
+    pub(super) fn take(&self, client: IpAddr) -> Option<ConcurrencyLimitPermit> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let own = taken.by_client.get(&client).copied().unwrap_or_default();
         if taken.all >= self.total || own >= self.per_client {
@@ -57,11 +57,11 @@ impl ConcurrencyLimit {
         taken.all += 1;
         taken.by_client.insert(client, own + 1);
         drop(taken);
-        Some(Permit { taken: Arc::clone(&self.taken), client })
+        Some(ConcurrencyLimitPermit { taken: Arc::clone(&self.taken), client })
     }
 }
 
-impl Drop for Permit {
+impl Drop for ConcurrencyLimitPermit {
     fn drop(&mut self) {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         taken.all = taken.all.saturating_sub(1);

@@ -44,11 +44,11 @@ pub(super) struct Upstream {
     env: Env,
     fixed: Option<Vec<SocketAddr>>,
     /// The list of name servers and the time when it was read. The lock is never held for long.
-    cache: Mutex<Option<(Instant, Servers)>>,
+    cache: Mutex<Option<(Instant, UpstreamNameServers)>>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Servers {
+struct UpstreamNameServers {
     /// The host's configured name servers. The one that responded most recently is queried first.
     primary: Vec<SocketAddr>,
     /// Servers behind systemd's stub, queried only when none of `primary` responds.
@@ -71,7 +71,7 @@ impl Upstream {
     ) -> Option<Vec<u8>> {
         let clock = &self.env.clock;
         let end = clock.instant().after(TOTAL_TIMEOUT);
-        let Servers { primary, behind_stub } = self.servers();
+        let UpstreamNameServers { primary, behind_stub } = self.servers();
         let primary = primary.into_iter().map(|server| (server, HEDGE_DELAY));
         let servers =
             primary.chain(behind_stub.into_iter().map(|server| (server, STUB_HEDGE_DELAY)));
@@ -110,13 +110,13 @@ impl Upstream {
         }
     }
 
-    fn servers(&self) -> Servers {
+    fn servers(&self) -> UpstreamNameServers {
         let now = self.env.clock.instant();
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         match &*cache {
             Some((read, servers)) if now.since(*read) < SERVER_LIST_TTL => servers.clone(),
             _ => {
-                let fixed = |primary| Servers { primary, behind_stub: Vec::new() };
+                let fixed = |primary| UpstreamNameServers { primary, behind_stub: Vec::new() };
                 let servers = self.fixed.clone().map_or_else(read_files, fixed);
                 *cache = Some((now, servers.clone()));
                 servers
@@ -135,16 +135,16 @@ impl Upstream {
     }
 }
 
-fn read_files() -> Servers {
+fn read_files() -> UpstreamNameServers {
     let primary = ResolverConfig::of_host().servers;
     let mut behind_stub = ResolverConfig::behind_stub().servers;
     behind_stub.retain(|server| !primary.contains(server));
-    Servers { primary, behind_stub }
+    UpstreamNameServers { primary, behind_stub }
 }
 
 /// The addresses of this host's name servers.
 pub(super) fn host_servers() -> Vec<IpAddr> {
-    let Servers { primary, behind_stub } = read_files();
+    let UpstreamNameServers { primary, behind_stub } = read_files();
     primary.iter().chain(&behind_stub).map(SocketAddr::ip).collect()
 }
 
@@ -332,7 +332,7 @@ mod tests {
         let clock = Arc::new(ManualClock::default());
         let env = Env { clock: Arc::<ManualClock>::clone(&clock), ..Env::system() };
         let upstream = Upstream::new(env, None);
-        let servers = Servers { primary: vec![first], behind_stub: vec![second] };
+        let servers = UpstreamNameServers { primary: vec![first], behind_stub: vec![second] };
         *upstream.cache.lock().unwrap() = Some((Instant(Duration::ZERO), servers));
         clock.lapses.store(1, Ordering::Relaxed);
         assert_eq!(ask(&upstream, &[(&uplink, 3)]).await, Some(3));

@@ -27,10 +27,10 @@ use super::labels::{BACKUP_PASSPHRASE_FILE, BACKUP_TO};
 use super::validate::InvalidField;
 use super::{Extra, ServiceSpec};
 pub use grant::{Grant, InvalidGrant};
-pub use paths::{MountAccess, MountScope, PathSensitivity, normalise};
+pub use paths::{AllowedMountPaths, HostPathSensitivity, MountAccess, normalise};
 use paths::{covers, fixed_part, mask_templates};
 pub use volume::{mounted_path, volume_path};
-pub use volume_limit::{VolumeLimit, VolumeLimits, volume_limits};
+pub use volume_limit::{VolumeHostPathLimit, VolumeLimits, volume_limits};
 
 /// Capabilities that the engine gives to every container.
 const CAPABILITIES_DEFAULT: [&str; 14] = [
@@ -225,9 +225,9 @@ impl SpecPolicy {
     /// The host paths that a service's mounts may resolve to, through symbolic links or templates, if this policy
     /// admitted the service.
     #[must_use]
-    pub fn leads(&self) -> MountScope {
+    pub fn leads(&self) -> AllowedMountPaths {
         let all = self.docker_socket && self.bind_mounts.iter().any(|entry| entry == "/");
-        if all { MountScope::Anywhere } else { MountScope::AsJudged }
+        if all { AllowedMountPaths::Anywhere } else { AllowedMountPaths::AsJudged }
     }
 
     /// Checks that a host path may be bind-mounted.
@@ -251,23 +251,28 @@ impl SpecPolicy {
             let what = format!("a mount of {source:?}, whose path cannot be checked in advance,");
             return Err(refuse(what, Some(grant)));
         };
-        let reach = PathSensitivity::of(&path);
+        let reach = HostPathSensitivity::of(&path);
         match reach {
-            PathSensitivity::Private => {
+            HostPathSensitivity::Private => {
                 let what = format!("a mount of {source}, where the daemon keeps keys and state,");
                 return Err(refuse(what, None));
             }
-            PathSensitivity::Socket if self.docker_socket => return Ok(()),
-            PathSensitivity::Socket | PathSensitivity::AboveSocket if !self.docker_socket => {
-                let held =
-                    if reach == PathSensitivity::Socket { "the socket" } else { "sockets or keys" };
+            HostPathSensitivity::Socket if self.docker_socket => return Ok(()),
+            HostPathSensitivity::Socket | HostPathSensitivity::AboveSocket
+                if !self.docker_socket =>
+            {
+                let held = if reach == HostPathSensitivity::Socket {
+                    "the socket"
+                } else {
+                    "sockets or keys"
+                };
                 let what = format!("a mount of {source}, with {held} of an engine or daemon,");
                 return Err(refuse(what, Some(Grant::DockerSocket)));
             }
-            PathSensitivity::Socket
-            | PathSensitivity::AboveSocket
-            | PathSensitivity::System
-            | PathSensitivity::Other => {}
+            HostPathSensitivity::Socket
+            | HostPathSensitivity::AboveSocket
+            | HostPathSensitivity::System
+            | HostPathSensitivity::Other => {}
         }
         if self.bind_mounts.iter().any(|entry| covers(entry, &path, access)) {
             return Ok(());

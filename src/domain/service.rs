@@ -28,15 +28,15 @@ use self::placement::Placement;
 use self::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
 pub use self::ports::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
 use self::slot_command::SlotCommand;
-use self::versions::VersionHealth;
-use super::admission::{MountScope, VolumeLimits};
+use self::versions::ServiceVersionHealth;
+use super::admission::{AllowedMountPaths, VolumeLimits};
 use super::container::auxiliary::Companion;
 use super::container::resources::ResourceRequirements;
 use super::container::{Healthcheck, RegistryAuth, null_default};
 use super::meta::prune_empty;
 use super::network::NetworkAttachmentSpec;
 use super::network::rule::NetworkRule;
-use super::route::RouteClaims;
+use super::route::RouteHostOwnership;
 use super::task::TaskAddress;
 use super::{Extra, Labels, Meta, Nanos, ServiceId, Timestamp, container::ContainerSpec};
 
@@ -189,11 +189,11 @@ pub struct SpecVersion {
     /// The spec of the version.
     pub spec: Arc<ServiceSpec>,
     /// The host paths that the version's mounts may resolve to.
-    pub mount_scope: MountScope,
+    pub mount_scope: AllowedMountPaths,
     /// The host paths that the version's named volumes may expose if they already exist on a node.
     pub volume_limits: VolumeLimits,
     /// Who wrote the routing labels of this spec version, and the service's precedence for owning each host name.
-    pub route_claims: RouteClaims,
+    pub route_claims: RouteHostOwnership,
 }
 
 /// A service and its recorded state. The spec itself is a [`SpecVersion`].
@@ -219,7 +219,7 @@ pub struct Service {
     pub ports: Vec<PortConfig>,
     /// Whether the tasks of the current spec version have run successfully, which decides whether a rollback may restore
     /// this version.
-    pub trial: VersionHealth,
+    pub trial: ServiceVersionHealth,
     /// The current run of a job; absent for other services.
     pub job: Option<JobRun>,
     /// The service's autoscaling policy, if it has one.
@@ -277,7 +277,7 @@ impl Service {
             removing: false,
             virtual_ips: Vec::new(),
             ports: Vec::new(),
-            trial: VersionHealth::default(),
+            trial: ServiceVersionHealth::default(),
             job: None,
             autoscale: None,
             scaled: None,

@@ -11,8 +11,10 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::disk::{LogCompletenessCheck, LogDisk, LogStorageFormat, OpenError, SledDisk};
-use super::segments::SegmentDisk;
+use super::disk::{
+    LogCompletenessCheck, LogStorageFormat, OpenError, RaftLogStorageBackend, SledLogStorage,
+};
+use super::segments::SegmentedLogStorage;
 use super::{files, journaled};
 
 /// The storage that holds a manager's directory. All methods block.
@@ -27,7 +29,7 @@ pub trait StorageDevice: Send + Sync + Debug + 'static {
         &self,
         dir: &Path,
         is_complete: LogCompletenessCheck<'_>,
-    ) -> Result<Arc<dyn LogDisk>, OpenError>;
+    ) -> Result<Arc<dyn RaftLogStorageBackend>, OpenError>;
 
     /// Opens a file whose parts are overwritten in place.
     ///
@@ -155,8 +157,8 @@ impl SystemDevice {
     }
 
     fn kind_of(self, dir: &Path) -> Result<LogStorageFormat, OpenError> {
-        let is_sled = SledDisk::exists(dir) || journaled::exists(dir);
-        let found = match (is_sled, SegmentDisk::exists(dir)) {
+        let is_sled = SledLogStorage::exists(dir) || journaled::exists(dir);
+        let found = match (is_sled, SegmentedLogStorage::exists(dir)) {
             (true, true) => {
                 let what = format!(
                     "{} holds two logs in different storage formats: a sled database and \
@@ -186,10 +188,10 @@ impl StorageDevice for SystemDevice {
         &self,
         dir: &Path,
         is_complete: LogCompletenessCheck<'_>,
-    ) -> Result<Arc<dyn LogDisk>, OpenError> {
+    ) -> Result<Arc<dyn RaftLogStorageBackend>, OpenError> {
         match self.kind_of(dir)? {
             LogStorageFormat::Sled => journaled::open(dir, is_complete),
-            LogStorageFormat::Segments => Ok(Arc::new(SegmentDisk::open(dir)?)),
+            LogStorageFormat::Segments => Ok(Arc::new(SegmentedLogStorage::open(dir)?)),
         }
     }
 

@@ -10,8 +10,9 @@
 //! ```
 //!
 //! sled's `flush` ends with `sync_file_range`, which neither flushes the device's cache nor writes the inode.
-//! [`LogDisk::barrier`] therefore also calls `fdatasync` on its own descriptor. A failed sync cannot be retried, since
-//! the kernel has dropped the dirty pages: the process ends (`StorageDevice::abort_on_failure`), and the next start
+//! [`RaftLogStorageBackend::barrier`] therefore also calls `fdatasync` on its own descriptor. A failed sync cannot
+//! be retried, since the kernel has dropped the dirty pages: the process ends
+//! (`StorageDevice::abort_on_failure`), and the next start
 //! checks what the device has.
 
 mod writer;
@@ -32,7 +33,7 @@ pub const MAX_RECORD_BYTES: usize = 4_096;
 
 /// A chunk of a Raft log entry, as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogRecord {
+pub struct RaftLogRecord {
     /// The log index of the entry.
     pub index: u64,
     /// The number of the chunk within the entry, from 0.
@@ -44,12 +45,12 @@ pub struct LogRecord {
 /// Storage for the Raft log: ordered records, and a few named metadata values. Writes take effect in the order of the
 /// calls, can be read at once, and are durable after the next [`Self::barrier`] (a disk sync). After an error, except one
 /// of `scan` or `meta`, the storage is in an unknown state and the process must end.
-pub trait LogDisk: Send + Sync + Debug + 'static {
+pub trait RaftLogStorageBackend: Send + Sync + Debug + 'static {
     /// Appends Raft log records atomically: either all or none.
     ///
     /// # Errors
     /// On an I/O error of the device.
-    fn append(&self, records: Vec<LogRecord>) -> io::Result<()>;
+    fn append(&self, records: Vec<RaftLogRecord>) -> io::Result<()>;
 
     /// Removes all records above an index; `None` removes all.
     ///
@@ -82,7 +83,7 @@ pub trait LogDisk: Send + Sync + Debug + 'static {
     fn scan(
         &self,
         indexes: RangeInclusive<u64>,
-        visit: &mut dyn FnMut(LogRecord) -> io::Result<()>,
+        visit: &mut dyn FnMut(RaftLogRecord) -> io::Result<()>,
     ) -> io::Result<()>;
 
     /// Makes everything written so far durable.
@@ -97,7 +98,7 @@ pub trait LogDisk: Send + Sync + Debug + 'static {
 
 /// A predicate that checks whether a stored copy of the Raft log still contains every entry that this member has
 /// acknowledged, as far as that can be determined.
-pub type LogCompletenessCheck<'a> = &'a dyn Fn(&dyn LogDisk) -> bool;
+pub type LogCompletenessCheck<'a> = &'a dyn Fn(&dyn RaftLogStorageBackend) -> bool;
 
 /// The on-disk storage format of the Raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -151,22 +152,22 @@ pub enum OpenError {
     Io(#[from] io::Error),
 }
 
-/// A [`LogDisk`] on sled 0.34.
+/// A [`RaftLogStorageBackend`] on sled 0.34.
 #[derive(Clone)]
-pub struct SledDisk {
+pub struct SledLogStorage {
     db: sled::Db,
     log: sled::Tree,
     meta: sled::Tree,
     file: Arc<File>,
 }
 
-impl Debug for SledDisk {
+impl Debug for SledLogStorage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("SledDisk")
     }
 }
 
-impl SledDisk {
+impl SledLogStorage {
     /// Whether a directory contains a database.
     #[must_use]
     pub fn exists(dir: &Path) -> bool {
@@ -231,8 +232,8 @@ impl SledDisk {
     }
 }
 
-impl LogDisk for SledDisk {
-    fn append(&self, records: Vec<LogRecord>) -> io::Result<()> {
+impl RaftLogStorageBackend for SledLogStorage {
+    fn append(&self, records: Vec<RaftLogRecord>) -> io::Result<()> {
         let mut batch = sled::Batch::default();
         for record in records {
             debug_assert!(
@@ -288,13 +289,13 @@ impl LogDisk for SledDisk {
     fn scan(
         &self,
         indexes: RangeInclusive<u64>,
-        visit: &mut dyn FnMut(LogRecord) -> io::Result<()>,
+        visit: &mut dyn FnMut(RaftLogRecord) -> io::Result<()>,
     ) -> io::Result<()> {
         for found in self.log.range(key(*indexes.start(), 0)..=key(*indexes.end(), u16::MAX)) {
             let (found, value) = found.map_err(io::Error::from)?;
             let (index, part) = parse_key(&found)
                 .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "a key is damaged"))?;
-            visit(LogRecord { index, part, bytes: value.to_vec() })?;
+            visit(RaftLogRecord { index, part, bytes: value.to_vec() })?;
         }
         Ok(())
     }
@@ -318,14 +319,14 @@ impl LogDisk for SledDisk {
 ///
 /// # Errors
 /// [`OpenError`].
-pub fn open_probed(dir: &Path) -> Result<SledDisk, OpenError> {
+pub fn open_probed(dir: &Path) -> Result<SledLogStorage, OpenError> {
     let dir = dir.to_owned();
     let (found, opened) = mpsc::channel();
     let found = Arc::new(found);
     *probe() = Arc::downgrade(&found);
     let thread =
         std::thread::Builder::new().name(PROBE_THREAD_NAME.to_owned()).spawn(move || {
-            let disk = SledDisk::open(&dir).and_then(|disk| {
+            let disk = SledLogStorage::open(&dir).and_then(|disk| {
                 // An error of the operating system may be temporary; an error of the database means
                 // damage.
                 let classify = |error: io::Error| match error.raw_os_error() {
@@ -347,7 +348,7 @@ pub fn open_probed(dir: &Path) -> Result<SledDisk, OpenError> {
     })
 }
 
-type DatabaseOpenResultSender = mpsc::Sender<Result<SledDisk, OpenError>>;
+type DatabaseOpenResultSender = mpsc::Sender<Result<SledLogStorage, OpenError>>;
 
 const PROBE_THREAD_NAME: &str = "raft-probe";
 /// The channel through which the panic hook reports a sled panic to the caller of [`open_probed`], which checks a
@@ -428,11 +429,11 @@ pub(crate) mod tests {
         open()
     }
 
-    fn record(index: u64, part: u16) -> LogRecord {
-        LogRecord { index, part, bytes: format!("{index}.{part}").into_bytes() }
+    fn record(index: u64, part: u16) -> RaftLogRecord {
+        RaftLogRecord { index, part, bytes: format!("{index}.{part}").into_bytes() }
     }
 
-    fn all(disk: &SledDisk) -> Vec<(u64, u16)> {
+    fn all(disk: &SledLogStorage) -> Vec<(u64, u16)> {
         let mut found = Vec::new();
         disk.scan(0..=u64::MAX, &mut |record| {
             assert_eq!(record.bytes, format!("{}.{}", record.index, record.part).into_bytes());
@@ -447,13 +448,13 @@ pub(crate) mod tests {
     fn records_come_back_in_order_after_reopening() {
         let dir = tempfile::tempdir().unwrap();
         {
-            let disk = SledDisk::open(dir.path()).unwrap();
+            let disk = SledLogStorage::open(dir.path()).unwrap();
             disk.append(vec![record(2, 0), record(1, 1), record(1, 0), record(300, 0)]).unwrap();
             disk.put_meta("vote", vec![7]).unwrap();
             disk.barrier().unwrap();
-            assert!(matches!(SledDisk::open(dir.path()), Err(OpenError::Locked)));
+            assert!(matches!(SledLogStorage::open(dir.path()), Err(OpenError::Locked)));
         }
-        let disk = open_with_retries(|| SledDisk::open(dir.path())).unwrap();
+        let disk = open_with_retries(|| SledLogStorage::open(dir.path())).unwrap();
         assert_eq!(all(&disk), [(1, 0), (1, 1), (2, 0), (300, 0)]);
         assert_eq!(disk.meta("vote").unwrap(), Some(vec![7]));
         assert_eq!(disk.meta("other").unwrap(), None);
@@ -462,7 +463,7 @@ pub(crate) mod tests {
     #[test]
     fn truncating_and_purging_take_whole_entries() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = SledDisk::open(dir.path()).unwrap();
+        let disk = SledLogStorage::open(dir.path()).unwrap();
         let records = (1..=3_000).flat_map(|index| [record(index, 0), record(index, 1)]);
         disk.append(records.collect()).unwrap();
         disk.truncate_after(Some(12)).unwrap();

@@ -18,9 +18,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::disk::{LogCompletenessCheck, LogDisk, LogRecord, OpenError, SledDisk, open_probed};
+use super::disk::{
+    LogCompletenessCheck, OpenError, RaftLogRecord, RaftLogStorageBackend, SledLogStorage,
+    open_probed,
+};
 use super::files;
-use super::segments::SegmentDisk;
+use super::segments::SegmentedLogStorage;
 
 const JOURNAL: &str = "journal";
 const TEMPORARY_JOURNAL: &str = "journal.tmp";
@@ -32,7 +35,7 @@ const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// Whether a directory contains a journal.
 pub(super) fn exists(dir: &Path) -> bool {
-    SegmentDisk::exists(&dir.join(JOURNAL))
+    SegmentedLogStorage::exists(&dir.join(JOURNAL))
 }
 
 /// Opens the log in a directory, or creates one. A database of an earlier release gets a journal.
@@ -42,12 +45,12 @@ pub(super) fn exists(dir: &Path) -> bool {
 pub(super) fn open(
     dir: &Path,
     is_complete: LogCompletenessCheck<'_>,
-) -> Result<Arc<dyn LogDisk>, OpenError> {
+) -> Result<Arc<dyn RaftLogStorageBackend>, OpenError> {
     files::private_dir(dir)?;
     files::remove_dir(&dir.join(TEMPORARY_JOURNAL))?;
     // A new log begins with its journal: a power cut may leave a new database unreadable.
-    let has_journal = exists(dir) || !SledDisk::exists(dir);
-    let journal = has_journal.then(|| SegmentDisk::open(&dir.join(JOURNAL)));
+    let has_journal = exists(dir) || !SledLogStorage::exists(dir);
+    let journal = has_journal.then(|| SegmentedLogStorage::open(&dir.join(JOURNAL)));
     match (journal, open_probed(dir)) {
         (Some(Err(error @ OpenError::Locked)), _)
         | (_, Err(error @ OpenError::Locked))
@@ -70,10 +73,10 @@ pub(super) fn open(
 /// Opens a Raft log whose write-ahead journal is readable.
 fn with_journal(
     dir: &Path,
-    journal: SegmentDisk,
-    database: Result<SledDisk, OpenError>,
+    journal: SegmentedLogStorage,
+    database: Result<SledLogStorage, OpenError>,
     is_complete: LogCompletenessCheck<'_>,
-) -> Result<Arc<dyn LogDisk>, OpenError> {
+) -> Result<Arc<dyn RaftLogStorageBackend>, OpenError> {
     let pending = match &database {
         Ok(database) => PendingDatabaseChanges::between(&journal, database)?,
         Err(_) => PendingDatabaseChanges::all(&journal),
@@ -90,11 +93,11 @@ fn with_journal(
     }
     let database = database.or_else(|damage| {
         tracing::warn!(%damage, "rebuilding the database of the raft log from the journal");
-        SledDisk::remove(dir)?;
+        SledLogStorage::remove(dir)?;
         open_probed(dir)
     });
     match database {
-        Ok(database) => Ok(Arc::new(JournaledDisk::start(journal, database, pending)?)),
+        Ok(database) => Ok(Arc::new(JournaledLogStorage::start(journal, database, pending)?)),
         Err(error) => {
             tracing::error!(%error, "cannot open the sled database of the raft log: only the log's journal is used \
                  until the daemon restarts");
@@ -104,9 +107,12 @@ fn with_journal(
 }
 
 /// Opens a Raft log from its sled database alone, and creates its write-ahead journal from that database.
-fn with_database(dir: &Path, database: SledDisk) -> Result<Arc<dyn LogDisk>, OpenError> {
+fn with_database(
+    dir: &Path,
+    database: SledLogStorage,
+) -> Result<Arc<dyn RaftLogStorageBackend>, OpenError> {
     match begin_journal(dir, &database) {
-        Ok(journal) => Ok(Arc::new(JournaledDisk::start(
+        Ok(journal) => Ok(Arc::new(JournaledLogStorage::start(
             journal,
             database,
             PendingDatabaseChanges::default(),
@@ -121,9 +127,9 @@ fn with_database(dir: &Path, database: SledDisk) -> Result<Arc<dyn LogDisk>, Ope
 }
 
 /// Creates a journal from the database, atomically.
-fn begin_journal(dir: &Path, database: &SledDisk) -> Result<SegmentDisk, OpenError> {
+fn begin_journal(dir: &Path, database: &SledLogStorage) -> Result<SegmentedLogStorage, OpenError> {
     let (draft, path) = (dir.join(TEMPORARY_JOURNAL), dir.join(JOURNAL));
-    let journal = SegmentDisk::open(&draft)?;
+    let journal = SegmentedLogStorage::open(&draft)?;
     for (name, value) in database.all_meta()? {
         journal.put_meta(&name, value)?;
     }
@@ -133,11 +139,15 @@ fn begin_journal(dir: &Path, database: &SledDisk) -> Result<SegmentDisk, OpenErr
     files::remove_dir(&path)?;
     std::fs::rename(&draft, &path)?;
     files::sync_dir(dir)?;
-    SegmentDisk::open(&path)
+    SegmentedLogStorage::open(&path)
 }
 
 /// Copies the Raft log records from a given index on from one storage backend to another.
-fn copy(from: &dyn LogDisk, first: u64, to: &dyn LogDisk) -> io::Result<()> {
+fn copy(
+    from: &dyn RaftLogStorageBackend,
+    first: u64,
+    to: &dyn RaftLogStorageBackend,
+) -> io::Result<()> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     from.scan(first..=u64::MAX, &mut |record| {
         bytes += record.bytes.len();
@@ -162,11 +172,11 @@ struct PendingDatabaseChanges {
 }
 
 impl PendingDatabaseChanges {
-    fn all(journal: &SegmentDisk) -> Self {
+    fn all(journal: &SegmentedLogStorage) -> Self {
         Self { first: Some(0), purged: None, named: journal.all_meta() }
     }
 
-    fn between(journal: &SegmentDisk, database: &SledDisk) -> io::Result<Self> {
+    fn between(journal: &SegmentedLogStorage, database: &SledLogStorage) -> io::Result<Self> {
         let mut pending = Self::default();
         let mut sums = BTreeMap::new();
         journal.scan(0..=u64::MAX, &mut |record| {
@@ -204,7 +214,7 @@ impl PendingDatabaseChanges {
 
     /// Brings the database up to date with the journal. Changes that the journal receives meanwhile belong to the next
     /// batch.
-    fn apply(self, journal: &SegmentDisk, database: &SledDisk) -> io::Result<()> {
+    fn apply(self, journal: &SegmentedLogStorage, database: &SledLogStorage) -> io::Result<()> {
         for (name, value) in self.named {
             database.put_meta(&name, value)?;
         }
@@ -261,16 +271,16 @@ impl PendingChangeQueue {
 
 /// Raft log storage that writes to a write-ahead journal, and copies the changes to a sled database in the background.
 #[derive(Debug)]
-struct JournaledDisk {
-    journal: Arc<SegmentDisk>,
+struct JournaledLogStorage {
+    journal: Arc<SegmentedLogStorage>,
     pending: Arc<PendingChangeQueue>,
     follower: Option<JoinHandle<()>>,
 }
 
-impl JournaledDisk {
+impl JournaledLogStorage {
     fn start(
-        journal: SegmentDisk,
-        database: SledDisk,
+        journal: SegmentedLogStorage,
+        database: SledLogStorage,
         pending: PendingDatabaseChanges,
     ) -> io::Result<Self> {
         let journal = Arc::new(journal);
@@ -292,7 +302,7 @@ impl JournaledDisk {
     }
 }
 
-impl Drop for JournaledDisk {
+impl Drop for JournaledLogStorage {
     /// Waits until all pending changes are copied from the journal to the database.
     fn drop(&mut self) {
         self.pending.change(|state| state.is_closed = true);
@@ -302,8 +312,8 @@ impl Drop for JournaledDisk {
     }
 }
 
-impl LogDisk for JournaledDisk {
-    fn append(&self, records: Vec<LogRecord>) -> io::Result<()> {
+impl RaftLogStorageBackend for JournaledLogStorage {
+    fn append(&self, records: Vec<RaftLogRecord>) -> io::Result<()> {
         let Some(first) = records.iter().map(|record| record.index).min() else { return Ok(()) };
         self.journal.append(records)?;
         self.pending.change(|state| state.pending.changed_from(first));
@@ -336,7 +346,7 @@ impl LogDisk for JournaledDisk {
     fn scan(
         &self,
         indexes: RangeInclusive<u64>,
-        visit: &mut dyn FnMut(LogRecord) -> io::Result<()>,
+        visit: &mut dyn FnMut(RaftLogRecord) -> io::Result<()>,
     ) -> io::Result<()> {
         self.journal.scan(indexes, visit)
     }

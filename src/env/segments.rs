@@ -1,4 +1,4 @@
-//! A [`LogDisk`] that stores the Raft log in a series of append-only files, called segments.
+//! A [`RaftLogStorageBackend`] that stores the Raft log in a series of append-only files, called segments.
 //!
 //! ```text
 //!   seg-1 [head, frames…, seal]   seg-2 [head, checkpoint, frames…, seal]   seg-3 [head, checkpoint, frames…
@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 
 use nix::fcntl::{Flock, FlockArg};
 
-use super::disk::{LogDisk, LogRecord, OpenError};
+use super::disk::{OpenError, RaftLogRecord, RaftLogStorageBackend};
 use super::{Entropy, OsEntropy, files};
 use frame::{SEGMENT_HEADER_LEN, SegmentHeader, SegmentLogId, UnwrittenFrame};
 use index::SegmentIndex;
@@ -38,11 +38,11 @@ mod recover;
 /// Size in bytes at which a new log segment file begins. It is a tenth of the Raft log's maximum size, so that few purged
 /// records stay on the disk.
 const SEGMENT_SIZE: u64 = 4 << 20;
-/// Number of records that [`LogDisk::scan`] looks up at a time.
+/// Number of records that [`RaftLogStorageBackend::scan`] looks up at a time.
 const SCAN_BATCH_SIZE: usize = 256;
 
 /// Raft log storage in a series of append-only files (segments).
-pub struct SegmentDisk {
+pub struct SegmentedLogStorage {
     dir: PathBuf,
     log: SegmentLogId,
     writer: Mutex<ActiveSegment>,
@@ -64,13 +64,13 @@ struct ActiveSegment {
     leftovers: Option<PartialWritesAfterCrash>,
 }
 
-impl Debug for SegmentDisk {
+impl Debug for SegmentedLogStorage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SegmentDisk").field("dir", &self.dir).finish_non_exhaustive()
     }
 }
 
-impl SegmentDisk {
+impl SegmentedLogStorage {
     /// Whether a directory contains a segmented log.
     #[must_use]
     pub fn exists(dir: &Path) -> bool {
@@ -182,8 +182,8 @@ impl SegmentDisk {
     }
 }
 
-impl LogDisk for SegmentDisk {
-    fn append(&self, records: Vec<LogRecord>) -> io::Result<()> {
+impl RaftLogStorageBackend for SegmentedLogStorage {
+    fn append(&self, records: Vec<RaftLogRecord>) -> io::Result<()> {
         if records.is_empty() {
             return Ok(());
         }
@@ -217,7 +217,7 @@ impl LogDisk for SegmentDisk {
     fn scan(
         &self,
         indexes: RangeInclusive<u64>,
-        visit: &mut dyn FnMut(LogRecord) -> io::Result<()>,
+        visit: &mut dyn FnMut(RaftLogRecord) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut from = (*indexes.start(), 0);
         let to = (*indexes.end(), u16::MAX);
@@ -241,7 +241,7 @@ impl LogDisk for SegmentDisk {
                 let length = usize::try_from(location.length).map_err(io::Error::other)?;
                 let mut bytes = vec![0; length];
                 file.read_exact_at(&mut bytes, location.at)?;
-                visit(LogRecord { index, part, bytes })?;
+                visit(RaftLogRecord { index, part, bytes })?;
             }
             if is_end {
                 return Ok(());

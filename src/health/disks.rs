@@ -1,7 +1,7 @@
 //! Alarms for full disks: the disk of a manager's Raft log, and the disks that hold any node's containers and volumes.
 
 use super::alarm::AlarmName;
-use super::facts::{DataDisk, LocalNodeStatus};
+use super::facts::{DataDiskFreeSpace, LocalNodeStatus};
 
 /// The free space in bytes below which the `disk-low` alarm is raised.
 const DISK_LOW_THRESHOLD: u64 = 512 << 20;
@@ -17,7 +17,8 @@ pub(super) fn condition(local: &LocalNodeStatus) -> Option<(AlarmName, String)> 
         ));
     }
     let data = |below: u64, consequence: &str| {
-        let DataDisk { path, free } = local.data_disk.as_ref().filter(|it| it.free < below)?;
+        let DataDiskFreeSpace { path, free } =
+            local.data_disk.as_ref().filter(|it| it.free < below)?;
         Some(format!(
             "{} MiB are free on the file system of {path}, so {consequence}: free up space \
              there (`swarm image prune`)",

@@ -40,7 +40,7 @@ pub enum NodePhase {
 
 /// Free space on the disk that holds a manager's Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogDiskSpace {
+pub struct RaftLogDiskSpace {
     /// Free bytes.
     pub free: u64,
     /// The reason why the log rejects writes, as a message for users; `None` if writing works.
@@ -49,7 +49,7 @@ pub struct LogDiskSpace {
 
 /// The file system with the least free space among those that hold a node's state, containers and volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DataDisk {
+pub struct DataDiskFreeSpace {
     /// The directory whose file system was measured.
     pub path: String,
     /// Free bytes.
@@ -99,9 +99,9 @@ pub struct LocalNodeStatus {
     /// Why the node's reverse proxy serves no requests although there are routes.
     pub proxy_error: Option<String>,
     /// Free space for a manager's Raft log.
-    pub log_disk: Option<LogDiskSpace>,
+    pub log_disk: Option<RaftLogDiskSpace>,
     /// Free space for containers and volumes, once it is measured.
-    pub data_disk: Option<DataDisk>,
+    pub data_disk: Option<DataDiskFreeSpace>,
     /// The reasons why this manager is not healthy enough to be the Raft leader, as messages for users; empty if there
     /// are none.
     pub unfit_reasons: Vec<String>,

@@ -36,7 +36,8 @@ mod tests;
 
 pub use alarm::{Alarm, AlarmName, REMOVED, Severity, alarms};
 pub use facts::{
-    CertificateValidity, DataDisk, HealthInputs, LocalNodeStatus, LogDiskSpace, NodePhase, name_of,
+    CertificateValidity, DataDiskFreeSpace, HealthInputs, LocalNodeStatus, NodePhase,
+    RaftLogDiskSpace, name_of,
 };
 pub use image_volumes::{image_volume_warnings, reported_image_volumes};
 pub use images::{different_images, newer_images};

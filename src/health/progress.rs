@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::domain::service::progress::{
-    DesiredSlots, SlotCounts, SlotState, SlotTaskSummary, has_slot_on, slot_states,
+    DesiredReplicas, ReplicaCounts, ReplicaState, ReplicaTaskSummary, has_slot_on, slot_states,
 };
 use crate::domain::task::Slot;
 use crate::domain::{Service, Task, TaskState};
@@ -11,7 +11,7 @@ use crate::state::State;
 
 /// Returns a service's progress: how many tasks are desired, running and completed.
 #[must_use]
-pub fn progress(state: &State, service: &Service) -> SlotCounts {
+pub fn progress(state: &State, service: &Service) -> ReplicaCounts {
     progress_with_slots(state, service).0
 }
 
@@ -19,12 +19,12 @@ pub fn progress(state: &State, service: &Service) -> SlotCounts {
 pub(super) fn progress_with_slots<'a>(
     state: &'a State,
     service: &Service,
-) -> (SlotCounts, BTreeMap<Slot, SlotState<'a>>) {
+) -> (ReplicaCounts, BTreeMap<Slot, ReplicaState<'a>>) {
     if service.is_external() {
         let count = |length: usize| u64::try_from(length).unwrap_or(u64::MAX);
         let total = count(service.instances.len());
         let running = count(service.healthy().count());
-        let progress = SlotCounts { running, wanted: total, total, ..SlotCounts::default() };
+        let progress = ReplicaCounts { running, wanted: total, total, ..ReplicaCounts::default() };
         return (progress, BTreeMap::new());
     }
     let Some(spec) = state.current_spec(service) else { return Default::default() };
@@ -32,23 +32,23 @@ pub(super) fn progress_with_slots<'a>(
     let tasks = tasks.map(|task| slot_task(state, task)).collect();
     let states = slot_states(&spec.restart_policy(), service.stopped_slots(), tasks);
     let began = service.job.map(|run| run.started_at).filter(|at| at.0 > 0);
-    let slots = DesiredSlots::of(&spec.mode, service.replicas(spec), &states, || {
+    let slots = DesiredReplicas::of(&spec.mode, service.replicas(spec), &states, || {
         let with_data = state.data_nodes(spec);
         let nodes = state.nodes.values().filter(|node| has_slot_on(node, spec, began));
         let nodes = nodes.filter(|node| with_data.as_ref().is_none_or(|it| it.contains(&node.id)));
         nodes.map(|node| Slot::Node(node.id)).collect()
     });
-    let mut progress = SlotCounts::new(&spec.mode, &slots, &states);
+    let mut progress = ReplicaCounts::new(&spec.mode, &slots, &states);
     if service.is_idle_cron_job(spec, state.format()) {
         progress.wanted = 0;
     }
     (progress, states)
 }
 
-fn slot_task<'a>(state: &State, task: &'a Task) -> SlotTaskSummary<'a, Slot> {
+fn slot_task<'a>(state: &State, task: &'a Task) -> ReplicaTaskSummary<'a, Slot> {
     // It is unknown whether a task on an unreachable node still runs.
     let is_unseen = task.status.state == TaskState::Running && state.is_on_unreachable_node(task);
-    SlotTaskSummary {
+    ReplicaTaskSummary {
         slot: task.slot,
         created_at: task.meta.created_at,
         ended_at: task.meta.updated_at,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::facts::{HealthInputs, NodePhase, name_of};
 use super::hints::{self, HintKind};
-use super::route_findings::RouteFindings;
+use super::route_findings::RouteDiagnostics;
 use super::services::{ServiceHealth, problem, service_health};
 use super::tracker::RaisedAlarm;
 use super::tunnels::encryption;
@@ -206,7 +206,7 @@ fn summarize(
         count_node(&mut summary, node);
     }
     summary.quorum = summary.managers / 2 + 1;
-    let mut routes = RouteFindings::of(state, now);
+    let mut routes = RouteDiagnostics::of(state, now);
     let mut hints_per_kind: BTreeMap<HintKind, usize> = BTreeMap::new();
     for service in state.user_services().filter(|service| is_included(service.id)) {
         summary.services += 1;

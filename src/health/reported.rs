@@ -49,7 +49,7 @@ mod tests {
     use super::*;
     use crate::domain::Timestamp;
     use crate::health::alerts::{AlertEvaluator, UsageSample};
-    use crate::health::{DataDisk, LocalNodeStatus, alarms};
+    use crate::health::{DataDiskFreeSpace, LocalNodeStatus, alarms};
     use crate::state::fixtures::{commit, node, node_id, put, small};
     use crate::state::{Precondition, State};
 
@@ -70,7 +70,7 @@ mod tests {
     }
 
     fn full_disk() -> LocalNodeStatus {
-        let data_disk = Some(DataDisk { path: "/var/lib/docker".to_owned(), free: 0 });
+        let data_disk = Some(DataDiskFreeSpace { path: "/var/lib/docker".to_owned(), free: 0 });
         LocalNodeStatus { data_disk, ..LocalNodeStatus::default() }
     }
 

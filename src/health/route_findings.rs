@@ -10,14 +10,14 @@ use crate::state::State;
 
 /// What is wrong with the routes of one service.
 #[derive(Debug, Default)]
-pub(super) struct RouteFindings {
+pub(super) struct RouteDiagnostics {
     /// The problems that make requests fail on a route that has worked before.
     pub(super) problems: BTreeSet<String>,
     /// Route problems that may be intentional, such as leftover labels or TLS that another proxy terminates.
     pub(super) hints: BTreeSet<String>,
 }
 
-impl RouteFindings {
+impl RouteDiagnostics {
     /// Returns the problems with the routes of each service, by service name.
     pub(super) fn of(state: &State, now: Timestamp) -> BTreeMap<String, Self> {
         let mut found: BTreeMap<String, Self> = BTreeMap::new();
@@ -77,7 +77,7 @@ mod tests {
             put(service(1, 2), Precondition::Any),
         ];
         commit(&mut state, changes).0.unwrap();
-        RouteFindings::of(&state, state.clock).into_values().flat_map(|it| it.hints).collect()
+        RouteDiagnostics::of(&state, state.clock).into_values().flat_map(|it| it.hints).collect()
     }
 
     #[test]

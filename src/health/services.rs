@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::progress::progress_with_slots;
 use crate::domain::service::UpdateState;
 use crate::domain::service::instance::InstanceHealth;
-use crate::domain::service::progress::{SlotCounts, SlotState};
+use crate::domain::service::progress::{ReplicaCounts, ReplicaState};
 use crate::domain::{Service, Task, TaskState, Timestamp};
 use crate::state::State;
 
@@ -25,7 +25,7 @@ pub struct ServiceHealth {
     /// The service's name.
     pub service: String,
     /// The service's task counts.
-    pub progress: SlotCounts,
+    pub progress: ReplicaCounts,
     /// Why one of the missing tasks does not run; may be empty.
     pub reason: String,
     /// Whether a missing task has failed or cannot start, rather than still starting.
@@ -54,7 +54,7 @@ pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
         return ServiceHealth { reason, is_failing: unhealthy.is_some(), ..known };
     }
     let (mut waiting, mut failed) = (None, None);
-    let is_missing = |task: &&Arc<Task>| slots.get(&task.slot) != Some(&SlotState::Running);
+    let is_missing = |task: &&Arc<Task>| slots.get(&task.slot) != Some(&ReplicaState::Running);
     for task in state.tasks_of(service.id).filter(is_missing) {
         let status = &task.status;
         if task.is_live() {

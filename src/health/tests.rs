@@ -9,7 +9,7 @@ use crate::domain::cluster::{CertificateAuthority, RootRotation, TrustBundle};
 use crate::domain::node::{ManagerStatus, Membership, Reachability, Role};
 use crate::domain::secret::Sensitive;
 use crate::domain::service::policy::{RestartCondition, RestartPolicy};
-use crate::domain::service::progress::SlotCounts;
+use crate::domain::service::progress::ReplicaCounts;
 use crate::domain::service::{Mode, TaskTemplate, UpdateState, UpdateStatus};
 use crate::domain::{
     Cluster, Format, Node, RaftId, Service, ServiceSpec, Task, TaskState, TaskStatus, Timestamp,
@@ -31,7 +31,7 @@ fn healthy_status() -> LocalNodeStatus {
         phase: NodePhase::Manager,
         has_leader: Some(true),
         is_connected: Some(true),
-        log_disk: Some(LogDiskSpace { free: 1 << 40, write_error: None }),
+        log_disk: Some(RaftLogDiskSpace { free: 1 << 40, write_error: None }),
         certificate: Some(CertificateValidity { from: at(0), until: at(1_000) }),
         ..LocalNodeStatus::default()
     }
@@ -111,10 +111,13 @@ fn every_local_problem_raises_its_alarm() {
         it.certificate = Some(CertificateValidity { from: at(0), until: at(99) });
     });
     one("disk-full", &|it| {
-        it.log_disk = Some(LogDiskSpace { free: 1, write_error: Some("no room".into()) })
+        it.log_disk = Some(RaftLogDiskSpace { free: 1, write_error: Some("no room".into()) })
     });
-    one("disk-low", &|it| it.log_disk = Some(LogDiskSpace { free: 500 << 20, write_error: None }));
-    let disk = |free: u64| Some(DataDisk { path: "/var/lib/docker".into(), free: free << 20 });
+    one("disk-low", &|it| {
+        it.log_disk = Some(RaftLogDiskSpace { free: 500 << 20, write_error: None })
+    });
+    let disk =
+        |free: u64| Some(DataDiskFreeSpace { path: "/var/lib/docker".into(), free: free << 20 });
     one("disk-full", &|it| it.data_disk = disk(63));
     one("disk-low", &|it| it.data_disk = disk(64));
     one("backup-overdue", &|it| it.backup_overdue = Some("none since Monday".into()));
@@ -322,7 +325,7 @@ fn unhealthy_service_is_listed_with_its_reason() {
     assert_eq!(report.verdict, "1 service is not in its desired state");
     let behind = ServiceHealth {
         service: "web1".into(),
-        progress: SlotCounts { running: 1, wanted: 2, total: 2, ..SlotCounts::default() },
+        progress: ReplicaCounts { running: 1, wanted: 2, total: 2, ..ReplicaCounts::default() },
         reason: "no suitable node".into(),
         is_failing: true,
     };

@@ -26,12 +26,12 @@ pub enum AlarmTransition {
 /// Raises and clears alarms by comparing the current conditions with those of the previous check.
 #[derive(Debug, Default)]
 pub struct AlarmTracker {
-    known: BTreeMap<(AlarmName, String), (RaisedAlarm, IsRaised)>,
+    known: BTreeMap<(AlarmName, String), (RaisedAlarm, AlarmRaisedState)>,
 }
 
 /// Whether the alarm was reported as raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum IsRaised {
+enum AlarmRaisedState {
     Yes,
     NotYet,
 }
@@ -46,19 +46,23 @@ impl AlarmTracker {
             let key = (alarm.name, alarm.subject.clone());
             let (since, is_raised) = before
                 .remove(&key)
-                .map_or((now, IsRaised::NotYet), |(raised, is_raised)| (raised.since, is_raised));
+                .map_or((now, AlarmRaisedState::NotYet), |(raised, is_raised)| {
+                    (raised.since, is_raised)
+                });
             // If the clock was set back, a condition from the future counts as new.
             let since = since.min(now);
             let raised = RaisedAlarm { alarm, since };
             let lasted = now.0.saturating_sub(since.0) / 1_000_000_000;
-            let is_due = is_raised == IsRaised::NotYet && lasted >= key.0.raise_delay_seconds();
+            let is_due =
+                is_raised == AlarmRaisedState::NotYet && lasted >= key.0.raise_delay_seconds();
             if is_due {
                 changes.push(AlarmTransition::Raised(raised.clone()));
             }
-            let is_raised = if is_due { IsRaised::Yes } else { is_raised };
+            let is_raised = if is_due { AlarmRaisedState::Yes } else { is_raised };
             self.known.insert(key, (raised, is_raised));
         }
-        let cleared = before.into_values().filter(|(_, is_raised)| *is_raised == IsRaised::Yes);
+        let cleared =
+            before.into_values().filter(|(_, is_raised)| *is_raised == AlarmRaisedState::Yes);
         changes.extend(cleared.map(|(raised, _)| AlarmTransition::Cleared(raised)));
         changes
     }
@@ -66,7 +70,8 @@ impl AlarmTracker {
     /// The alarms that are raised, the most urgent first.
     #[must_use]
     pub fn raised(&self) -> Vec<RaisedAlarm> {
-        let is_raised = self.known.values().filter(|(_, is_raised)| *is_raised == IsRaised::Yes);
+        let is_raised =
+            self.known.values().filter(|(_, is_raised)| *is_raised == AlarmRaisedState::Yes);
         is_raised.map(|(raised, _)| raised.clone()).collect()
     }
 }

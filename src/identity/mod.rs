@@ -22,7 +22,7 @@ pub use clients::{ClientCertificate, client_root, issue_client_certificate, remo
 pub use credentials::{
     CertificateDir, Credentials, KeyProtection, bootstrap_cluster, issue_manager_credentials,
 };
-pub use permit::{CallerRequirement, PERMITTED, permitted};
+pub use permit::{PERMITTED, RpcCallerRequirement, permitted};
 pub use tls::{
     BootstrapTls, ClientTls, Identity, MANAGER_NAME, ServerTls, SharedIdentity,
     explain_handshake_error, manager_name, pinned, unverified,

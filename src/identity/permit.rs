@@ -5,7 +5,7 @@ use crate::domain::node::Role;
 
 /// The kind of caller that is authorized to call an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CallerRequirement {
+pub enum RpcCallerRequirement {
     /// Any client, even without a certificate. The handler must not trust its input.
     Anyone,
     /// A node of the cluster.
@@ -18,7 +18,7 @@ pub enum CallerRequirement {
     Peer,
 }
 
-impl CallerRequirement {
+impl RpcCallerRequirement {
     /// The lowest role that a caller's certificate must have; `None` if no certificate is needed.
     #[must_use]
     pub const fn role(self) -> Option<Role> {
@@ -31,35 +31,35 @@ impl CallerRequirement {
 }
 
 /// All RPCs by path, each with its accepted callers.
-pub const PERMITTED: &[(&str, CallerRequirement)] = &[
-    ("/swarm.node.v1.CertificateAuthority/RootCertificate", CallerRequirement::Anyone),
-    ("/swarm.node.v1.CertificateAuthority/Issue", CallerRequirement::Anyone),
-    ("/swarm.node.v1.Dispatcher/Session", CallerRequirement::Member),
-    ("/swarm.node.v1.Attachments/Attach", CallerRequirement::Member),
-    ("/swarm.node.v1.Attachments/Detach", CallerRequirement::Member),
-    ("/swarm.node.v1.Logs/Publish", CallerRequirement::Member),
-    ("/swarm.node.v1.Logs/Subscribe", CallerRequirement::Manager),
-    ("/swarm.node.v1.Lines/Answer", CallerRequirement::Member),
-    ("/swarm.node.v1.Lines/Reach", CallerRequirement::Manager),
-    ("/swarm.node.v1.Lines/Ask", CallerRequirement::Member),
-    ("/swarm.manager.v1.Raft/Vote", CallerRequirement::Peer),
-    ("/swarm.manager.v1.Raft/Append", CallerRequirement::Peer),
-    ("/swarm.manager.v1.Raft/Snapshot", CallerRequirement::Peer),
-    ("/swarm.manager.v1.Raft/TransferLeader", CallerRequirement::Peer),
-    ("/swarm.manager.v1.Raft/Heartbeats", CallerRequirement::Peer),
-    ("/swarm.manager.v1.Proposals/Propose", CallerRequirement::Manager),
-    ("/swarm.manager.v1.Proposals/ReadIndex", CallerRequirement::Manager),
-    ("/swarm.manager.v1.Leases/Renew", CallerRequirement::Manager),
-    ("/swarm.manager.v1.Leases/Keep", CallerRequirement::Manager),
-    ("/swarm.manager.v1.Membership/Join", CallerRequirement::Manager),
-    ("/swarm.manager.v1.Membership/Leave", CallerRequirement::Manager),
-    ("/swarm.manager.v1.Usage/Collect", CallerRequirement::Manager),
-    ("/swarm.manager.v1.Audit/Read", CallerRequirement::Manager),
-    ("/swarm.manager.v1.Audit/Check", CallerRequirement::Manager),
+pub const PERMITTED: &[(&str, RpcCallerRequirement)] = &[
+    ("/swarm.node.v1.CertificateAuthority/RootCertificate", RpcCallerRequirement::Anyone),
+    ("/swarm.node.v1.CertificateAuthority/Issue", RpcCallerRequirement::Anyone),
+    ("/swarm.node.v1.Dispatcher/Session", RpcCallerRequirement::Member),
+    ("/swarm.node.v1.Attachments/Attach", RpcCallerRequirement::Member),
+    ("/swarm.node.v1.Attachments/Detach", RpcCallerRequirement::Member),
+    ("/swarm.node.v1.Logs/Publish", RpcCallerRequirement::Member),
+    ("/swarm.node.v1.Logs/Subscribe", RpcCallerRequirement::Manager),
+    ("/swarm.node.v1.Lines/Answer", RpcCallerRequirement::Member),
+    ("/swarm.node.v1.Lines/Reach", RpcCallerRequirement::Manager),
+    ("/swarm.node.v1.Lines/Ask", RpcCallerRequirement::Member),
+    ("/swarm.manager.v1.Raft/Vote", RpcCallerRequirement::Peer),
+    ("/swarm.manager.v1.Raft/Append", RpcCallerRequirement::Peer),
+    ("/swarm.manager.v1.Raft/Snapshot", RpcCallerRequirement::Peer),
+    ("/swarm.manager.v1.Raft/TransferLeader", RpcCallerRequirement::Peer),
+    ("/swarm.manager.v1.Raft/Heartbeats", RpcCallerRequirement::Peer),
+    ("/swarm.manager.v1.Proposals/Propose", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.Proposals/ReadIndex", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.Leases/Renew", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.Leases/Keep", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.Membership/Join", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.Membership/Leave", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.Usage/Collect", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.Audit/Read", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.Audit/Check", RpcCallerRequirement::Manager),
 ];
 
 /// The callers that the RPC with a path accepts; `None` if no such RPC exists.
 #[must_use]
-pub fn permitted(path: &str) -> Option<CallerRequirement> {
+pub fn permitted(path: &str) -> Option<RpcCallerRequirement> {
     PERMITTED.iter().find(|(known, _)| *known == path).map(|(_, requirement)| *requirement)
 }

@@ -47,7 +47,7 @@ impl InstanceHealthCheckState {
 
 /// The health check state of all external service instances. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct HealthChecks {
+pub(super) struct ExternalInstanceHealthChecks {
     inner: Arc<Inner>,
 }
 
@@ -59,12 +59,17 @@ struct Inner {
 }
 
 /// Runs checks while this manager leads, until the store shuts down.
-pub(super) async fn run(env: Env, store: Store, checks: HealthChecks, scope: Scope) {
+pub(super) async fn run(
+    env: Env,
+    store: Store,
+    checks: ExternalInstanceHealthChecks,
+    scope: Scope,
+) {
     while_leading(&store, |_| start_due_checks(&env, &store, &checks, &scope)).await;
 }
 
 /// Discards the results when the leadership ends, so that a later term does not act on them.
-struct ClearOnDrop<'a>(&'a HealthChecks);
+struct ClearOnDrop<'a>(&'a ExternalInstanceHealthChecks);
 
 impl Drop for ClearOnDrop<'_> {
     fn drop(&mut self) {
@@ -72,7 +77,12 @@ impl Drop for ClearOnDrop<'_> {
     }
 }
 
-async fn start_due_checks(env: &Env, store: &Store, checks: &HealthChecks, scope: &Scope) {
+async fn start_due_checks(
+    env: &Env,
+    store: &Store,
+    checks: &ExternalInstanceHealthChecks,
+    scope: &Scope,
+) {
     let _clear = ClearOnDrop(checks);
     let mut views = store.watch();
     loop {
@@ -98,7 +108,7 @@ fn checked(state: &State) -> impl Iterator<Item = (ServiceId, &ExternalInstance)
     all.filter(|(_, it)| it.registration.healthcheck.is_some())
 }
 
-impl HealthChecks {
+impl ExternalInstanceHealthChecks {
     fn table(
         &self,
     ) -> MutexGuard<'_, (BTreeMap<InstanceKey, InstanceHealthCheckState>, BTreeSet<ServiceId>)>
@@ -189,7 +199,7 @@ mod tests {
         let (service, version) = Service::external(service_id(2), first, Format::NEWEST);
         commit(&mut state, vec![create(service), create(version)]).0.unwrap();
 
-        let checks = HealthChecks::default();
+        let checks = ExternalInstanceHealthChecks::default();
         let second = |count| Instant(Duration::from_secs(count));
         let run = |now: u64, outcome: CheckResult| {
             let begun = checks.begin(&state, second(now));

@@ -183,12 +183,12 @@ fn from_wire(lease: &WireLease) -> Option<LeaseRenewal> {
 
 /// The gRPC service that receives lease renewals from other managers.
 #[derive(Clone, Debug)]
-pub struct LeaseRpc {
+pub struct LeaseRenewalGrpcService {
     env: Env,
     table: LeaseTable,
 }
 
-impl LeaseRpc {
+impl LeaseRenewalGrpcService {
     /// Creates the gRPC server for port 2377.
     #[must_use]
     pub fn server(env: Env, table: LeaseTable) -> LeasesServer<Self> {
@@ -220,7 +220,7 @@ impl LeaseRpc {
 }
 
 #[tonic::async_trait]
-impl leases_server::Leases for LeaseRpc {
+impl leases_server::Leases for LeaseRenewalGrpcService {
     type KeepStream = ResponseStream<LeaseReply>;
 
     async fn keep(

@@ -22,7 +22,8 @@ mod observations;
 mod timers;
 
 pub use lease_transport::{
-    DialManager, GrpcLeaseTransport, LeaseError, LeaseRpc, LeaseSender, LeaseTransport,
+    DialManager, GrpcLeaseTransport, LeaseError, LeaseRenewalGrpcService, LeaseSender,
+    LeaseTransport,
 };
 pub use leases::{LeaseRenewal, LeaseResponse, LeaseTable};
 pub use loads::{ServiceLoadTable, autoscaled_services};
@@ -44,7 +45,7 @@ use crate::planner::{
 use crate::raft::{self, Leadership, ProposeError, Store};
 use crate::state::{Change, Object, ObjectKey, Precondition, View};
 use address::LeaderAddress;
-use health_checks::HealthChecks;
+use health_checks::ExternalInstanceHealthChecks;
 use observations::PlannerInputBuilder;
 
 /// How long the leader waits for a proposed batch of changes to be applied, before it proposes an empty batch to find out
@@ -78,7 +79,7 @@ pub struct LeaderLoop {
     store: Store,
     leases: LeaseTable,
     loads: ServiceLoadTable,
-    checks: HealthChecks,
+    checks: ExternalInstanceHealthChecks,
     scope: Scope,
 }
 
@@ -109,7 +110,7 @@ impl LeaderLoop {
         reports: AgentReports,
         scope: Scope,
     ) -> Self {
-        let (store, checks) = (raft.store(), HealthChecks::default());
+        let (store, checks) = (raft.store(), ExternalInstanceHealthChecks::default());
         let AgentReports { leases, loads } = reports;
         Self { env, timing, raft, store, leases, loads, checks, scope }
     }

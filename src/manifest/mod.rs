@@ -62,7 +62,7 @@ impl Debug for ClientEnvironment<'_> {
 
 /// The options for loading a stack: its files, env files and active profiles.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StackRequest {
+pub(crate) struct StackLoadOptions {
     /// Stack files; each is merged over those before it.
     pub(crate) files: Vec<PathBuf>,
     /// Files with variables that replace `.env`.
@@ -131,7 +131,7 @@ pub(crate) enum DependencyCondition {
 
 /// Reads the stack files. Errors are collected in the diagnostics.
 pub(crate) fn load(
-    request: &StackRequest,
+    request: &StackLoadOptions,
     outside: &ClientEnvironment<'_>,
     log: &Diagnostics,
 ) -> Project {

@@ -10,7 +10,7 @@ use super::diagnostics::SourcePosition;
 pub(crate) struct TreeNode {
     pub(super) position: SourcePosition,
     pub(super) value: Value,
-    pub(super) merge_mode: MergeMode,
+    pub(super) merge_mode: YamlMergeMode,
 }
 
 /// The value of a YAML node.
@@ -39,7 +39,7 @@ pub(crate) struct MappingEntry {
 
 /// How a value is merged with that of an earlier file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum MergeMode {
+pub(crate) enum YamlMergeMode {
     /// The two values are merged.
     #[default]
     Merge,
@@ -52,7 +52,7 @@ pub(crate) enum MergeMode {
 impl TreeNode {
     /// A node with a position and a value.
     pub(super) const fn at(position: SourcePosition, value: Value) -> Self {
-        Self { position, value, merge_mode: MergeMode::Merge }
+        Self { position, value, merge_mode: YamlMergeMode::Merge }
     }
 
     /// The text of a scalar.

@@ -6,7 +6,7 @@ use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Span, Tag};
 
 use super::diagnostics::{Diagnostics, SourcePosition};
 use super::reindent::{self, ReindentedText};
-use super::tree::{Map, MappingEntry, MergeMode, TreeNode, Value};
+use super::tree::{Map, MappingEntry, TreeNode, Value, YamlMergeMode};
 
 /// The maximum nesting depth; Compose files have about ten levels.
 const MAX_DEPTH: usize = 64;
@@ -28,7 +28,7 @@ pub(super) fn parse(text: &str, file: usize, log: &Diagnostics) -> Vec<TreeNode>
         }
     }
     match outcome {
-        Ok(ParsedFile { documents, duplicate_keys }) => {
+        Ok(ParsedYamlFile { documents, duplicate_keys }) => {
             duplicate_keys.into_iter().for_each(|(position, message)| log.error(position, message));
             documents
         }
@@ -40,7 +40,7 @@ pub(super) fn parse(text: &str, file: usize, log: &Diagnostics) -> Vec<TreeNode>
 }
 
 /// The documents of a file, and the errors for duplicate keys, which do not stop parsing.
-struct ParsedFile {
+struct ParsedYamlFile {
     documents: Vec<TreeNode>,
     duplicate_keys: Vec<(SourcePosition, String)>,
 }
@@ -94,7 +94,7 @@ impl<'a> TreeBuilder<'a> {
         }
     }
 
-    fn build(mut self, text: &str) -> Result<ParsedFile, ParseError> {
+    fn build(mut self, text: &str) -> Result<ParsedYamlFile, ParseError> {
         for event in Parser::new_from_str(text) {
             let (event, span) = event.map_err(|error| {
                 let info = error.info();
@@ -105,7 +105,7 @@ impl<'a> TreeBuilder<'a> {
             })?;
             self.handle_event(event, span)?;
         }
-        Ok(ParsedFile { documents: self.documents, duplicate_keys: self.duplicate_keys })
+        Ok(ParsedYamlFile { documents: self.documents, duplicate_keys: self.duplicate_keys })
     }
 
     fn position(&self, mark: Marker) -> SourcePosition {
@@ -288,10 +288,10 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Value {
     Value::Text { text: text.to_owned(), plain }
 }
 
-fn merge_mode_of(tag: Option<&Tag>) -> MergeMode {
+fn merge_mode_of(tag: Option<&Tag>) -> YamlMergeMode {
     match tag.map(|tag| tag.suffix.as_str()) {
-        Some("reset") => MergeMode::Reset,
-        Some("override") => MergeMode::Override,
-        _ => MergeMode::Merge,
+        Some("reset") => YamlMergeMode::Reset,
+        Some("override") => YamlMergeMode::Override,
+        _ => YamlMergeMode::Merge,
     }
 }

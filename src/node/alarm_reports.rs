@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::membership::NodeHandle;
 use crate::domain::node::ReportedAlarm;
 use crate::env::Machine;
-use crate::health::{self, DataDisk, HealthInputs};
+use crate::health::{self, DataDiskFreeSpace, HealthInputs};
 use crate::raft::Store;
 
 /// The interval between checks of this node's alarms and disks.
@@ -62,12 +62,12 @@ pub(crate) async fn measure_disks(node: NodeHandle) {
     }
 }
 
-fn least_free(machine: &dyn Machine, directories: &[PathBuf]) -> Option<DataDisk> {
+fn least_free(machine: &dyn Machine, directories: &[PathBuf]) -> Option<DataDiskFreeSpace> {
     let measure = |directory: &PathBuf| {
         let path = directory.to_str()?.to_owned();
         // Some file systems report no size at all.
         let (_, free) = machine.disk(&path).filter(|(size, _)| *size > 0)?;
-        Some(DataDisk { path, free })
+        Some(DataDiskFreeSpace { path, free })
     };
     directories.iter().filter_map(measure).min_by_key(|disk| disk.free)
 }

@@ -18,7 +18,7 @@ use anyhow::{Context as _, bail, ensure};
 use tokio::sync::watch;
 
 use super::settings::BackupSchedule;
-use crate::api::{BackupStatus, LocalState};
+use crate::api::{BackupStatus, LocalNodeInfo};
 use crate::domain::secret::Sensitive;
 use crate::domain::{NodeId, Timestamp};
 use crate::env::{Env, Scope, files};
@@ -42,7 +42,7 @@ pub(super) struct BackupScheduler {
     pub(super) store: Store,
     pub(super) scope: Scope,
     /// The node's status as the API reports it, in which the status of backups is published.
-    pub(super) local: watch::Sender<LocalState>,
+    pub(super) local: watch::Sender<LocalNodeInfo>,
 }
 
 impl BackupScheduler {

@@ -82,7 +82,7 @@ pub(super) enum UnlockError {
 }
 
 /// The parsed content of `raft.key`.
-enum KeyFile {
+enum DataKeyFile {
     Plain { generation: u64, data_key: [u8; 32] },
     Locked { generation: u64, sealed: Vec<u8> },
 }
@@ -107,18 +107,18 @@ impl Keyring {
     pub(super) fn load(&self) -> anyhow::Result<DataKeyState> {
         Ok(match self.read()? {
             None => DataKeyState::Missing,
-            Some(KeyFile::Plain { generation, data_key }) => {
+            Some(DataKeyFile::Plain { generation, data_key }) => {
                 let lock = Autolock { generation, key: None };
                 self.cache_key(DecryptedDataKey { data_key, lock });
                 DataKeyState::Unencrypted
             }
-            Some(KeyFile::Locked { .. }) => DataKeyState::Locked,
+            Some(DataKeyFile::Locked { .. }) => DataKeyState::Locked,
         })
     }
 
     /// Decrypts the data key with the unlock key. A wrong key changes nothing.
     pub(super) fn unlock(&self, key: &UnlockKey) -> Result<(), UnlockError> {
-        let Some(KeyFile::Locked { generation, sealed }) = self.read()? else {
+        let Some(DataKeyFile::Locked { generation, sealed }) = self.read()? else {
             return Err(anyhow::anyhow!("{} is not locked", self.path.display()).into());
         };
         let opened = EncryptionKey::new(key.expose())
@@ -226,12 +226,12 @@ impl Keyring {
         *self.opened() = Some(opened);
     }
 
-    fn read(&self) -> anyhow::Result<Option<KeyFile>> {
+    fn read(&self) -> anyhow::Result<Option<DataKeyFile>> {
         let Some(content) = files::read(&self.path).with_context(|| self.error_context())? else {
             return Ok(None);
         };
         if let Ok(data_key) = <[u8; 32]>::try_from(content.as_slice()) {
-            return Ok(Some(KeyFile::Plain { generation: 0, data_key }));
+            return Ok(Some(DataKeyFile::Plain { generation: 0, data_key }));
         }
         parse(&content).map(Some).ok_or_else(|| self.damaged())
     }
@@ -275,7 +275,7 @@ fn purpose(generation: u64) -> Vec<u8> {
     [PURPOSE, &generation.to_le_bytes()].concat()
 }
 
-fn parse(content: &[u8]) -> Option<KeyFile> {
+fn parse(content: &[u8]) -> Option<DataKeyFile> {
     let (body, digest) = content.split_at_checked(content.len().checked_sub(DIGEST_LEN)?)?;
     if crypto::digest(body)[..DIGEST_LEN] != *digest {
         return None;
@@ -284,8 +284,8 @@ fn parse(content: &[u8]) -> Option<KeyFile> {
     let (generation, payload) = rest.split_at_checked(8)?;
     let generation = u64::from_le_bytes(generation.try_into().ok()?);
     match *kind {
-        PLAIN => Some(KeyFile::Plain { generation, data_key: payload.try_into().ok()? }),
-        LOCKED => Some(KeyFile::Locked { generation, sealed: payload.to_vec() }),
+        PLAIN => Some(DataKeyFile::Plain { generation, data_key: payload.try_into().ok()? }),
+        LOCKED => Some(DataKeyFile::Locked { generation, sealed: payload.to_vec() }),
         _ => None,
     }
 }

@@ -30,18 +30,18 @@ use crate::wire::node::{LineFrame, LogMessage};
 pub(super) struct LockedNode {
     pub(super) record: MembershipRecord,
     pub(super) worker: RunningWorker,
-    pub(super) link: LinkToManagerAfterUnlock,
+    pub(super) link: DeferredManagerConnection,
     pub(super) scope: Scope,
 }
 
 /// A connection to the managers that is set later, once the node is unlocked and has its private key. Clones share the
 /// connection.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LinkToManagerAfterUnlock {
+pub(super) struct DeferredManagerConnection {
     link: Arc<OnceLock<GrpcManagerLink>>,
 }
 
-impl LinkToManagerAfterUnlock {
+impl DeferredManagerConnection {
     /// Creates a `DeferredManagerConnection` that is already set to the given connection to the managers.
     pub(super) fn of(link: GrpcManagerLink) -> Self {
         Self { link: Arc::new(OnceLock::from(link)) }
@@ -59,7 +59,7 @@ impl LinkToManagerAfterUnlock {
 }
 
 #[async_trait]
-impl ManagerLink for LinkToManagerAfterUnlock {
+impl ManagerLink for DeferredManagerConnection {
     async fn open(&self, addr: SocketAddr) -> Result<AgentSessionStreams, LinkError> {
         self.get(addr)?.open(addr).await
     }
@@ -95,7 +95,7 @@ impl NodeHandle {
                 sealed.map(|it| CertificateValidity { from: it.not_before, until: it.not_after });
         });
         let scope = self.inner.scope.child("membership");
-        let link = LinkToManagerAfterUnlock::default();
+        let link = DeferredManagerConnection::default();
         let worker = self.start_worker(&record, link.clone(), &scope).await?;
         *self.inner.locked.lock().await = Some(LockedNode { record, worker, link, scope });
         Ok(())

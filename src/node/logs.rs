@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use tokio::sync::{mpsc, watch};
 
 use crate::api::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
-use crate::dispatcher::{Dispatcher, LogSelection};
+use crate::dispatcher::{Dispatcher, TaskLogSelection};
 use crate::domain::{NodeId, TaskId, Timestamp};
 use crate::env::Scope;
 use crate::wire::node as wire;
@@ -39,7 +39,7 @@ impl LogSource for DispatcherLogSource {
         let dispatcher =
             dispatcher.ok_or_else(|| LogError("this node is not a running manager".to_owned()))?;
         let mut open: BTreeSet<TaskId> = tasks.iter().copied().collect();
-        let selection = LogSelection { tasks, options: to_wire(options) };
+        let selection = TaskLogSelection { tasks, options: to_wire(options) };
         let mut from = dispatcher.logs().subscribe(selection);
         let (items, receiver) = mpsc::channel(QUEUE_CAPACITY);
         self.scope.spawn("log-client", async move {

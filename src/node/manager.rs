@@ -14,7 +14,7 @@ use super::keyring::Keyring;
 use super::manager_services::{self, ManagerServices};
 use super::record::MembershipRecord;
 use super::settings::BackupSchedule;
-use crate::api::LocalState;
+use crate::api::LocalNodeInfo;
 use crate::ca;
 use crate::dispatcher::Dispatcher;
 use crate::domain::cluster::timing::Timing;
@@ -22,7 +22,7 @@ use crate::domain::{Autolock, RaftId};
 use crate::duties;
 use crate::env::{Env, Scope, files};
 use crate::identity::SharedIdentity;
-use crate::leader::{DialManager, GrpcLeaseTransport, LeaseRpc, LeaseTable};
+use crate::leader::{DialManager, GrpcLeaseTransport, LeaseRenewalGrpcService, LeaseTable};
 use crate::raft::{self, Store};
 use crate::state::{Change, State};
 use crate::transport::{self, Channels, ManagerAddressOverride, TrafficClass};
@@ -47,7 +47,7 @@ pub(super) struct ManagerDeps {
     /// it.
     pub(super) format_hold: Duration,
     /// This node's state as the API shows it; the backup schedule publishes its results here.
-    pub(super) local: watch::Sender<LocalState>,
+    pub(super) local: watch::Sender<LocalNodeInfo>,
 }
 
 /// The running manager components of a node.
@@ -206,7 +206,7 @@ impl RunningManager {
         let (raft_rpc, proposals) = raft.services();
         let routes = tonic::service::Routes::new(raft_rpc)
             .add_service(proposals)
-            .add_service(LeaseRpc::server(env.clone(), leases.clone()))
+            .add_service(LeaseRenewalGrpcService::server(env.clone(), leases.clone()))
             .add_service(dispatcher.server())
             .add_service(dispatcher.tunnels_server())
             .add_service(dispatcher.logs_server())

@@ -14,14 +14,14 @@ use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 pub(super) use self::leave::leave_result;
 use super::group::RaftMembershipClient;
 use super::keyring::Keyring;
-use super::locked::{LinkToManagerAfterUnlock, LockedNode};
+use super::locked::{DeferredManagerConnection, LockedNode};
 use super::manager::{ManagerStartMode, RunningManager};
 use super::record::MembershipRecord;
 use super::resume::is_transient;
 use super::settings::Settings;
 use super::vitals::NodeHealthSources;
 use super::worker::{self, RunningWorker, ShutdownKind};
-use crate::api::{ControlError, LeaveMode, LocalNodeState, LocalState};
+use crate::api::{ControlError, LeaveMode, LocalNodeInfo, LocalNodeState};
 use crate::dispatcher::Dispatcher;
 use crate::domain::node::Role;
 use crate::domain::{Autolock, NodeId};
@@ -47,7 +47,7 @@ pub(super) struct Inner {
     pub(super) settings: Settings,
     pub(super) env: Env,
     pub(super) scope: Scope,
-    pub(super) local: watch::Sender<LocalState>,
+    pub(super) local: watch::Sender<LocalNodeInfo>,
     pub(super) store: watch::Sender<Option<Store>>,
     pub(super) dispatcher: watch::Sender<Option<Dispatcher>>,
     pub(super) parts: watch::Sender<NodeHealthSources>,
@@ -94,10 +94,10 @@ impl RunningNode {
 /// stored membership record requires.
 pub(crate) fn start(settings: Settings, env: Env, scope: &Scope) -> NodeHandle {
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let local = LocalState {
+    let local = LocalNodeInfo {
         hostname: hostname.trim().to_owned(),
         participation: LocalNodeState::Starting,
-        ..LocalState::default()
+        ..LocalNodeInfo::default()
     };
     let inner = Inner {
         keyring: Keyring::new(&settings.state_dir, &env),
@@ -127,7 +127,7 @@ impl NodeHandle {
     }
 
     /// This node's state as the API shows it, with the current addresses of the managers.
-    pub(super) fn local(&self) -> LocalState {
+    pub(super) fn local(&self) -> LocalNodeInfo {
         let mut local = self.inner.local.borrow().clone();
         if let Ok(running) = self.inner.running.try_lock()
             && let Some(worker) = running.as_ref().and_then(|running| running.worker.as_ref())
@@ -232,7 +232,7 @@ impl NodeHandle {
         running: &mut RunningNode,
         link: &GrpcManagerLink,
     ) -> anyhow::Result<()> {
-        let link = LinkToManagerAfterUnlock::of(link.clone());
+        let link = DeferredManagerConnection::of(link.clone());
         let started = self.start_worker(&running.record, link, &running.scope).await;
         match started {
             Ok(worker) => running.worker = Some(worker),
@@ -249,7 +249,7 @@ impl NodeHandle {
     pub(super) async fn start_worker(
         &self,
         record: &MembershipRecord,
-        link: LinkToManagerAfterUnlock,
+        link: DeferredManagerConnection,
         scope: &Scope,
     ) -> anyhow::Result<RunningWorker> {
         let Inner { env, settings, .. } = &*self.inner;
@@ -293,8 +293,10 @@ impl NodeHandle {
         self.inner.dispatcher.send_replace(None);
         self.inner.parts.send_replace(NodeHealthSources::default());
         self.inner.local.send_modify(|local| {
-            *local =
-                LocalState { hostname: std::mem::take(&mut local.hostname), ..Default::default() };
+            *local = LocalNodeInfo {
+                hostname: std::mem::take(&mut local.hostname),
+                ..Default::default()
+            };
         });
     }
 

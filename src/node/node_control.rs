@@ -16,11 +16,11 @@ use super::membership::{Inner, NodeHandle, RunningNode, internal};
 use super::record::MembershipRecord;
 use crate::api::{
     ApiControl, ClientCertificate, ControlError, ExecuteOrDryRun, InitRequest, JoinRequest,
-    JoinTokens, LeaveMode, LocalNodeState, LocalState, NodeAddresses, NodeControl, NodeDiagnostics,
-    RecoverRequest, Recovery, RestoreRequest,
+    JoinTokens, LeaveMode, LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl,
+    NodeDiagnostics, RecoverRequest, Recovery, RestoreRequest,
 };
 use crate::dns;
-use crate::domain::access::RecoveredAccess;
+use crate::domain::access::AccountRecoveryPolicy;
 use crate::domain::cluster::unlock::UnlockKeyRotation;
 use crate::domain::cluster::{CertificateAuthority, Cluster, DATA_PATH_PORT, RootRotation};
 use crate::domain::node::{Membership, Reachability, Role};
@@ -32,7 +32,7 @@ use crate::runtime::SwarmMode;
 use crate::transport;
 
 impl NodeControl for NodeHandle {
-    fn state(&self) -> LocalState {
+    fn state(&self) -> LocalNodeInfo {
         self.local()
     }
 
@@ -50,7 +50,7 @@ impl NodeControl for NodeHandle {
                     Some(request.listen_addr).filter(|addr| addr != address::LISTEN_DEFAULT);
                 let listen = listen.unwrap_or_default();
                 let addresses = NodeAddresses { listen, advertise: request.advertise_addr };
-                let (run, access) = (ExecuteOrDryRun::Real, RecoveredAccess::Suspend);
+                let (run, access) = (ExecuteOrDryRun::Real, AccountRecoveryPolicy::Suspend);
                 let recovery =
                     self.force_new_cluster(RecoverRequest { addresses, run, access }).await?;
                 return Ok(recovery.node);
@@ -319,7 +319,7 @@ fn refuse_existing_raft_data(raft_folders: &[PathBuf]) -> Result<(), ControlErro
 }
 
 /// Returns the error for `swarm leave` without `--force` on a node whose components are not running.
-fn cannot_leave_error(local: &LocalState) -> ControlError {
+fn cannot_leave_error(local: &LocalNodeInfo) -> ControlError {
     match local.participation {
         LocalNodeState::Error => ControlError::Unavailable(format!(
             "this node failed to start and is retrying; only `swarm leave --force` removes it \
@@ -382,7 +382,7 @@ mod tests {
     fn error_of_a_failed_node_explains_how_to_leave() {
         let local = |participation| {
             let error = "the certificate is gone".to_owned();
-            LocalState { participation, error, ..LocalState::default() }
+            LocalNodeInfo { participation, error, ..LocalNodeInfo::default() }
         };
         let told = cannot_leave_error(&local(LocalNodeState::Error)).to_string();
         for words in ["`swarm leave --force`", "the certificate is gone"] {

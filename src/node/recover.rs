@@ -23,7 +23,7 @@ use crate::api::{
     ControlError, ExecuteOrDryRun, LocalNodeState, NodeAddresses, RecoverRequest, Recovery,
     RestoreRequest,
 };
-use crate::domain::access::RecoveredAccess;
+use crate::domain::access::AccountRecoveryPolicy;
 use crate::domain::cluster::{Cluster, FormerManager};
 use crate::domain::node::{ManagerStatus, Membership, NodeSpec, Role};
 use crate::domain::{Node as Machine, NodeId, RaftId, Timestamp};
@@ -125,8 +125,11 @@ impl NodeHandle {
         let report = report(&salvaged, running.record.node, advertise, epoch);
         if let Some(cluster) = &salvaged.view.cluster {
             // The only manager of a cluster has every change, so it cannot have missed a revocation.
-            let access =
-                if report.removed.is_empty() { RecoveredAccess::Keep } else { request.access };
+            let access = if report.removed.is_empty() {
+                AccountRecoveryPolicy::Keep
+            } else {
+                request.access
+            };
             let known = with_former_managers(&salvaged.view, cluster, (running.record.node, now));
             let object = Object::Cluster(Arc::new(with_recovered_access(known, access)));
             changes.push(Change::Put { object, expect: Precondition::Any });
@@ -353,8 +356,8 @@ fn with_former_managers(
 
 /// Returns the cluster object for a restore or recovery, with its user accounts and identity providers suspended unless
 /// they are to be kept.
-fn with_recovered_access(mut cluster: Cluster, choice: RecoveredAccess) -> Cluster {
-    if let (Some(access), RecoveredAccess::Suspend) = (&mut cluster.spec.access, choice) {
+fn with_recovered_access(mut cluster: Cluster, choice: AccountRecoveryPolicy) -> Cluster {
+    if let (Some(access), AccountRecoveryPolicy::Suspend) = (&mut cluster.spec.access, choice) {
         access.suspend();
     }
     cluster

@@ -6,7 +6,7 @@ use super::keyring::DataKeyState;
 use super::manager::ManagerStartMode;
 use super::membership::{NodeHandle, RETRY_DELAY, RunningNode};
 use super::record::MembershipRecord;
-use crate::api::{LocalNodeState, LocalState};
+use crate::api::{LocalNodeInfo, LocalNodeState};
 use crate::domain::node::Role;
 use crate::env::{ExponentialBackoff, Scope};
 use crate::identity::KeyProtection;
@@ -74,7 +74,7 @@ impl NodeHandle {
     fn publish_start_error(&self, error: &anyhow::Error) {
         let text = format!("{error:#}");
         let is_known =
-            |it: &LocalState| it.participation == LocalNodeState::Error && it.error == text;
+            |it: &LocalNodeInfo| it.participation == LocalNodeState::Error && it.error == text;
         if !is_known(&self.inner.local.borrow()) {
             tracing::error!(error = text, "cannot start this node; retrying");
         }

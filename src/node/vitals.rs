@@ -5,7 +5,7 @@ use super::backups::overdue;
 use super::membership::NodeHandle;
 use crate::agent;
 use crate::api::NodeDiagnostics;
-use crate::health::{CertificateValidity, DataDisk, LocalNodeStatus, LogDiskSpace};
+use crate::health::{CertificateValidity, DataDiskFreeSpace, LocalNodeStatus, RaftLogDiskSpace};
 use crate::identity::SharedIdentity;
 use crate::leader::LeaseTable;
 use crate::raft;
@@ -21,7 +21,7 @@ pub(super) struct NodeHealthSources {
     pub(super) raft: Option<raft::Handle>,
     pub(super) leases: Option<LeaseTable>,
     /// The latest measurement of free space on the fullest data disk (see `alarm_reports`).
-    pub(super) data_disk: Option<DataDisk>,
+    pub(super) data_disk: Option<DataDiskFreeSpace>,
 }
 
 impl NodeHandle {
@@ -34,7 +34,7 @@ impl NodeHandle {
         let (now, wall) = (self.inner.env.clock.instant(), self.inner.env.clock.now());
         let log_disk = raft
             .as_ref()
-            .map(|it| LogDiskSpace { free: it.free, write_error: it.space_error.clone() });
+            .map(|it| RaftLogDiskSpace { free: it.free, write_error: it.space_error.clone() });
         let unfit_reasons =
             raft.iter().flat_map(|it| &it.unfit_reasons).map(|it| it.as_str().to_owned());
         let certificate = parts.identity.as_ref().map(|identity| {

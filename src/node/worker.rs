@@ -79,7 +79,7 @@ impl RunningWorker {
         scope: Scope,
     ) -> anyhow::Result<Self> {
         let WorkerDeps { env, settings, runtime, link } = parts.clone();
-        let listeners = reverse_proxy::Listeners::open()
+        let listeners = reverse_proxy::ReverseProxyListeners::open()
             .context("cannot open the listeners of the reverse proxy")?;
         let [http, https] =
             listeners.ports().context("cannot open the listeners of the reverse proxy")?;

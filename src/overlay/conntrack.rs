@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::desired::EndpointChanges;
-use super::nfnetlink::{TrackedFlow, delete_flow, flows};
+use super::nfnetlink::{ConntrackEntry, delete_flow, flows};
 use super::probe::probe;
 use crate::domain::network::DualStackSubnets;
 use crate::domain::service::Protocol;
@@ -90,8 +90,8 @@ pub(super) fn delete_stale(delta: &EndpointChanges, local: &LocalAddresses) -> i
 }
 
 /// Whether a conntrack entry points to a destination that is no longer valid after a change of service endpoints.
-fn is_stale(flow: &TrackedFlow, delta: &EndpointChanges, local: &LocalAddresses) -> bool {
-    let TrackedFlow { protocol, original_dst: (original_dst, port), reply_src, .. } = flow;
+fn is_stale(flow: &ConntrackEntry, delta: &EndpointChanges, local: &LocalAddresses) -> bool {
+    let ConntrackEntry { protocol, original_dst: (original_dst, port), reply_src, .. } = flow;
     let Some(protocol) = protocol else { return false };
     // A TCP connection stays with a task that is merely draining; UDP flows can move to any task.
     let is_idle = || *protocol == Protocol::Udp && delta.draining.contains(reply_src.ip());
@@ -106,14 +106,14 @@ fn is_stale(flow: &TrackedFlow, delta: &EndpointChanges, local: &LocalAddresses)
 
 /// Whether this node must reset a stale connection, because its client may be waiting for a task that exited without
 /// closing it. The reset is sent by the node that applied destination NAT, or by the client's own node.
-fn needs_reset(flow: &TrackedFlow, delta: &EndpointChanges, local: &LocalAddresses) -> bool {
+fn needs_reset(flow: &ConntrackEntry, delta: &EndpointChanges, local: &LocalAddresses) -> bool {
     let client = flow.client.0;
     let is_near = local.tasks.contains(&client) || local.host.contains(&IpAddr::V4(client));
     flow.is_established && delta.gone.contains(flow.reply_src.ip()) && (is_dnat(flow) || is_near)
 }
 
 /// Whether this node has translated the connection's destination.
-fn is_dnat(flow: &TrackedFlow) -> bool {
+fn is_dnat(flow: &ConntrackEntry) -> bool {
     flow.original_dst.0 != *flow.reply_src.ip()
 }
 

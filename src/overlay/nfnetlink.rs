@@ -75,7 +75,7 @@ const KIND: u16 = 0x3fff;
 /// A connection that the kernel tracks. For an IPv6 connection between tasks, the addresses are the tasks' IPv4
 /// addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct TrackedFlow {
+pub(super) struct ConntrackEntry {
     /// The address and port of the client, which sent the first packet.
     pub(super) client: (Ipv4Addr, u16),
     /// The connection's transport protocol; `None` if it is not one that published ports support.
@@ -198,8 +198,8 @@ pub(super) fn elements(table: &str, set: &str) -> io::Result<Vec<(Vec<u8>, u64)>
 /// one of the dual-stack networks `nets`.
 pub(super) fn flows(
     nets: &[DualStackSubnets],
-    is_wanted: impl Fn(&TrackedFlow) -> bool,
-) -> io::Result<Vec<TrackedFlow>> {
+    is_wanted: impl Fn(&ConntrackEntry) -> bool,
+) -> io::Result<Vec<ConntrackEntry>> {
     let mut flows = Vec::new();
     let families = if nets.is_empty() { &[IPV4][..] } else { &[IPV4, IPV6] };
     for family in families {
@@ -211,7 +211,7 @@ pub(super) fn flows(
 }
 
 /// Deletes a tracked connection; succeeds if the connection is gone already.
-pub(super) fn delete_flow(flow: &TrackedFlow) -> io::Result<()> {
+pub(super) fn delete_flow(flow: &ConntrackEntry) -> io::Result<()> {
     let family = if flow.is_ipv6 { IPV6 } else { IPV4 };
     match exchange((DELETE_FLOW, family), REQUEST | ACK, &flow.name, |_| {}) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -323,7 +323,7 @@ fn number(bytes: &[u8]) -> Option<u32> {
     bytes.first_chunk::<4>().map(|bytes| u32::from_be_bytes(*bytes))
 }
 
-fn read_flow(message: &[u8], family: u8, nets: &[DualStackSubnets]) -> Option<TrackedFlow> {
+fn read_flow(message: &[u8], family: u8, nets: &[DualStackSubnets]) -> Option<ConntrackEntry> {
     let is_ipv6 = family == IPV6;
     let (original, reply) = (attribute(message, TUPLE_ORIG)?, attribute(message, TUPLE_REPLY)?);
     let addr = |tuple, kind| {
@@ -353,7 +353,7 @@ fn read_flow(message: &[u8], family: u8, nets: &[DualStackSubnets]) -> Option<Tr
         name.extend(whole);
         name.resize(name.len().next_multiple_of(4), 0);
     }
-    Some(TrackedFlow {
+    Some(ConntrackEntry {
         client: (outer(addr(original, IP_V4_SRC))?, port(transport, PROTO_SRC_PORT)),
         protocol: match attribute(transport, PROTO_NUMBER)?.first()? {
             6 => Some(Protocol::Tcp),

@@ -13,7 +13,7 @@ use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan};
 use crate::domain::task::Slot;
 use crate::domain::volume::claim::{VolumeClaimRole, VolumePresence, is_same_host};
-use crate::domain::volume::data_set::{DataOrigin, DataSet, TaskVolume};
+use crate::domain::volume::data_set::{DataSet, TaskVolume, VolumeDataOrigin};
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{ClaimId, Format, Node, NodeId, Task, TaskState, VolumeClaim};
 use crate::state::data::VolumeClaimTable;
@@ -88,7 +88,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
         if let Some(newest) = slot.clone().rev().find(is_placed).filter(|_| !plan.service.removing)
         {
             let task = Arc::clone(&plan.members[newest].task);
-            claim_volumes(pass, plan, &task, DataOrigin::Existing);
+            claim_volumes(pass, plan, &task, VolumeDataOrigin::Existing);
         }
         confirm(pass, &plan.service.name, &plan.members[slot.clone()]);
         for member in slot {
@@ -101,21 +101,21 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
 /// Creates the volume claims of a task that was just assigned to a node.
 pub(super) fn reserve(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, member: usize) {
     let task = Arc::clone(&plan.members[member].task);
-    claim_volumes(pass, plan, &task, DataOrigin::Empty);
+    claim_volumes(pass, plan, &task, VolumeDataOrigin::Empty);
     confirm(pass, &plan.service.name, &plan.members[member..=member]);
     assign_task_volumes(pass, plan, member);
 }
 
-/// Creates the volume claims of a task's slot on the volumes of the task's node. `origin` is [`DataOrigin::Empty`] for a
+/// Creates the volume claims of a task's slot on the volumes of the task's node. `origin` is [`VolumeDataOrigin::Empty`] for a
 /// task that is being assigned now, which may replace a detached claim.
 fn claim_volumes(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
     task: &Task,
-    origin: DataOrigin,
+    origin: VolumeDataOrigin,
 ) {
     let Some(node) = task.node.and_then(|id| pass.nodes.get(id)).map(Arc::clone) else { return };
-    let is_new = origin == DataOrigin::Empty;
+    let is_new = origin == VolumeDataOrigin::Empty;
     for volume in tied_volumes(pass, plan, task) {
         let data = pass.data();
         let own = data.claims.find((&plan.service.name, task.slot), &volume.name).cloned();
@@ -156,7 +156,7 @@ fn claim_volumes(
             }
         };
         if !own.as_ref().is_some_and(stays) {
-            let origin = if has_data { DataOrigin::Existing } else { origin };
+            let origin = if has_data { VolumeDataOrigin::Existing } else { origin };
             let new_claim = NewVolumeClaim {
                 service: &plan.service.name,
                 slot: task.slot,
@@ -181,7 +181,7 @@ fn put_claim(
     pass: &mut PlanningPass<'_>,
     new: &NewVolumeClaim<'_>,
     own: Option<&VolumeClaim>,
-    (role, origin): (VolumeClaimRole, DataOrigin),
+    (role, origin): (VolumeClaimRole, VolumeDataOrigin),
 ) {
     let NewVolumeClaim { service, slot, volume, node } = *new;
     let id = own.map_or_else(|| pass.ids.claim(), |it| it.id);
@@ -210,7 +210,7 @@ fn put_claim(
         None => {
             claim.data_set = None;
             if role > VolumeClaimRole::Replaceable {
-                let is_empty = origin == DataOrigin::Empty;
+                let is_empty = origin == VolumeDataOrigin::Empty;
                 claim.presence =
                     if is_empty { VolumePresence::Reserved } else { VolumePresence::Used };
             }
@@ -243,7 +243,7 @@ fn upgrade_claim(pass: &mut PlanningPass<'_>, claim: &VolumeClaim) {
         Some(node) => it.on_node(node),
         None => it,
     });
-    let mut new = || DataSet::new(DataOrigin::Existing, pass.ids.bytes());
+    let mut new = || DataSet::new(VolumeDataOrigin::Existing, pass.ids.bytes());
     let data_set = known.or_else(|| (role > VolumeClaimRole::Replaceable).then(&mut new));
     pass.claims.put(VolumeClaim { role: Some(role), data_set, standby, ..claim.clone() });
 }

@@ -11,7 +11,7 @@ use crate::domain::node::{Availability, Reachability};
 use crate::domain::service::policy::UpdateOrder;
 use crate::domain::task::Slot;
 use crate::domain::volume::claim::{VolumeClaimRole, VolumePresence};
-use crate::domain::volume::data_set::DataOrigin;
+use crate::domain::volume::data_set::VolumeDataOrigin;
 use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use crate::domain::{Format, NodeId, Service, ServiceSpec, Task, TaskState};
 use crate::state::data::copies::VolumeOwnershipView;
@@ -148,7 +148,8 @@ fn is_outdated_copy(
     };
     // Upgrading the cluster must not stop a read-only task whose copy of the volume a user may be synchronizing manually.
     let is_as_found = |claim: &std::sync::Arc<crate::domain::VolumeClaim>| {
-        claim.generation == 1 && claim.data_set.is_none_or(|it| it.origin == DataOrigin::Existing)
+        claim.generation == 1
+            && claim.data_set.is_none_or(|it| it.origin == VolumeDataOrigin::Existing)
     };
     copies.iter().all(|it| it.node() != node)
         && !copies.iter().flat_map(|it| it.claims()).all(is_as_found)

@@ -17,12 +17,12 @@ use crate::domain::{NodeId, Task, TaskId};
 /// (at-most-once).
 #[derive(Debug, Default)]
 pub(super) struct TasksPossiblyRunningOnLostNodes {
-    tasks: BTreeMap<TaskId, Fence>,
+    tasks: BTreeMap<TaskId, LostTaskFencingState>,
 }
 
 /// Why a task on an unreachable node may still be running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fence {
+enum LostTaskFencingState {
     /// The node stops the task by itself, but may not have finished yet.
     Stopping(NodeId),
     /// Nothing is guaranteed to stop the task.
@@ -58,12 +58,16 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     }
 }
 
-fn fence_of(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, task: &Task) -> Option<Fence> {
+fn fence_of(
+    pass: &mut PlanningPass<'_>,
+    plan: &mut ServicePlan,
+    task: &Task,
+) -> Option<LostTaskFencingState> {
     let node = pass.nodes.get(task.node?)?;
     let id = node.id;
     match node.status.reachability {
         Reachability::Reachable => return None,
-        Reachability::Unknown => return Some(Fence::Indefinite(id)),
+        Reachability::Unknown => return Some(LostTaskFencingState::Indefinite(id)),
         Reachability::Unreachable => {}
     }
     let lease = pass.observed.leases.get(&id);
@@ -73,14 +77,14 @@ fn fence_of(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, task: &Task) ->
     let spec = &facts.demand.spec;
     // The node stops a task by itself only if the task's own spec version is at-most-once.
     if !is_silent || !spec.is_once() {
-        return Some(Fence::Indefinite(id));
+        return Some(LostTaskFencingState::Indefinite(id));
     }
     // A new leader has no record of the heartbeats that the previous leader received.
     let last_heartbeat = lease.map(|it| it.renewed_at).unwrap_or_default();
     let last_heartbeat = last_heartbeat.max(pass.observed.leader_since);
     let length = pass.observed.timing.fencing_delay(spec.stop_time());
     let is_over = pass.elapsed(last_heartbeat, length, plan.key());
-    (!is_over).then_some(Fence::Stopping(id))
+    (!is_over).then_some(LostTaskFencingState::Stopping(id))
 }
 
 /// Returns why a task cannot be placed yet: an earlier task of its slot may still run elsewhere.
@@ -90,11 +94,13 @@ pub(super) fn explain(pass: &PlanningPass<'_>, plan: &ServicePlan, task: &Task) 
     }
     let mut earlier = plan.members.iter().filter(|it| it.task.slot == task.slot && !it.deleted);
     let fence = earlier.find_map(|it| plan.fences.tasks.get(&it.task.id))?;
-    let (Fence::Stopping(id) | Fence::Indefinite(id)) = fence;
+    let (LostTaskFencingState::Stopping(id) | LostTaskFencingState::Indefinite(id)) = fence;
     let host = pass.nodes.get(*id).map(|node| node.title()).unwrap_or_default();
     Some(match fence {
-        Fence::Stopping(_) => format!("waits until cut-off {host} has surely stopped it"),
-        Fence::Indefinite(_) => {
+        LostTaskFencingState::Stopping(_) => {
+            format!("waits until cut-off {host} has surely stopped it")
+        }
+        LostTaskFencingState::Indefinite(_) => {
             format!("may still run on {host}: start that, or swarm node rm --force {host}")
         }
     })

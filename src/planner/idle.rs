@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use crate::domain::node::{Availability, Reachability};
-use crate::domain::service::versions::VersionHealth;
+use crate::domain::service::versions::ServiceVersionHealth;
 use crate::domain::service::{EndpointMode, UpdateState, VersionNumber};
 use crate::domain::{
     Format, Node, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState,
@@ -60,7 +60,7 @@ impl<'a> IdleServiceDetector<'a> {
             && spec.canary().is_none()
             && service.instances.is_empty()
             && service.slot_commands.is_empty()
-            && service.trial == VersionHealth::Passed
+            && service.trial == ServiceVersionHealth::Passed
             && spec.replicas() == Some(count)
             && versions == 1 + usize::from(service.previous.is_some())
             && !is_constrained(spec)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
 use crate::domain::{Network, ServiceId, TaskId};
-use crate::state::AddressOwner;
+use crate::state::IpAddressOwner;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
     let view = pass.view;
@@ -41,8 +41,8 @@ impl FormerIpAddressOwners {
 
 fn is_empty(pass: &PlanningPass<'_>, network: &Network, left: &FormerIpAddressOwners) -> bool {
     pass.view.addresses_taken(network.id).all(|(_, owner)| match owner {
-        AddressOwner::Gateway(_) => true,
-        AddressOwner::Task(id) => left.tasks.contains(&id),
-        AddressOwner::Service(id) => left.services.contains(&id),
+        IpAddressOwner::Gateway(_) => true,
+        IpAddressOwner::Task(id) => left.tasks.contains(&id),
+        IpAddressOwner::Service(id) => left.services.contains(&id),
     })
 }

@@ -23,7 +23,7 @@ struct ReplicaSlot {
 
 /// A label value or node over which tasks are spread evenly.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum SpreadKey<'n> {
+enum SpreadLabelValueOrNode<'n> {
     /// The value of a label in a spread preference.
     Label(&'n str),
     Node(NodeId),
@@ -97,7 +97,12 @@ fn scale_down_victims(
     let path = |slot: &ReplicaSlot| {
         let node: &Node = pass.nodes.get(live(slot).next()?.task.node?)?;
         let values = facts.demand.spread().filter_map(|label| label_value(node, label));
-        Some(values.map(SpreadKey::Label).chain([SpreadKey::Node(node.id)]).collect::<Vec<_>>())
+        Some(
+            values
+                .map(SpreadLabelValueOrNode::Label)
+                .chain([SpreadLabelValueOrNode::Node(node.id)])
+                .collect::<Vec<_>>(),
+        )
     };
     let ranks: Vec<_> = slots.iter().map(rank).collect();
     let paths: Vec<_> = slots.iter().map(path).collect();
@@ -109,7 +114,7 @@ fn scale_down_victims(
     // Within a group, slots keep the order from the level below.
     let levels = paths.iter().flatten().map(Vec::len).max().unwrap_or_default();
     for level in (1..=levels).rev() {
-        let mut counts: BTreeMap<&[SpreadKey<'_>], usize> = BTreeMap::new();
+        let mut counts: BTreeMap<&[SpreadLabelValueOrNode<'_>], usize> = BTreeMap::new();
         let mut turns = vec![usize::MAX; slots.len()];
         for slot in &order {
             if let Some(path) = &paths[*slot] {

@@ -8,7 +8,7 @@ use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
 use crate::domain::Timestamp;
 use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
-use crate::state::canary::ReplicaSource;
+use crate::state::canary::ReplicaCountSource;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let requested = plan.spec.replicas().filter(|_| !plan.service.removing);
@@ -33,12 +33,12 @@ fn next_state(
         message: String::new(),
     });
     match pass.view.replica_source(&plan.service, &plan.spec) {
-        ReplicaSource::Spec => None,
-        ReplicaSource::Primary(replicas) if replicas == now.replicas => Some(now),
-        ReplicaSource::Primary(replicas) => {
+        ReplicaCountSource::Spec => None,
+        ReplicaCountSource::Primary(replicas) if replicas == now.replicas => Some(now),
+        ReplicaCountSource::Primary(replicas) => {
             Some(step(pass, &now, replicas, "its share of the primary service's replicas".into()))
         }
-        ReplicaSource::Autoscaling(policy) => {
+        ReplicaCountSource::Autoscaling(policy) => {
             if !policy.schedules.is_empty() {
                 pass.wake(next_minute(pass.now), plan.key());
             }

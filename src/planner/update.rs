@@ -26,7 +26,9 @@ use super::update_slots::{
 };
 use crate::domain::network::rule::{LABEL_RULES, copy_rules_label};
 use crate::domain::service::policy::{FailureAction, UpdateOrder};
-use crate::domain::service::versions::{MANUAL_ROLLBACK_MESSAGE, VersionHealth, is_one_version};
+use crate::domain::service::versions::{
+    MANUAL_ROLLBACK_MESSAGE, ServiceVersionHealth, is_one_version,
+};
 use crate::domain::service::{UpdateState, UpdateStatus};
 use crate::domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState, Timestamp};
 
@@ -221,7 +223,7 @@ fn is_restart(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
     let (id, current) = (plan.service.id, plan.service.current);
     let before = pass.view.specs.range((id, 0)..=(id, current.saturating_sub(1))).last();
     pass.format().has(Format::LASTING_UPDATES)
-        && plan.service.trial == VersionHealth::Passed
+        && plan.service.trial == ServiceVersionHealth::Passed
         && before.is_some_and(|(_, before)| is_one_version(&before.spec, &plan.spec))
 }
 
@@ -253,7 +255,7 @@ fn roll_back(
     spec: &Arc<ServiceSpec>,
     message: String,
 ) {
-    plan.edit_service(|service| service.trial = VersionHealth::Failed);
+    plan.edit_service(|service| service.trial = ServiceVersionHealth::Failed);
     let earlier = plan.service.previous.and_then(|it| pass.view.spec(plan.service.id, it));
     let mount_scope = earlier.map(|it| it.mount_scope).unwrap_or_default();
     let volume_limits = earlier.map(|it| it.volume_limits.clone()).unwrap_or_default();

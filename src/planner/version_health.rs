@@ -8,16 +8,16 @@ use super::service_plan::ServicePlan;
 use super::update_slots::policy;
 use crate::domain::TaskState;
 use crate::domain::service::UpdateState;
-use crate::domain::service::versions::VersionHealth;
+use crate::domain::service::versions::ServiceVersionHealth;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
-    if plan.service.removing || plan.service.trial == VersionHealth::Passed {
+    if plan.service.removing || plan.service.trial == ServiceVersionHealth::Passed {
         return;
     }
     let update = plan.service.update.as_ref().filter(|it| it.target == plan.service.current);
     let found = match update.map(|it| it.state) {
-        Some(UpdateState::Updating) => VersionHealth::Open,
-        Some(UpdateState::Paused) => VersionHealth::Failed,
+        Some(UpdateState::Updating) => ServiceVersionHealth::Open,
+        Some(UpdateState::Paused) => ServiceVersionHealth::Failed,
         Some(
             UpdateState::Completed
             | UpdateState::RollbackStarted
@@ -26,14 +26,14 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
         )
         | None => evaluate(pass, plan),
     };
-    if found != VersionHealth::Open && found != plan.service.trial {
+    if found != ServiceVersionHealth::Open && found != plan.service.trial {
         plan.edit_service(|service| service.trial = found);
     }
 }
 
 /// Decides from a service's tasks whether its current spec version works. It works if one task has served for long enough
 /// or has completed. It does not work if a task has failed and no other task is serving.
-fn evaluate(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> VersionHealth {
+fn evaluate(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> ServiceVersionHealth {
     let (needed, key) = (policy(plan).overlap, plan.key());
     let (mut serves, mut fails) = (false, false);
     for index in 0..plan.members.len() {
@@ -46,11 +46,11 @@ fn evaluate(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> VersionHealt
             continue;
         }
         match task.status.state {
-            TaskState::Complete => return VersionHealth::Passed,
+            TaskState::Complete => return ServiceVersionHealth::Passed,
             TaskState::Failed | TaskState::Rejected => fails = true,
             TaskState::Running if task.is_live() && task.status.serves() => {
                 if pass.elapsed(task.meta.updated_at, needed, key) {
-                    return VersionHealth::Passed;
+                    return ServiceVersionHealth::Passed;
                 }
                 serves = true;
             }
@@ -67,5 +67,5 @@ fn evaluate(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> VersionHealt
             | TaskState::Orphaned => {}
         }
     }
-    if fails && !serves { VersionHealth::Failed } else { VersionHealth::Open }
+    if fails && !serves { ServiceVersionHealth::Failed } else { ServiceVersionHealth::Open }
 }

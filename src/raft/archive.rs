@@ -12,7 +12,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::codec::{self, CodecError, EntryId};
+use super::codec::{self, CodecError, RaftLogEntryId};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
 use crate::domain::text::base64;
 use crate::domain::{ClusterId, Timestamp};
@@ -213,7 +213,7 @@ fn open(content: &[u8]) -> Result<(BackupSummary, &[u8], &[u8]), BackupFileError
 /// members, because a restored manager starts alone.
 fn meta(state: &State) -> SnapshotMeta {
     let at = state.position;
-    let id = LogId::from(EntryId { term: at.term, leader: 0, index: at.index });
+    let id = LogId::from(RaftLogEntryId { term: at.term, leader: 0, index: at.index });
     SnapshotMeta { last_log_id: Some(id), last_membership: StoredMembership::default() }
 }
 

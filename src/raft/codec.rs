@@ -66,20 +66,20 @@ pub(super) enum CodecError {
 
 /// The id of a log entry: term, leader and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct EntryId {
+pub(super) struct RaftLogEntryId {
     pub(super) term: u64,
     pub(super) leader: u64,
     pub(super) index: u64,
 }
 
-impl From<LogId> for EntryId {
+impl From<LogId> for RaftLogEntryId {
     fn from(id: LogId) -> Self {
         Self { term: id.leader_id.term, leader: id.leader_id.node_id, index: id.index }
     }
 }
 
-impl From<EntryId> for LogId {
-    fn from(stamp: EntryId) -> Self {
+impl From<RaftLogEntryId> for LogId {
+    fn from(stamp: RaftLogEntryId) -> Self {
         Self::new(LeaderId { term: stamp.term, node_id: stamp.leader }, stamp.index)
     }
 }
@@ -127,7 +127,7 @@ pub(super) fn encode_entry(entry: &Entry) -> Result<Vec<u8>, CodecError> {
         }
     };
     let mut out = vec![format];
-    put(&mut out, &(EntryId::from(entry.log_id()), body), "an entry")?;
+    put(&mut out, &(RaftLogEntryId::from(entry.log_id()), body), "an entry")?;
     out.extend_from_slice(&tail);
     Ok(out)
 }
@@ -141,7 +141,7 @@ pub(super) fn newer_format(bytes: &[u8]) -> Option<u8> {
 pub(super) fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
     const WHAT: &str = "an entry of the log";
     let (format, content) = open_format(bytes, NEWEST_FORMAT, WHAT)?;
-    let ((stamp, body), mut rest): ((EntryId, EncodedPayload), _) = get(content, WHAT)?;
+    let ((stamp, body), mut rest): ((RaftLogEntryId, EncodedPayload), _) = get(content, WHAT)?;
     let log_id = LogId::from(stamp);
     let entry = match body {
         EncodedPayload::Blank => Entry::new_blank(log_id),
@@ -217,8 +217,8 @@ fn decode_membership(
 
 #[derive(Serialize, Deserialize)]
 struct SnapshotHeader {
-    last: Option<EntryId>,
-    membership_at: Option<EntryId>,
+    last: Option<RaftLogEntryId>,
+    membership_at: Option<RaftLogEntryId>,
     members: EncodedMembership,
     position: (u64, u64),
     clock: u64,
@@ -236,8 +236,8 @@ pub(super) fn encode_snapshot(meta: &SnapshotMeta, state: &State) -> Result<Byte
             .map_err(|error| damaged("a snapshot", &error))?;
     }
     let head = SnapshotHeader {
-        last: meta.last_log_id.map(EntryId::from),
-        membership_at: meta.last_membership.log_id().map(EntryId::from),
+        last: meta.last_log_id.map(RaftLogEntryId::from),
+        membership_at: meta.last_membership.log_id().map(RaftLogEntryId::from),
         members: encode_membership(meta.last_membership.membership()),
         position: (state.position.term, state.position.index),
         clock: state.clock.0,
@@ -297,8 +297,8 @@ pub(super) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Cod
 #[derive(Serialize, Deserialize)]
 struct AppendHeader {
     vote: Vote,
-    previous: Option<EntryId>,
-    committed: Option<EntryId>,
+    previous: Option<RaftLogEntryId>,
+    committed: Option<RaftLogEntryId>,
     entries: Vec<u32>, // encoded lengths, in bytes
 }
 
@@ -315,8 +315,8 @@ pub(super) fn encode_append(
     }
     let head = AppendHeader {
         vote: request.vote,
-        previous: request.prev_log_id.map(EntryId::from),
-        committed: request.leader_commit.map(EntryId::from),
+        previous: request.prev_log_id.map(RaftLogEntryId::from),
+        committed: request.leader_commit.map(RaftLogEntryId::from),
         entries,
     };
     let mut out = vec![FORMAT];

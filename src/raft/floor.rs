@@ -13,7 +13,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::codec::{self, CodecError, EntryId};
+use super::codec::{self, CodecError, RaftLogEntryId};
 use super::record::ChainHash;
 use crate::domain::RaftId;
 use crate::env::{OverwritableFile, StorageDevice};
@@ -34,7 +34,7 @@ pub(super) struct DurabilityWatermark {
     /// The vote: term, candidate, and whether the candidate leads.
     pub(super) vote: Option<(u64, u64, bool)>,
     /// The last entry of the log.
-    pub(super) last: Option<EntryId>,
+    pub(super) last: Option<RaftLogEntryId>,
     /// The running hash over all Raft log entries up to and including the last one.
     pub(super) chain: ChainHash,
 }
@@ -136,7 +136,7 @@ mod tests {
         let mut floor = DurabilityWatermark { raft_id: 7, ..DurabilityWatermark::default() };
         let file = WatermarkFile::create(&SystemDevice::default(), &path, &floor).unwrap();
         for index in 1..=5 {
-            floor.last = Some(EntryId { term: 1, leader: 7, index });
+            floor.last = Some(RaftLogEntryId { term: 1, leader: 7, index });
             file.write(&mut floor).unwrap();
         }
         assert_eq!(WatermarkFile::open(&SystemDevice::default(), &path).unwrap().unwrap().1, floor);

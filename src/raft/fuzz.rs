@@ -4,7 +4,7 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 
-use super::codec::{self, EntryId};
+use super::codec::{self, RaftLogEntryId};
 use super::floor::{DurabilityWatermark, WatermarkFile};
 use super::peer::Ballot;
 use super::types::{Batch, Entry, LogId, TypeConfig, Vote};
@@ -69,7 +69,7 @@ fn assert_round_trip(bytes: &[u8], read_and_write: impl Fn(&[u8]) -> Vec<u8>) {
 }
 
 fn entries(changes: Vec<Change>) -> Vec<Entry> {
-    let id = |index: u64| LogId::from(EntryId { term: 2, leader: 1, index });
+    let id = |index: u64| LogId::from(RaftLogEntryId { term: 2, leader: 1, index });
     let proposed_at = crate::domain::Timestamp(1_700_000_000_000_000_000);
     let command = Command { proposed_at, request: None, changes };
     vec![
@@ -93,7 +93,7 @@ pub(crate) fn records(changes: Vec<Change>) -> Vec<Vec<u8>> {
 pub(crate) fn appends(changes: Vec<Change>) -> Vec<Vec<u8>> {
     let request = AppendEntriesRequest::<TypeConfig> {
         vote: Vote::new_committed(5, 1),
-        prev_log_id: Some(EntryId { term: 1, leader: 1, index: 0 }.into()),
+        prev_log_id: Some(RaftLogEntryId { term: 1, leader: 1, index: 0 }.into()),
         entries: entries(changes),
         leader_commit: None,
     };

@@ -262,13 +262,13 @@ fn failed(error: &impl std::fmt::Display) -> PeerError {
 mod tests {
     use super::*;
     use crate::domain::Format;
-    use crate::raft::codec::EntryId;
+    use crate::raft::codec::RaftLogEntryId;
     use crate::raft::types::{Batch, LogId};
     use crate::state::Command;
 
     #[test]
     fn full_disk_accepts_what_a_new_leader_sends_but_no_new_change() {
-        let id = |index| LogId::from(EntryId { term: 2, leader: 1, index });
+        let id = |index| LogId::from(RaftLogEntryId { term: 2, leader: 1, index });
         let change = |index| {
             let batch =
                 Batch { format: Format::FIRST, commands: Arc::new(vec![Command::default()]) };

@@ -1,4 +1,4 @@
-//! Raft's log behind openraft's storage traits, on a [`LogDisk`].
+//! Raft's log behind openraft's storage traits, on a [`RaftLogStorageBackend`].
 //!
 //! The newest entries stay in memory, decoded, because the leader reads each of them once per peer; older entries are
 //! read from the disk. An entry leaves the memory only once it is durable, so reading never waits for writing. The
@@ -17,12 +17,12 @@ use openraft::{OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
 
 use super::Error;
-use super::codec::{self, EntryId};
+use super::codec::{self, RaftLogEntryId};
 use super::log_writer::{self, LogWriteJob, LogWriter};
 use super::record::{self, EntryCipher};
 use super::stall_monitor::StallMonitor;
 use super::types::{Entry, LogId, TypeConfig, Vote};
-use crate::env::disk::{LogDisk, WriterClosed, WriterThread};
+use crate::env::disk::{RaftLogStorageBackend, WriterClosed, WriterThread};
 use crate::env::{Env, Scope};
 
 /// The maximum size of the encoded entries that are cached in memory.
@@ -35,7 +35,7 @@ const QUEUE_CAPACITY: usize = 1_024;
 /// The Raft log. Cheap to clone; the writer thread ends when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
-    shared: Arc<SharedLog>,
+    shared: Arc<SharedRaftLog>,
     writer: WriterThread<LogWriteJob>,
 }
 
@@ -50,15 +50,15 @@ pub(super) struct LogLocation<'a> {
 }
 
 #[derive(Debug)]
-pub(super) struct SharedLog {
-    disk: Arc<dyn LogDisk>,
+pub(super) struct SharedRaftLog {
+    disk: Arc<dyn RaftLogStorageBackend>,
     cipher: EntryCipher,
-    memory: Mutex<CachedLog>,
+    memory: Mutex<RaftLogCache>,
     stalls: Arc<StallMonitor>,
 }
 
 #[derive(Debug)]
-struct CachedLog {
+struct RaftLogCache {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
@@ -78,12 +78,12 @@ impl Log {
     pub(super) fn open(
         env: &Env,
         scope: &Scope,
-        disk: Arc<dyn LogDisk>,
+        disk: Arc<dyn RaftLogStorageBackend>,
         location: &LogLocation<'_>,
     ) -> Result<(Self, oneshot::Receiver<()>), Error> {
         let opened = log_writer::open(env, disk, location)?;
         let found = &opened.found;
-        let memory = CachedLog {
+        let memory = RaftLogCache {
             vote: found.vote,
             committed: found.committed,
             purged: found.purged.map(|purged| purged.stamp.into()),
@@ -94,7 +94,7 @@ impl Log {
             bytes: found.sizes.values().sum(),
             durable: found.last.map_or(0, |last| last.index),
         };
-        let shared = Arc::new(SharedLog {
+        let shared = Arc::new(SharedRaftLog {
             disk: Arc::clone(&opened.disk),
             cipher: opened.cipher.clone(),
             memory: Mutex::new(memory),
@@ -186,8 +186,8 @@ impl Log {
     }
 }
 
-impl SharedLog {
-    fn memory(&self) -> MutexGuard<'_, CachedLog> {
+impl SharedRaftLog {
+    fn memory(&self) -> MutexGuard<'_, RaftLogCache> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -199,7 +199,7 @@ impl SharedLog {
     }
 }
 
-impl CachedLog {
+impl RaftLogCache {
     fn push(&mut self, entry: Entry, size: usize) {
         let id = entry.log_id();
         self.last = Some(id);
@@ -319,7 +319,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             let mut memory = self.shared.memory();
             for entry in entries {
                 let bytes = codec::encode_entry(&entry).map_err(io::Error::other)?;
-                let stamp = EntryId::from(entry.log_id());
+                let stamp = RaftLogEntryId::from(entry.log_id());
                 memory.push(entry, bytes.len());
                 encoded.push((stamp, bytes));
             }

@@ -16,18 +16,18 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::Error;
-use super::codec::{self, CodecError, EntryId};
+use super::codec::{self, CodecError, RaftLogEntryId};
 use super::floor::{DurabilityWatermark, WatermarkFile};
-use super::log::{LogLocation, SharedLog};
+use super::log::{LogLocation, SharedRaftLog};
 use super::record::{self, ChainHash, EntryCipher, UnreadableEntry};
 use super::types::{LogId, TypeConfig, Vote};
-use crate::env::disk::LogDisk;
+use crate::env::disk::RaftLogStorageBackend;
 use crate::env::{Env, Failpoint, InjectedBug};
 
 /// A job for the log's writer thread.
 pub(super) enum LogWriteJob {
     /// Adds encoded entries.
-    Append { entries: Vec<(EntryId, Vec<u8>)>, done: IOFlushed<TypeConfig> },
+    Append { entries: Vec<(RaftLogEntryId, Vec<u8>)>, done: IOFlushed<TypeConfig> },
     /// Writes a vote.
     Vote { vote: Vote, done: oneshot::Sender<()> },
     /// Removes the entries after `last`.
@@ -41,7 +41,7 @@ pub(super) enum LogWriteJob {
 /// The last entry that was purged from the Raft log, and the running hash over all entries up to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PurgePoint {
-    pub(super) stamp: EntryId,
+    pub(super) stamp: RaftLogEntryId,
     chain: ChainHash,
 }
 
@@ -65,13 +65,13 @@ pub(super) struct RecoveredLog {
 
 /// The state of the log's writer thread.
 pub(super) struct LogWriter {
-    disk: Arc<dyn LogDisk>,
+    disk: Arc<dyn RaftLogStorageBackend>,
     cipher: EntryCipher,
     floor: DurabilityWatermark,
     file: WatermarkFile,
     chain: ChainHash,
     purged: Option<PurgePoint>,
-    shared: Arc<SharedLog>,
+    shared: Arc<SharedRaftLog>,
     env: Env,
 }
 
@@ -87,13 +87,13 @@ impl fmt::Debug for LogWriteJob {
     }
 }
 
-enum WriteReply {
+enum LogWriteReply {
     Appended(IOFlushed<TypeConfig>),
     Done(oneshot::Sender<()>),
 }
 
 impl LogWriter {
-    pub(super) fn new(opened: OpenedLog, shared: Arc<SharedLog>, env: &Env) -> Self {
+    pub(super) fn new(opened: OpenedLog, shared: Arc<SharedRaftLog>, env: &Env) -> Self {
         let OpenedLog { disk, cipher, floor, file, found } = opened;
         let (chain, purged) = (found.chain, found.purged);
         Self { disk, cipher, floor, file, chain, purged, shared, env: env.clone() }
@@ -119,14 +119,14 @@ impl LogWriter {
         self.shared.mark_durable(self.floor.last.map_or(0, |stamp| stamp.index));
         for response in responses {
             match response {
-                WriteReply::Appended(done) => done.io_completed(Ok(())),
-                WriteReply::Done(done) => done.send(()).unwrap_or_default(),
+                LogWriteReply::Appended(done) => done.io_completed(Ok(())),
+                LogWriteReply::Done(done) => done.send(()).unwrap_or_default(),
             }
         }
     }
 
-    fn make_durable(&mut self, responses: &[WriteReply]) -> io::Result<()> {
-        let is_append = |response: &WriteReply| matches!(response, WriteReply::Appended(_));
+    fn make_durable(&mut self, responses: &[LogWriteReply]) -> io::Result<()> {
+        let is_append = |response: &LogWriteReply| matches!(response, LogWriteReply::Appended(_));
         if self.env.faults.has(InjectedBug::AckBeforeBarrier) && responses.iter().all(is_append) {
             return Ok(());
         }
@@ -141,15 +141,15 @@ impl LogWriter {
         Ok(())
     }
 
-    fn write(&mut self, job: LogWriteJob) -> io::Result<Option<WriteReply>> {
+    fn write(&mut self, job: LogWriteJob) -> io::Result<Option<LogWriteReply>> {
         match job {
             LogWriteJob::Vote { done, .. } if self.env.faults.has(InjectedBug::VoteNotWritten) => {
-                Ok(Some(WriteReply::Done(done)))
+                Ok(Some(LogWriteReply::Done(done)))
             }
             LogWriteJob::Truncate { done, .. }
                 if self.env.faults.has(InjectedBug::TruncateLost) =>
             {
-                Ok(Some(WriteReply::Done(done)))
+                Ok(Some(LogWriteReply::Done(done)))
             }
             LogWriteJob::Append { entries, done } => {
                 self.env.faults.hit(Failpoint::RaftBeforeAppend);
@@ -165,26 +165,26 @@ impl LogWriter {
                 self.disk.append(records)?;
                 self.env.faults.hit(Failpoint::RaftAfterAppend);
                 self.env.metrics.raft_append.observe(self.env.clock.instant().since(began));
-                Ok(Some(WriteReply::Appended(done)))
+                Ok(Some(LogWriteReply::Appended(done)))
             }
             LogWriteJob::Vote { vote, done } => {
                 self.disk.put_meta(VOTE, encode(&vote)?)?;
                 self.env.faults.hit(Failpoint::RaftVote);
                 self.floor.vote = Some(parts(&vote));
-                Ok(Some(WriteReply::Done(done)))
+                Ok(Some(LogWriteReply::Done(done)))
             }
             LogWriteJob::Truncate { last, done } => {
                 self.chain = self.chain_at(last)?;
-                self.floor.last = last.map(EntryId::from);
+                self.floor.last = last.map(RaftLogEntryId::from);
                 self.floor.chain = self.chain;
                 self.file.write(&mut self.floor)?;
                 self.env.faults.hit(Failpoint::RaftTruncate);
                 self.disk.truncate_after(last.map(|id| id.index))?;
-                Ok(Some(WriteReply::Done(done)))
+                Ok(Some(LogWriteReply::Done(done)))
             }
             LogWriteJob::Purge { upto, done } => {
                 self.purge(upto)?;
-                Ok(Some(WriteReply::Done(done)))
+                Ok(Some(LogWriteReply::Done(done)))
             }
             LogWriteJob::Committed(committed) => {
                 self.disk.put_meta(COMMITTED, encode(&committed)?)?;
@@ -194,7 +194,7 @@ impl LogWriter {
     }
 
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let stamp = EntryId::from(upto);
+        let stamp = RaftLogEntryId::from(upto);
         let is_all = self.floor.last.is_none_or(|last| last.index <= upto.index);
         let chain = match self.floor.last {
             Some(last) if last == stamp => self.chain,
@@ -218,7 +218,7 @@ impl LogWriter {
     fn chain_at(&self, id: Option<LogId>) -> io::Result<ChainHash> {
         let Some(id) = id else { return Ok(ChainHash::default()) };
         if let Some(purged) = self.purged
-            && purged.stamp == EntryId::from(id)
+            && purged.stamp == RaftLogEntryId::from(id)
         {
             return Ok(purged.chain);
         }
@@ -234,7 +234,7 @@ impl LogWriter {
 /// A Raft log that was opened and verified to contain the last entry and vote that were made durable.
 #[derive(Debug)]
 pub(super) struct OpenedLog {
-    pub(super) disk: Arc<dyn LogDisk>,
+    pub(super) disk: Arc<dyn RaftLogStorageBackend>,
     pub(super) cipher: EntryCipher,
     pub(super) found: RecoveredLog,
     floor: DurabilityWatermark,
@@ -249,7 +249,7 @@ const PURGED: &str = "purged";
 /// an empty log.
 pub(super) fn open(
     env: &Env,
-    disk: Arc<dyn LogDisk>,
+    disk: Arc<dyn RaftLogStorageBackend>,
     location: &LogLocation<'_>,
 ) -> Result<OpenedLog, Error> {
     let LogLocation { dir, raft_id, .. } = *location;
@@ -299,7 +299,7 @@ pub(super) fn open(
 
 /// Whether a copy of the Raft log still contains the last entry and vote that were recorded as durable, as [`open`]
 /// requires. If the directory has no readable record of them (durability watermark), every copy is accepted.
-pub(super) fn is_intact(env: &Env, copy: &dyn LogDisk, dir: &Path) -> bool {
+pub(super) fn is_intact(env: &Env, copy: &dyn RaftLogStorageBackend, dir: &Path) -> bool {
     match WatermarkFile::open(&*env.device, &dir.join("floor")) {
         Ok(Some((_, floor))) => recover(env, copy, dir, &floor).is_ok(),
         Ok(None) | Err(_) => true,
@@ -309,12 +309,12 @@ pub(super) fn is_intact(env: &Env, copy: &dyn LogDisk, dir: &Path) -> bool {
 /// Makes the recovered log durable: a killed process leaves unsynced writes in the page cache, and
 /// this member may acknowledge those entries from now on without writing them again.
 fn sync_recovered(
-    disk: &dyn LogDisk,
+    disk: &dyn RaftLogStorageBackend,
     file: &WatermarkFile,
     floor: &mut DurabilityWatermark,
     found: &RecoveredLog,
 ) -> io::Result<()> {
-    let last = found.last.map(EntryId::from);
+    let last = found.last.map(RaftLogEntryId::from);
     if let Some(torn) = &found.torn {
         tracing::warn!(%torn, "dropped a torn tail of the raft log that was never acknowledged");
         disk.truncate_after(last.map(|last| last.index))?;
@@ -332,7 +332,7 @@ fn sync_recovered(
 /// durability watermark.
 fn recover(
     env: &Env,
-    disk: &dyn LogDisk,
+    disk: &dyn RaftLogStorageBackend,
     path: &Path,
     floor: &DurabilityWatermark,
 ) -> Result<RecoveredLog, Error> {
@@ -350,14 +350,14 @@ fn recover(
     Ok(found)
 }
 
-fn read(disk: &dyn LogDisk, path: &Path) -> Result<RecoveredLog, Error> {
+fn read(disk: &dyn RaftLogStorageBackend, path: &Path) -> Result<RecoveredLog, Error> {
     let mut found = read_meta(disk, path)?;
     verify_chain(disk, &mut found, &DurabilityWatermark::default())
         .map_err(|broken| unreadable(path, &broken))?;
     Ok(found)
 }
 
-fn read_meta(disk: &dyn LogDisk, path: &Path) -> Result<RecoveredLog, Error> {
+fn read_meta(disk: &dyn RaftLogStorageBackend, path: &Path) -> Result<RecoveredLog, Error> {
     let purged: Option<PurgePoint> = meta(disk, PURGED, path)?;
     Ok(RecoveredLog {
         vote: meta(disk, VOTE, path)?,
@@ -373,7 +373,7 @@ fn read_meta(disk: &dyn LogDisk, path: &Path) -> Result<RecoveredLog, Error> {
 
 /// Checks the hash chain from the purge point to the end of the log, or to the first broken entry.
 fn verify_chain(
-    disk: &dyn LogDisk,
+    disk: &dyn RaftLogStorageBackend,
     found: &mut RecoveredLog,
     floor: &DurabilityWatermark,
 ) -> Result<(), UnreadableEntry> {
@@ -409,7 +409,7 @@ fn check_against_floor(found: &RecoveredLog, floor: &DurabilityWatermark) -> Res
         return Err("the log has lost a vote that this manager had stored".to_owned());
     }
     let Some(least) = floor.last else { return Ok(()) };
-    let last = found.last.map(EntryId::from);
+    let last = found.last.map(RaftLogEntryId::from);
     let reached = last.is_some_and(|last| last.index >= least.index);
     if !reached {
         let end = last.map_or(0, |last| last.index);
@@ -431,7 +431,7 @@ fn check_against_floor(found: &RecoveredLog, floor: &DurabilityWatermark) -> Res
 }
 
 fn meta<T: serde::de::DeserializeOwned>(
-    disk: &dyn LogDisk,
+    disk: &dyn RaftLogStorageBackend,
     name: &'static str,
     path: &Path,
 ) -> Result<Option<T>, Error> {
@@ -454,7 +454,7 @@ fn parts(vote: &Vote) -> (u64, u64, bool) {
     (vote.leader_id.term, vote.leader_id.node_id, vote.committed)
 }
 
-fn stamp_chain(stamp: EntryId) -> ChainHash {
+fn stamp_chain(stamp: RaftLogEntryId) -> ChainHash {
     let mut hasher = crate::env::crypto::Hasher::new();
     hasher.update(b"purged");
     hasher.update(&stamp.term.to_le_bytes());

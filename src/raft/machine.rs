@@ -29,11 +29,11 @@ use crate::state::{self, Command, Event, EventKind, Object, State, View};
 /// The replicated state machine, to which Raft applies committed entries. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct StateMachine {
-    inner: Arc<Inner>,
+    inner: Arc<StateMachineInner>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct StateMachineInner {
     snapshots: SnapshotStore,
     scope: Scope,
     env: Env,
@@ -63,7 +63,9 @@ impl StateMachine {
         let views = watch::Sender::new(View::new(applied.state.clone()));
         let events = broadcast::Sender::new(EVENT_BUFFER_SIZE);
         let applied = Mutex::new(applied);
-        Ok(Self { inner: Arc::new(Inner { snapshots, scope, env, applied, views, events }) })
+        Ok(Self {
+            inner: Arc::new(StateMachineInner { snapshots, scope, env, applied, views, events }),
+        })
     }
 
     pub(super) fn views(&self) -> watch::Receiver<View> {

@@ -79,7 +79,7 @@ pub(super) struct Proposer {
     pub(super) env: Env,
     pub(super) space: Arc<DiskSpaceMonitor>,
     pub(super) queue: mpsc::Receiver<Proposal>,
-    pub(super) time: ClusterClock,
+    pub(super) time: LogEntryTimestampClock,
     pub(super) stalls: Arc<StallMonitor>,
 }
 
@@ -114,7 +114,7 @@ impl Proposer {
                 self.time.stamp(&self.env, term, self.machine.clock());
             } else {
                 // Another member leads now and checks its own clock.
-                self.time = ClusterClock::default();
+                self.time = LogEntryTimestampClock::default();
             }
             self.report_clock_state();
         }
@@ -274,7 +274,7 @@ fn propose_error(error: &ClientWriteError<TypeConfig>) -> ProposeError {
 /// The clock with which a leader timestamps Raft log entries; its time is called cluster time. It never goes back or
 /// stands still. It follows a forward jump of the wall clock only after the wall clock has run steadily for a while.
 #[derive(Debug, Default)]
-pub(super) struct ClusterClock {
+pub(super) struct LogEntryTimestampClock {
     term: u64,
     wall: Timestamp,
     at: Instant,
@@ -284,7 +284,7 @@ pub(super) struct ClusterClock {
     is_alarmed: bool,
 }
 
-impl ClusterClock {
+impl LogEntryTimestampClock {
     /// Returns the timestamp for the next Raft log entry. It is never earlier than `applied`: the time of the newest
     /// applied entry, or the time at which the leader computed the proposed changes.
     pub(super) fn stamp(&mut self, env: &Env, term: u64, applied: Timestamp) -> Timestamp {
@@ -363,7 +363,7 @@ mod tests {
     fn wall_clock_steps_are_ignored() {
         let dials = Arc::new(ManualClock::default());
         let env = Env { clock: Arc::clone(&dials) as Arc<dyn Clock>, ..Env::system() };
-        let mut stamps = ClusterClock::default();
+        let mut stamps = LogEntryTimestampClock::default();
         let mut seconds = |wall, monotonic, term, applied: u64| {
             *dials.seconds.lock().unwrap() = (wall, monotonic);
             let applied = Timestamp(applied * 1_000_000_000);
@@ -382,7 +382,7 @@ mod tests {
     fn steady_wall_clock_is_followed_again_after_a_step() {
         let dials = Arc::new(ManualClock::default());
         let env = Env { clock: Arc::clone(&dials) as Arc<dyn Clock>, ..Env::system() };
-        let mut stamps = ClusterClock::default();
+        let mut stamps = LogEntryTimestampClock::default();
         let mut applied = Timestamp(0);
         let mut seconds = |wall, monotonic| {
             *dials.seconds.lock().unwrap() = (wall, monotonic);

@@ -13,11 +13,11 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::codec::{self, EntryId, FORMAT};
+use super::codec::{self, FORMAT, RaftLogEntryId};
 use super::types::{Entry, LogId};
 use crate::env::Entropy;
 use crate::env::crypto::{EncryptionKey, Hasher, hmac};
-use crate::env::disk::{LogDisk, LogRecord, MAX_RECORD_BYTES};
+use crate::env::disk::{MAX_RECORD_BYTES, RaftLogRecord, RaftLogStorageBackend};
 
 /// A hash over an entry and all entries before it.
 pub(super) type ChainHash = [u8; 32];
@@ -28,8 +28,8 @@ const RAW_HEADER_LEN: usize = 1 + 32 + 8 + 8;
 
 /// An entry as stored on the disk, its content still encrypted.
 #[derive(Debug)]
-pub(super) struct RawEntry {
-    pub(super) stamp: EntryId,
+pub(super) struct EncryptedLogEntry {
+    pub(super) stamp: RaftLogEntryId,
     /// The running hash over all Raft log entries before this one.
     pub(super) before: ChainHash,
     /// The running hash over all Raft log entries up to and including this one.
@@ -37,7 +37,7 @@ pub(super) struct RawEntry {
     ciphertext: Vec<u8>,
 }
 
-impl RawEntry {
+impl EncryptedLogEntry {
     pub(super) fn log_id(&self) -> LogId {
         self.stamp.into()
     }
@@ -52,12 +52,12 @@ impl RawEntry {
 #[error("entry {index} of the log {flaw}")]
 pub(super) struct UnreadableEntry {
     pub(super) index: u64,
-    pub(super) flaw: UnreadableReason,
+    pub(super) flaw: UnreadableEntryReason,
 }
 
 /// The reason why a log entry cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum UnreadableReason {
+pub(super) enum UnreadableEntryReason {
     #[error("{0}")]
     Damage(String),
     #[error("has format {0}, and this release supports only {FORMAT}")]
@@ -66,12 +66,12 @@ pub(super) enum UnreadableReason {
 
 impl UnreadableEntry {
     pub(super) fn damaged(index: u64, reason: impl Into<String>) -> Self {
-        Self { index, flaw: UnreadableReason::Damage(reason.into()) }
+        Self { index, flaw: UnreadableEntryReason::Damage(reason.into()) }
     }
 
     /// Whether the entry is intact but was written by a newer release.
     pub(super) const fn is_newer(&self) -> bool {
-        matches!(self.flaw, UnreadableReason::Newer(_))
+        matches!(self.flaw, UnreadableEntryReason::Newer(_))
     }
 }
 
@@ -103,9 +103,9 @@ impl EntryCipher {
     pub(super) fn write(
         &self,
         before: &ChainHash,
-        stamp: EntryId,
+        stamp: RaftLogEntryId,
         encoded: &[u8],
-    ) -> (Vec<LogRecord>, ChainHash) {
+    ) -> (Vec<RaftLogRecord>, ChainHash) {
         let ciphertext = self.key.encrypt(&*self.entropy, &associated_data(stamp), encoded);
         let mut raw = Vec::with_capacity(RAW_HEADER_LEN + ciphertext.len());
         raw.push(FORMAT);
@@ -117,13 +117,13 @@ impl EntryCipher {
     }
 
     /// Returns the data format version of a stored entry, if it is newer than this release can read.
-    pub(super) fn newer_format(&self, raw: &RawEntry) -> Option<u8> {
+    pub(super) fn newer_format(&self, raw: &EncryptedLogEntry) -> Option<u8> {
         let encoded = self.key.decrypt(&associated_data(raw.stamp), &raw.ciphertext).ok()?;
         codec::newer_format(&encoded)
     }
 
     /// Decrypts and decodes a raw entry.
-    pub(super) fn open(&self, raw: &RawEntry) -> Result<Entry, UnreadableEntry> {
+    pub(super) fn open(&self, raw: &EncryptedLogEntry) -> Result<Entry, UnreadableEntry> {
         let index = raw.stamp.index;
         let broken = |reason: String| UnreadableEntry::damaged(index, reason);
         let encoded = self
@@ -136,17 +136,17 @@ impl EntryCipher {
 
 /// Visits the raw entries of a range of indexes, in order. Checks the records, not the hash chain.
 pub(super) fn scan(
-    disk: &dyn LogDisk,
+    disk: &dyn RaftLogStorageBackend,
     indexes: RangeInclusive<u64>,
-    visit: &mut dyn FnMut(RawEntry) -> io::Result<()>,
+    visit: &mut dyn FnMut(EncryptedLogEntry) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut pending: Option<PartialEntry> = None;
+    let mut pending: Option<PartiallyReadLogEntry> = None;
     disk.scan(indexes, &mut |record| {
-        let part = EntryPart::parse(record)?;
+        let part = LogEntryChunk::parse(record)?;
         let mut entry = match pending.take() {
             Some(entry) if entry.index == part.index => entry,
             Some(entry) => return Err(entry.incomplete().into()),
-            None => PartialEntry::new(&part),
+            None => PartiallyReadLogEntry::new(&part),
         };
         entry.add(&part)?;
         if entry.is_complete() {
@@ -159,16 +159,16 @@ pub(super) fn scan(
     pending.map_or(Ok(()), |entry| Err(entry.incomplete().into()))
 }
 
-struct EntryPart {
+struct LogEntryChunk {
     index: u64,
     part: u16,
     parts: u16,
     bytes: Vec<u8>,
 }
 
-impl EntryPart {
-    fn parse(record: LogRecord) -> Result<Self, UnreadableEntry> {
-        let LogRecord { index, part, mut bytes } = record;
+impl LogEntryChunk {
+    fn parse(record: RaftLogRecord) -> Result<Self, UnreadableEntry> {
+        let RaftLogRecord { index, part, mut bytes } = record;
         let broken = |reason: &str| UnreadableEntry::damaged(index, reason);
         let head: [u8; RECORD_HEADER_LEN] = bytes
             .get(..RECORD_HEADER_LEN)
@@ -183,19 +183,19 @@ impl EntryPart {
     }
 }
 
-struct PartialEntry {
+struct PartiallyReadLogEntry {
     index: u64,
     parts: u16,
     next: u16,
     raw: Vec<u8>,
 }
 
-impl PartialEntry {
-    const fn new(first: &EntryPart) -> Self {
+impl PartiallyReadLogEntry {
+    const fn new(first: &LogEntryChunk) -> Self {
         Self { index: first.index, parts: first.parts, next: 0, raw: Vec::new() }
     }
 
-    fn add(&mut self, part: &EntryPart) -> Result<(), UnreadableEntry> {
+    fn add(&mut self, part: &LogEntryChunk) -> Result<(), UnreadableEntry> {
         if part.part != self.next || part.parts != self.parts {
             return Err(self.incomplete());
         }
@@ -212,7 +212,7 @@ impl PartialEntry {
         UnreadableEntry::damaged(self.index, "is incomplete: one of its records is missing")
     }
 
-    fn parse(self) -> Result<RawEntry, UnreadableEntry> {
+    fn parse(self) -> Result<EncryptedLogEntry, UnreadableEntry> {
         let index = self.index;
         let cut_off = || UnreadableEntry::damaged(index, "is truncated");
         match *self.raw.first().ok_or_else(cut_off)? {
@@ -223,7 +223,9 @@ impl PartialEntry {
                     "has format version 0, which is invalid",
                 ));
             }
-            newer => return Err(UnreadableEntry { index, flaw: UnreadableReason::Newer(newer) }),
+            newer => {
+                return Err(UnreadableEntry { index, flaw: UnreadableEntryReason::Newer(newer) });
+            }
         }
         let (head, ciphertext) = self.raw.split_at_checked(RAW_HEADER_LEN).ok_or_else(cut_off)?;
         let number = |at: usize| {
@@ -233,13 +235,13 @@ impl PartialEntry {
         };
         let mut before = [0; 32];
         before.copy_from_slice(&head[1..33]);
-        let stamp = EntryId { term: number(33), leader: number(41), index };
+        let stamp = RaftLogEntryId { term: number(33), leader: number(41), index };
         let chain = chain_of(&before, stamp, ciphertext);
-        Ok(RawEntry { stamp, before, chain, ciphertext: ciphertext.to_vec() })
+        Ok(EncryptedLogEntry { stamp, before, chain, ciphertext: ciphertext.to_vec() })
     }
 }
 
-fn split_into_records(index: u64, raw: &[u8]) -> Vec<LogRecord> {
+fn split_into_records(index: u64, raw: &[u8]) -> Vec<RaftLogRecord> {
     let pieces: Vec<&[u8]> = raw.chunks(MAX_PART_LEN).collect();
     let parts = u16::try_from(pieces.len()).unwrap_or(u16::MAX);
     (0..parts)
@@ -251,7 +253,7 @@ fn split_into_records(index: u64, raw: &[u8]) -> Vec<LogRecord> {
             bytes.extend_from_slice(chunk);
             let sum = checksum(index, part, &bytes[4..]);
             bytes[..4].copy_from_slice(&sum.to_le_bytes());
-            LogRecord { index, part, bytes }
+            RaftLogRecord { index, part, bytes }
         })
         .collect()
 }
@@ -266,7 +268,7 @@ fn checksum(index: u64, part: u16, bytes: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-fn chain_of(before: &ChainHash, stamp: EntryId, ciphertext: &[u8]) -> ChainHash {
+fn chain_of(before: &ChainHash, stamp: RaftLogEntryId, ciphertext: &[u8]) -> ChainHash {
     let mut hasher = Hasher::new();
     hasher.update(before);
     hasher.update(&associated_data(stamp));
@@ -274,7 +276,7 @@ fn chain_of(before: &ChainHash, stamp: EntryId, ciphertext: &[u8]) -> ChainHash 
     hasher.finish()
 }
 
-fn associated_data(stamp: EntryId) -> [u8; 24] {
+fn associated_data(stamp: RaftLogEntryId) -> [u8; 24] {
     let mut associated_data = [0; 24];
     associated_data[..8].copy_from_slice(&stamp.term.to_le_bytes());
     associated_data[8..16].copy_from_slice(&stamp.leader.to_le_bytes());
@@ -288,7 +290,10 @@ pub(super) mod tests {
 
     /// Test helper that rewrites the stored records of a Raft log entry with another index and the next format version,
     /// as if a newer release had written them.
-    pub(in crate::raft) fn in_newer_format(records: &[LogRecord], index: u64) -> Vec<LogRecord> {
+    pub(in crate::raft) fn in_newer_format(
+        records: &[RaftLogRecord],
+        index: u64,
+    ) -> Vec<RaftLogRecord> {
         let mut raw: Vec<u8> =
             records.iter().flat_map(|it| &it.bytes[RECORD_HEADER_LEN..]).copied().collect();
         raw[0] = FORMAT + 1;

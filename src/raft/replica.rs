@@ -86,27 +86,27 @@ impl LocalReplica {
         to: RaftPeer,
         request: ProposeRequest,
         limit: Duration,
-    ) -> Result<Revision, AttemptError> {
+    ) -> Result<Revision, ProposalAttemptError> {
         match self.link.propose(to, request, limit).await {
             Ok(ProposeReply { outcome: Some(propose_reply::Outcome::Revision(revision)) }) => {
                 Ok(Revision(revision))
             }
             Ok(ProposeReply { outcome: Some(propose_reply::Outcome::Rejection(rejection)) }) => {
-                Err(AttemptError::Fatal(ProposeError::Rejected(Rejection::from(rejection))))
+                Err(ProposalAttemptError::Fatal(ProposeError::Rejected(Rejection::from(rejection))))
             }
             Err(PeerError::Timeout | PeerError::Other(_))
                 if self.env.faults.has(InjectedBug::UnknownIsRefused) =>
             {
-                Err(AttemptError::Retryable)
+                Err(ProposalAttemptError::Retryable)
             }
             Ok(ProposeReply { outcome: None }) | Err(PeerError::Timeout | PeerError::Other(_)) => {
-                Err(AttemptError::Fatal(ProposeError::Unknown))
+                Err(ProposalAttemptError::Fatal(ProposeError::Unknown))
             }
             Err(PeerError::NoSpace(reason)) => {
-                Err(AttemptError::Fatal(ProposeError::NoSpace(reason)))
+                Err(ProposalAttemptError::Fatal(ProposeError::NoSpace(reason)))
             }
             Err(PeerError::Unreachable { .. } | PeerError::Refused(_)) => {
-                Err(AttemptError::Retryable)
+                Err(ProposalAttemptError::Retryable)
             }
         }
     }
@@ -128,10 +128,10 @@ impl LocalReplica {
             }
             let leader = leadership.borrow_and_update().leader;
             let missed = match leader {
-                None => AttemptError::Retryable,
+                None => ProposalAttemptError::Retryable,
                 Some((id, _)) if id == self.me => {
                     match self.propose_locally(request, changes.clone(), None, left).await {
-                        Err(ProposeError::NotLeader) => AttemptError::Retryable,
+                        Err(ProposeError::NotLeader) => ProposalAttemptError::Retryable,
                         outcome => return outcome,
                     }
                 }
@@ -150,8 +150,10 @@ impl LocalReplica {
                 }
             };
             match missed {
-                AttemptError::Fatal(error) => return Err(error),
-                AttemptError::Retryable => self.wait_for_leader(&mut leadership, left).await,
+                ProposalAttemptError::Fatal(error) => return Err(error),
+                ProposalAttemptError::Retryable => {
+                    self.wait_for_leader(&mut leadership, left).await
+                }
             }
         }
     }
@@ -171,7 +173,7 @@ impl LocalReplica {
 }
 
 /// The failure of one attempt to propose to the leader.
-enum AttemptError {
+enum ProposalAttemptError {
     /// Nothing was written, so the proposal can be tried again.
     Retryable,
     /// The proposal failed and must not be tried again.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use openraft::Membership;
 use openraft::storage::RaftLogStorage;
 
-use super::codec::{self, EntryId};
+use super::codec::{self, RaftLogEntryId};
 use super::handle::Settings;
 use super::log::Log;
 use super::snapshots::SnapshotStore;
@@ -153,7 +153,7 @@ fn first_snapshot(
 ) -> Result<(SnapshotMeta, bytes::Bytes), Error> {
     let epoch = settings.raft_id.0;
     let index = state.position.index.saturating_add(INDEX_GAP);
-    let id = LogId::from(EntryId { term: epoch, leader: epoch, index });
+    let id = LogId::from(RaftLogEntryId { term: epoch, leader: epoch, index });
     let mut state = state.clone();
     let command = Command { proposed_at: now.max(state.clock), request: None, changes };
     let (outcome, _) = state::apply(&mut state, &command, codec::position(&id));

@@ -15,7 +15,7 @@ use super::log::{Log, LogLocation};
 use super::log_writer;
 use super::machine::StateMachine;
 use super::peer::{PeerFactory, PeerTransport};
-use super::proposer::{self, ClusterClock, Proposal, Proposer};
+use super::proposer::{self, LogEntryTimestampClock, Proposal, Proposer};
 use super::replica::{self, LocalReplica, ReadBatcher, ReadWaiter};
 use super::snapshots::SnapshotStore;
 use super::space::DiskSpaceMonitor;
@@ -25,7 +25,7 @@ use super::types::{Executor, Raft};
 use super::watchdog::LeaderHealthWatchdog;
 use super::watcher::{FastFailover, RaftGroup, RaftMetricsWatcher};
 use crate::domain::RaftId;
-use crate::env::disk::{LogDisk, OpenError};
+use crate::env::disk::{OpenError, RaftLogStorageBackend};
 use crate::env::{Env, Scope};
 
 /// The number of this crate's heartbeat intervals that make up one heartbeat interval of openraft. The longer interval
@@ -80,7 +80,8 @@ pub async fn start(
     let inbound =
         InboundRpcHandler { raft: raft.clone(), local: Arc::clone(&local), space, leader_contact };
     let stalls = log.stalls();
-    let queues = MemberChannels { proposals: proposal_queue, reads: read_queue, members, stalls };
+    let queues =
+        RaftMemberTaskChannels { proposals: proposal_queue, reads: read_queue, members, stalls };
     spawn(&inbound, queues, &settings, &scope);
     scope.spawn("compact", compact(raft, log.clone(), env, settings.compaction.bytes));
     let store = Store::new(local);
@@ -101,14 +102,19 @@ async fn elect_if_alone(raft: &Raft, me: RaftId) {
 
 /// The channel ends that a Raft member's background tasks take at startup: receivers of their work queues, and senders
 /// for the state that they publish.
-struct MemberChannels {
+struct RaftMemberTaskChannels {
     proposals: mpsc::Receiver<Proposal>,
     reads: mpsc::Receiver<ReadWaiter>,
     members: watch::Sender<RaftGroup>,
     stalls: Arc<StallMonitor>,
 }
 
-fn spawn(inbound: &InboundRpcHandler, queues: MemberChannels, settings: &Settings, scope: &Scope) {
+fn spawn(
+    inbound: &InboundRpcHandler,
+    queues: RaftMemberTaskChannels,
+    settings: &Settings,
+    scope: &Scope,
+) {
     let InboundRpcHandler { raft, local, space, leader_contact } = inbound.clone();
     let (me, env) = (local.me, local.env.clone());
     let proposer = Proposer {
@@ -118,7 +124,7 @@ fn spawn(inbound: &InboundRpcHandler, queues: MemberChannels, settings: &Setting
         env: env.clone(),
         space: Arc::clone(&space),
         queue: queues.proposals,
-        time: ClusterClock::default(),
+        time: LogEntryTimestampClock::default(),
         stalls: Arc::clone(&queues.stalls),
     };
     scope.spawn("propose", proposer.run());
@@ -191,7 +197,7 @@ pub(super) async fn open_log(
         let (world, writers) = (env.clone(), scope.clone());
         let opened = scope
             .blocking(move || {
-                let is_intact = |copy: &dyn LogDisk| log_writer::is_intact(&world, copy, &dir);
+                let is_intact = |copy: &dyn RaftLogStorageBackend| log_writer::is_intact(&world, copy, &dir);
                 let opened = world.device.open_log(&dir.join("log"), &is_intact);
                 let disk = opened.map_err(|error| match error {
                     OpenError::Locked => Error::Locked { dir: dir.clone() },

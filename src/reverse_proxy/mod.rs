@@ -39,12 +39,12 @@ const BACKLOG: u32 = 4096;
 
 /// The listening sockets of the reverse proxy, for HTTP and HTTPS.
 #[derive(Clone, Debug)]
-pub struct Listeners {
+pub struct ReverseProxyListeners {
     http: Arc<TcpListener>,
     https: Arc<TcpListener>,
 }
 
-impl Listeners {
+impl ReverseProxyListeners {
     /// Opens the HTTP and HTTPS listening sockets on ephemeral ports of all addresses.
     ///
     /// # Errors
@@ -85,7 +85,7 @@ fn listen() -> std::io::Result<TcpListener> {
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The listening sockets.
-    pub listeners: Listeners,
+    pub listeners: ReverseProxyListeners,
     /// The id of this node.
     pub node: NodeId,
     /// The directory of the proxy's PID files, which the next daemon reads.

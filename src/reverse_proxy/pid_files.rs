@@ -16,7 +16,7 @@ const ALL_PIDS_FILE: &str = "proxy.pids";
 
 /// A running proxy process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct RecordedProcess {
+struct RecordedProxyProcess {
     pid: Pid,
     /// The signal that makes the process drain: SIGUSR1, or SIGTERM for a process of a release that SIGUSR1 would kill.
     handover_signal: Signal,
@@ -57,7 +57,7 @@ pub fn stop_leftover_process(run_dir: &Path) {
 }
 
 /// Returns the recorded processes that are still running.
-fn running(run_dir: &Path) -> Vec<RecordedProcess> {
+fn running(run_dir: &Path) -> Vec<RecordedProxyProcess> {
     let read = |name| std::fs::read_to_string(run_dir.join(name)).unwrap_or_default();
     let mut processes = parse(&read(ALL_PIDS_FILE), &read(NEWEST_PID_FILE));
     processes.retain(|it| {
@@ -69,22 +69,22 @@ fn running(run_dir: &Path) -> Vec<RecordedProcess> {
 
 /// Parses the two PID files: the list of all proxy processes, and the PID of the newest one. A process that is only in
 /// the `newest` file was started by an earlier release.
-fn parse(all: &str, newest: &str) -> Vec<RecordedProcess> {
+fn parse(all: &str, newest: &str) -> Vec<RecordedProxyProcess> {
     let process = |line: &str| {
         let (pid, signal) = line.split_once(' ')?;
         let (pid, handover_signal) = (Pid::from_raw(pid.parse().ok()?), signal.parse().ok()?);
-        Some(RecordedProcess { pid, handover_signal })
+        Some(RecordedProxyProcess { pid, handover_signal })
     };
     let mut processes: Vec<_> = all.lines().filter_map(process).collect();
     if let Ok(pid) = newest.trim().parse().map(Pid::from_raw)
         && processes.iter().all(|it| it.pid != pid)
     {
-        processes.push(RecordedProcess { pid, handover_signal: Signal::SIGTERM });
+        processes.push(RecordedProxyProcess { pid, handover_signal: Signal::SIGTERM });
     }
     processes
 }
 
-impl RecordedProcess {
+impl RecordedProxyProcess {
     fn has_pid(self, pid: u32) -> bool {
         u32::try_from(self.pid.as_raw()) == Ok(pid)
     }

@@ -92,8 +92,8 @@ impl ProxySupervisor {
             };
             self.applied_position.send_replace(None);
             match ended {
-                Ok(StopReason::AgentShutdown) => return,
-                Ok(StopReason::NoRoutes) => continue,
+                Ok(ProxySupervisionEndReason::AgentShutdown) => return,
+                Ok(ProxySupervisionEndReason::NoRoutes) => continue,
                 Err(error) => {
                     tracing::warn!(%error, "the reverse proxy process exited; restarting it");
                     self.set_error(Some(format!("its process exits or cannot start ({error})")));
@@ -209,7 +209,7 @@ impl ProxySupervisor {
         &mut self,
         mut proxy: ProxyProcess,
         config: &mut ProxyConfig,
-    ) -> io::Result<StopReason> {
+    ) -> io::Result<ProxySupervisionEndReason> {
         proxy.send_config(config, self.position()).await?;
         proxy.send(&ProxyCommand::Begin).await?;
         let mut next_ping = self.env.clock.sleep(PING_INTERVAL);
@@ -222,7 +222,7 @@ impl ProxySupervisor {
             tokio::select! {
                 changed = self.sources.assignments.changed() => {
                     if changed.is_err() {
-                        return Ok(StopReason::AgentShutdown);
+                        return Ok(ProxySupervisionEndReason::AgentShutdown);
                     }
                 }
                 Ok(()) = self.sources.local.changed() => {}
@@ -247,7 +247,7 @@ impl ProxySupervisor {
             *config = self.current_config(config);
             self.set_routes(config);
             if !config.is_needed() {
-                return Ok(StopReason::NoRoutes);
+                return Ok(ProxySupervisionEndReason::NoRoutes);
             }
             proxy.send_config(config, self.position()).await?;
         }
@@ -274,7 +274,7 @@ fn add_usage(all: &mut ProxyTraffic, usage: &[RouteMetricsReport]) {
 }
 
 /// The reason why supervision of a proxy process stopped.
-enum StopReason {
+enum ProxySupervisionEndReason {
     /// The agent is shutting down.
     AgentShutdown,
     /// No route is left.

@@ -51,7 +51,7 @@ use self::agent::AgentConnection;
 use self::certificates::CertificateResolver;
 use self::connection_balancer::ConnectionBalancer;
 use self::fairness::CpuYieldTracker;
-use self::listen::Acceptor;
+use self::listen::ClientConnectionAcceptor;
 use self::shutdown::Shutdown;
 use self::state::{ConfigSnapshot, ProxyState};
 use self::worker::{SharedState, Worker};
@@ -207,7 +207,7 @@ async fn run_workers(
     for (thread, handoff_receiver) in handoff_receiver.into_iter().enumerate() {
         let (worker, ended, fairness) = (worker(thread), ended.clone(), Arc::clone(&fairness));
         let listeners = [http.try_clone()?, https.try_clone()?];
-        let acceptor = Acceptor {
+        let acceptor = ClientConnectionAcceptor {
             listeners,
             tls: tls.clone(),
             balancer: Arc::clone(&balancer),
@@ -232,7 +232,7 @@ async fn run_workers(
 /// Runs one worker thread until it has drained.
 fn run_worker(
     worker: &Arc<Worker>,
-    acceptor: Acceptor,
+    acceptor: ClientConnectionAcceptor,
     fairness: Arc<CpuYieldTracker>,
 ) -> anyhow::Result<()> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();

@@ -9,7 +9,9 @@ use std::time::Duration;
 use tokio::process::Command;
 
 use crate::domain::container::RegistryAuth;
-use crate::domain::container::registry::{DockerConfig, HelperOutput, is_auth_error, registry_of};
+use crate::domain::container::registry::{
+    CredentialHelperOutput, DockerConfig, is_auth_error, registry_of,
+};
 use crate::env::{Env, ProgramError, ProgramLimits, run_program};
 
 /// Timeout for a credential helper: some call a cloud service.
@@ -73,7 +75,8 @@ async fn run_helper(
                 }
             },
         )?;
-    let answer = HelperOutput { is_success: status.success(), output: &stdout, stderr: &stderr };
+    let answer =
+        CredentialHelperOutput { is_success: status.success(), output: &stdout, stderr: &stderr };
     answer.credentials(helper, registry).map_err(|error| error.to_string())
 }
 

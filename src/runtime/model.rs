@@ -21,7 +21,7 @@ use super::{
 use crate::domain::container::RegistryAuth;
 use crate::domain::{Labels, TaskId};
 
-pub use call::RecordedCall;
+pub use call::RecordedEngineCall;
 
 /// Capacity of each watcher's queue of container change notifications.
 const HINT_QUEUE_CAPACITY: usize = 256;
@@ -49,7 +49,7 @@ struct Inner {
     hints: Vec<mpsc::Sender<ContainerChangeHint>>,
     /// Whether container change notifications are dropped, to simulate lost engine events.
     drops_events: bool,
-    calls: Vec<RecordedCall>,
+    calls: Vec<RecordedEngineCall>,
     descriptions: usize,
     pids: i64,
 }
@@ -201,7 +201,7 @@ impl FakeRuntime {
 
     /// The calls that the fake engine has recorded so far.
     #[must_use]
-    pub fn calls(&self) -> Vec<RecordedCall> {
+    pub fn calls(&self) -> Vec<RecordedEngineCall> {
         self.lock().calls.clone()
     }
 

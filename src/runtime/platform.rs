@@ -39,12 +39,12 @@ pub(super) struct ImageInspect {
     architecture: Option<String>,
     os: Option<String>,
     #[serde(rename = "RootFS")]
-    root_fs: Option<StoredLayers>,
+    root_fs: Option<StoredImageLayers>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct StoredLayers {
+struct StoredImageLayers {
     layers: Option<Vec<String>>,
 }
 

@@ -8,7 +8,7 @@ use crate::domain::{NetworkId, NodeId, ServiceId, TaskId};
 
 /// The owner of an address on a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AddressOwner {
+pub enum IpAddressOwner {
     /// A task that has not ended.
     Task(TaskId),
     /// A node, whose bridge has the address.
@@ -20,7 +20,7 @@ pub enum AddressOwner {
 impl State {
     /// The owner of an address; `None` if the address is free.
     #[must_use]
-    pub fn address_owner(&self, network: NetworkId, addr: IpAddr) -> Option<AddressOwner> {
+    pub fn address_owner(&self, network: NetworkId, addr: IpAddr) -> Option<IpAddressOwner> {
         self.addresses.get(&(network, addr)).map(|owner| **owner)
     }
 
@@ -39,7 +39,7 @@ impl State {
     pub fn addresses_taken(
         &self,
         network: NetworkId,
-    ) -> impl Iterator<Item = (IpAddr, AddressOwner)> + '_ {
+    ) -> impl Iterator<Item = (IpAddr, IpAddressOwner)> + '_ {
         let first = (network, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let last = (network, IpAddr::V6([0xffff; 8].into()));
         self.addresses.range(first..=last).map(|((_, addr), owner)| (*addr, **owner))

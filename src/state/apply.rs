@@ -26,8 +26,12 @@ pub fn apply(state: &mut State, command: &Command, position: Position) -> (Outco
     state.clock = state.clock.max(command.proposed_at);
     let revision = Revision(position.index);
     let is_audit_only = command.changes.iter().all(|it| matches!(it, Change::Note { .. }));
-    let mut draft =
-        StateDraft { state: state.clone(), revision, events: Vec::new(), is_audit_only };
+    let mut draft = ClusterStateWorkingCopy {
+        state: state.clone(),
+        revision,
+        events: Vec::new(),
+        is_audit_only,
+    };
     let outcome = command
         .changes
         .iter()
@@ -44,7 +48,7 @@ pub fn apply(state: &mut State, command: &Command, position: Position) -> (Outco
 
 /// A working copy of the cluster state to which a command's changes are applied, with the events so far. It replaces the
 /// state only if every change succeeds.
-struct StateDraft {
+struct ClusterStateWorkingCopy {
     state: State,
     revision: Revision,
     events: Vec<Event>,
@@ -52,7 +56,7 @@ struct StateDraft {
     is_audit_only: bool,
 }
 
-impl StateDraft {
+impl ClusterStateWorkingCopy {
     fn change(&mut self, change: &Change) -> Result<(), Rejection> {
         match change {
             Change::Put { object, expect } => self.put(object, *expect),

@@ -45,12 +45,12 @@ impl State {
     /// The audit events for applying changes to this state, one per object. The caller fills in who made them.
     #[must_use]
     pub fn audit_events(&self, changes: &[Change]) -> Vec<AuditEvent> {
-        let builder = EventBuilder { state: self, changes };
+        let builder = AuditEventBuilder { state: self, changes };
         changes.iter().flat_map(|change| builder.change(change)).collect()
     }
 }
 
-struct EventBuilder<'a> {
+struct AuditEventBuilder<'a> {
     state: &'a State,
     changes: &'a [Change],
 }
@@ -66,7 +66,7 @@ fn write_event(what: &str, name: &str, stack: &str, changed: Option<Vec<String>>
     AuditEvent { changed: changed.unwrap_or_default(), ..event(action, what, name, stack) }
 }
 
-impl EventBuilder<'_> {
+impl AuditEventBuilder<'_> {
     fn change(&self, change: &Change) -> Vec<AuditEvent> {
         match change {
             Change::Put { object, .. } => self.put(object),

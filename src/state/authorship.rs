@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Change, Object, State};
-use crate::domain::access::Author;
+use crate::domain::access::AuthorRole;
 use crate::domain::admission::volume_limits;
 use crate::domain::network::rule::{NetworkRule, PolicyDecision};
 use crate::domain::{Format, Service, ServiceSpec, SpecVersion};
@@ -40,7 +40,11 @@ impl State {
     ///
     /// # Errors
     /// Fails if an admin adds a rule that a deployer's rule would override.
-    pub fn record_authorship(&self, author: Author, changes: &mut [Change]) -> Result<(), String> {
+    pub fn record_authorship(
+        &self,
+        author: AuthorRole,
+        changes: &mut [Change],
+    ) -> Result<(), String> {
         if !self.format().has(Format::AUTHORSHIP) {
             return Ok(());
         }
@@ -80,7 +84,7 @@ impl State {
     /// removed rule stays listed until the rules change again, so that a rollback restores it as a deployer's rule.
     fn deployer_rules_after(
         &self,
-        author: Author,
+        author: AuthorRole,
         service: &Service,
         spec: &ServiceSpec,
     ) -> Result<Vec<NetworkRule>, String> {
@@ -88,7 +92,7 @@ impl State {
         let before = old.and_then(|it| Some(stored_rules(it, self.current_spec(it)?)));
         let (before, after) = (before.unwrap_or_default(), stored_rules(service, spec));
         let mut owned = service.deployer_rules.clone();
-        if author == Author::Admin {
+        if author == AuthorRole::Admin {
             // An admin who adds a deployer's manual rule to the label takes it over.
             let had = old.and_then(|it| self.current_spec(it)).map(|it| it.label_rules());
             let (had, has) = (had.unwrap_or_default(), spec.label_rules());
@@ -100,7 +104,7 @@ impl State {
         }
         owned.retain(|rule| before.contains(rule));
         let added: Vec<NetworkRule> = after.difference(&before).cloned().collect();
-        if author == Author::Deployer {
+        if author == AuthorRole::Deployer {
             return Ok([owned, added].concat());
         }
         let (of_deployers, of_admins): (Vec<_>, Vec<_>) =

@@ -54,7 +54,7 @@ impl fmt::Display for CanaryRefusal {
 
 /// What determines the number of replicas of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ReplicaSource {
+pub(crate) enum ReplicaCountSource {
     /// The count in the service's spec.
     Spec,
     /// An autoscaling policy: the service's own, or the one that it inherits as a canary.
@@ -63,7 +63,7 @@ pub(crate) enum ReplicaSource {
     Primary(u64),
 }
 
-impl ReplicaSource {
+impl ReplicaCountSource {
     /// Determines what sets the number of replicas of a service; `primary` is given for a managed canary. Such a canary
     /// stops with its primary service, inherits its autoscaling policy unless it has its own, and otherwise runs at least
     /// its share of the service's replicas. A canary that was scaled to zero stays there.
@@ -177,9 +177,13 @@ impl State {
     }
 
     /// Determines what sets the number of replicas of a service with this spec.
-    pub(crate) fn replica_source(&self, service: &Service, spec: &ServiceSpec) -> ReplicaSource {
+    pub(crate) fn replica_source(
+        &self,
+        service: &Service,
+        spec: &ServiceSpec,
+    ) -> ReplicaCountSource {
         let primary = self.primary_of_managed(spec).map(|it| (&**it.service, it.spec));
-        ReplicaSource::of((service, spec), primary)
+        ReplicaCountSource::of((service, spec), primary)
     }
 
     /// The autoscaling policy that applies to a service: its own, or the one that it inherits as a canary.
@@ -189,8 +193,8 @@ impl State {
             return None;
         }
         match self.replica_source(service, self.current_spec(service)?) {
-            ReplicaSource::Autoscaling(policy) => Some(policy),
-            ReplicaSource::Spec | ReplicaSource::Primary(_) => None,
+            ReplicaCountSource::Autoscaling(policy) => Some(policy),
+            ReplicaCountSource::Spec | ReplicaCountSource::Primary(_) => None,
         }
     }
 }

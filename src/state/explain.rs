@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::State;
-use super::filter::UnfitReason;
+use super::filter::NodeRejectionReason;
 use super::fit::{CapacityEstimator, ResourceKind, ResourceRequests};
 use crate::domain::service::Protocol;
 use crate::domain::service::placement::labels::{SKEW, TOLERATE};
@@ -55,12 +55,12 @@ impl PlacementExplanation {
             let mut reasons = Vec::new();
             let room = fit.evaluate(node, &mut |reason| {
                 let mut text = reason.to_string();
-                if let UnfitReason::Port(protocol, port) = reason
+                if let NodeRejectionReason::Port(protocol, port) = reason
                     && let Some(holder) = port_holder(state, node, (protocol, port))
                 {
                     text = format!("{text} by {}", holder.name);
                 }
-                if let UnfitReason::AntiAffinityOfOther(other) = reason
+                if let NodeRejectionReason::AntiAffinityOfOther(other) = reason
                     && let Some(other) = state.service(other)
                 {
                     text = format!(
@@ -69,10 +69,10 @@ impl PlacementExplanation {
                     );
                 }
                 let subject = match reason {
-                    UnfitReason::Insufficient(lack) => format!("{:?}", lack.kind),
+                    NodeRejectionReason::Insufficient(lack) => format!("{:?}", lack.kind),
                     _ => text.clone(),
                 };
-                let is_global = is_per_node && matches!(reason, UnfitReason::Replicas(_));
+                let is_global = is_per_node && matches!(reason, NodeRejectionReason::Replicas(_));
                 if let Some(suggestion) = remedy(&reason, &service.name, &node.title())
                     && !is_global
                 {
@@ -111,50 +111,64 @@ fn port_holder<'a>(state: &'a State, node: &Node, port: (Protocol, u16)) -> Opti
 }
 
 /// Suggests how to remove a reason for which a node is ineligible.
-pub(super) fn remedy(reason: &UnfitReason<'_>, service: &str, node: &str) -> Option<String> {
+pub(super) fn remedy(
+    reason: &NodeRejectionReason<'_>,
+    service: &str,
+    node: &str,
+) -> Option<String> {
     Some(match reason {
-        UnfitReason::Unknown | UnfitReason::Down | UnfitReason::Disconnected => {
+        NodeRejectionReason::Unknown
+        | NodeRejectionReason::Down
+        | NodeRejectionReason::Disconnected => {
             format!("start {node} and its swarm daemon, or: swarm node rm --force {node}")
         }
-        UnfitReason::Unavailable(_) => format!("swarm node update --availability active {node}"),
-        UnfitReason::Insufficient(lack) => match lack.kind {
+        NodeRejectionReason::Unavailable(_) => {
+            format!("swarm node update --availability active {node}")
+        }
+        NodeRejectionReason::Insufficient(lack) => match lack.kind {
             ResourceKind::Cpus => format!("swarm service update --reserve-cpu CPUS {service}"),
             ResourceKind::Memory => format!("swarm service update --reserve-memory SIZE {service}"),
             ResourceKind::Generic(_) => return None,
         },
-        UnfitReason::Constraint(constraint) => match constraint.wanted_label() {
+        NodeRejectionReason::Constraint(constraint) => match constraint.wanted_label() {
             Some((name, value)) => {
                 format!("swarm node update --label-add {name}={value} {node}")
             }
             None => format!("swarm service update --constraint-rm '{constraint}' {service}"),
         },
-        UnfitReason::InvalidConstraint(text) => {
+        NodeRejectionReason::InvalidConstraint(text) => {
             format!("swarm service update --constraint-rm '{text}' {service}")
         }
-        UnfitReason::AffinityUnmet(name, true) => {
+        NodeRejectionReason::AffinityUnmet(name, true) => {
             format!("swarm service scale {name}=N, or let {name} run there")
         }
-        UnfitReason::AffinityUnmet(name, false) => {
+        NodeRejectionReason::AffinityUnmet(name, false) => {
             format!("create the service {name}, or correct its name")
         }
-        UnfitReason::AntiAffinityUnmet(other) => {
+        NodeRejectionReason::AntiAffinityUnmet(other) => {
             format!("swarm service update --constraint-rm 'service!={other}' {service}")
         }
-        UnfitReason::Taint(taint) => {
+        NodeRejectionReason::Taint(taint) => {
             format!("swarm service update --label-add {TOLERATE}={taint} {service}")
         }
-        UnfitReason::Skew(skew) => {
+        NodeRejectionReason::Skew(skew) => {
             format!("swarm service update --label-add {SKEW}={} {service}", skew + 1)
         }
-        UnfitReason::Replicas(most) => {
+        NodeRejectionReason::Replicas(most) => {
             format!("swarm service update --replicas-max-per-node {} {service}", most + 1)
         }
-        UnfitReason::Port(_, port) => {
+        NodeRejectionReason::Port(_, port) => {
             format!("publish a port other than {port}, or change the other service's port")
         }
-        UnfitReason::Platform(_) => "build the image for these nodes' platform, too".to_owned(),
-        UnfitReason::Release => format!("upgrade swarm on {node}"),
-        UnfitReason::NetworkTaskLimit | UnfitReason::TaskLimit => "add a node".to_owned(),
-        UnfitReason::Degraded(_) | UnfitReason::AntiAffinityOfOther(_) => return None,
+        NodeRejectionReason::Platform(_) => {
+            "build the image for these nodes' platform, too".to_owned()
+        }
+        NodeRejectionReason::Release => format!("upgrade swarm on {node}"),
+        NodeRejectionReason::NetworkTaskLimit | NodeRejectionReason::TaskLimit => {
+            "add a node".to_owned()
+        }
+        NodeRejectionReason::Degraded(_) | NodeRejectionReason::AntiAffinityOfOther(_) => {
+            return None;
+        }
     })
 }

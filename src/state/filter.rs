@@ -8,7 +8,7 @@ mod reasons;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use self::reasons::{UnfitCause, UnfitReason};
+pub use self::reasons::{NodeRejectionCategory, NodeRejectionReason};
 use super::State;
 use super::fit::{NodeAllocation, ResourceRequests};
 use crate::domain::node::{Availability, Reachability};
@@ -66,7 +66,7 @@ pub struct CandidateNode<'a> {
 }
 
 /// A callback that receives each reason for which a scheduler filter rejects a node.
-type ReasonSink<'s> = &'s mut dyn FnMut(UnfitReason<'_>);
+type ReasonSink<'s> = &'s mut dyn FnMut(NodeRejectionReason<'_>);
 
 /// A scheduler filter: a function that reports every reason that it finds why a node cannot take a task.
 type Filter = fn(&NodeRequirements, &CandidateNode<'_>, ReasonSink<'_>);
@@ -86,19 +86,19 @@ impl FilterInputs {
 }
 
 /// All scheduler filters, in the order of precedence of their rejection reasons.
-const FILTERS: [(UnfitCause, Filter, FilterInputs); 12] = [
-    (UnfitCause::NotReady, is_ready, FilterInputs::NODE),
-    (UnfitCause::Resources, has_resources, FilterInputs::LOAD),
-    (UnfitCause::Constraints, meets_constraints, FilterInputs::CONSTRAINTS),
-    (UnfitCause::Constraints, meets_affinity, FilterInputs::LOAD),
-    (UnfitCause::Taints, tolerates, FilterInputs::NODE),
-    (UnfitCause::Platform, runs_image, FilterInputs::NODE),
-    (UnfitCause::Ports, has_ports, FilterInputs::LOAD),
-    (UnfitCause::Replicas, within_max_replicas, FilterInputs::LOAD),
-    (UnfitCause::Skew, within_max_skew, FilterInputs::LOAD),
-    (UnfitCause::Network, has_room_on_networks, FilterInputs::LOAD),
-    (UnfitCause::Engine, has_room_in_engine, FilterInputs::LOAD),
-    (UnfitCause::Release, has_recent_agent, FilterInputs::NODE),
+const FILTERS: [(NodeRejectionCategory, Filter, FilterInputs); 12] = [
+    (NodeRejectionCategory::NotReady, is_ready, FilterInputs::NODE),
+    (NodeRejectionCategory::Resources, has_resources, FilterInputs::LOAD),
+    (NodeRejectionCategory::Constraints, meets_constraints, FilterInputs::CONSTRAINTS),
+    (NodeRejectionCategory::Constraints, meets_affinity, FilterInputs::LOAD),
+    (NodeRejectionCategory::Taints, tolerates, FilterInputs::NODE),
+    (NodeRejectionCategory::Platform, runs_image, FilterInputs::NODE),
+    (NodeRejectionCategory::Ports, has_ports, FilterInputs::LOAD),
+    (NodeRejectionCategory::Replicas, within_max_replicas, FilterInputs::LOAD),
+    (NodeRejectionCategory::Skew, within_max_skew, FilterInputs::LOAD),
+    (NodeRejectionCategory::Network, has_room_on_networks, FilterInputs::LOAD),
+    (NodeRejectionCategory::Engine, has_room_in_engine, FilterInputs::LOAD),
+    (NodeRejectionCategory::Release, has_recent_agent, FilterInputs::NODE),
 ];
 
 fn is_ready(
@@ -111,10 +111,12 @@ fn is_ready(
     }
     let Node { spec, status, description, .. } = candidate.node;
     match status.reachability {
-        Reachability::Reachable if candidate.is_disconnected => report(UnfitReason::Disconnected),
+        Reachability::Reachable if candidate.is_disconnected => {
+            report(NodeRejectionReason::Disconnected)
+        }
         Reachability::Reachable => {}
-        Reachability::Unknown => report(UnfitReason::Unknown),
-        Reachability::Unreachable => report(UnfitReason::Down),
+        Reachability::Unknown => report(NodeRejectionReason::Unknown),
+        Reachability::Unreachable => report(NodeRejectionReason::Down),
     }
     // The user who attaches a standalone container has chosen the node, so a drained or paused node is fine as long as it
     // is reachable.
@@ -122,11 +124,13 @@ fn is_ready(
         return;
     }
     if spec.availability != Availability::Active {
-        report(UnfitReason::Unavailable(spec.availability));
+        report(NodeRejectionReason::Unavailable(spec.availability));
     }
     match description {
-        None if status.reachability == Reachability::Reachable => report(UnfitReason::Unknown),
-        Some(it) if !it.degraded.is_empty() => report(UnfitReason::Degraded(&it.degraded)),
+        None if status.reachability == Reachability::Reachable => {
+            report(NodeRejectionReason::Unknown)
+        }
+        Some(it) if !it.degraded.is_empty() => report(NodeRejectionReason::Degraded(&it.degraded)),
         None | Some(_) => {}
     }
 }
@@ -137,7 +141,7 @@ fn has_resources(
     report: ReasonSink<'_>,
 ) {
     candidate.taken.shortfalls(candidate.node, &requirements.needs, &mut |lack| {
-        report(UnfitReason::Insufficient(lack))
+        report(NodeRejectionReason::Insufficient(lack))
     });
 }
 
@@ -150,9 +154,9 @@ fn meets_constraints(
         Ok(all) => {
             all.iter()
                 .filter(|it| !it.matches(candidate.node))
-                .for_each(|it| report(UnfitReason::Constraint(it)));
+                .for_each(|it| report(NodeRejectionReason::Constraint(it)));
         }
-        Err(text) => report(UnfitReason::InvalidConstraint(text)),
+        Err(text) => report(NodeRejectionReason::InvalidConstraint(text)),
     }
 }
 
@@ -166,14 +170,15 @@ fn meets_affinity(
         named.filter(|(name, wanted)| requirements.runs_service(name, candidate) != *wanted)
     {
         report(match wanted {
-            true => {
-                UnfitReason::AffinityUnmet(name, requirements.affinity_targets.contains_key(name))
-            }
-            false => UnfitReason::AntiAffinityUnmet(name),
+            true => NodeRejectionReason::AffinityUnmet(
+                name,
+                requirements.affinity_targets.contains_key(name),
+            ),
+            false => NodeRejectionReason::AntiAffinityUnmet(name),
         });
     }
     for other in candidate.anti_affine.iter().filter(|other| candidate.services.contains(other)) {
-        report(UnfitReason::AntiAffinityOfOther(*other));
+        report(NodeRejectionReason::AntiAffinityOfOther(*other));
     }
 }
 
@@ -187,7 +192,7 @@ fn tolerates(
     }
     for taint in candidate.node.spec.taints() {
         if !requirements.labels.tolerate.iter().any(|it| it == taint) {
-            report(UnfitReason::Taint(taint));
+            report(NodeRejectionReason::Taint(taint));
         }
     }
 }
@@ -198,7 +203,7 @@ fn runs_image(
     report: ReasonSink<'_>,
 ) {
     if !requirements.runs_on(candidate.node) {
-        report(UnfitReason::Platform(candidate.node));
+        report(NodeRejectionReason::Platform(candidate.node));
     }
 }
 
@@ -208,7 +213,7 @@ fn has_ports(
     report: ReasonSink<'_>,
 ) {
     for (protocol, port) in candidate.taken.port_conflicts(&requirements.needs) {
-        report(UnfitReason::Port(protocol, port));
+        report(NodeRejectionReason::Port(protocol, port));
     }
 }
 
@@ -218,7 +223,7 @@ fn within_max_replicas(
     report: ReasonSink<'_>,
 ) {
     if requirements.max_replicas > 0 && candidate.own >= requirements.max_replicas {
-        report(UnfitReason::Replicas(requirements.max_replicas));
+        report(NodeRejectionReason::Replicas(requirements.max_replicas));
     }
 }
 
@@ -228,7 +233,7 @@ fn within_max_skew(
     report: ReasonSink<'_>,
 ) {
     if let Some(skew) = requirements.labels.skew.filter(|skew| candidate.skew >= *skew) {
-        report(UnfitReason::Skew(skew));
+        report(NodeRejectionReason::Skew(skew));
     }
 }
 
@@ -240,7 +245,7 @@ fn has_room_on_networks(
     if !requirements.networks.is_empty()
         && candidate.taken.remaining_tasks(&requirements.networks) == 0
     {
-        report(UnfitReason::NetworkTaskLimit);
+        report(NodeRejectionReason::NetworkTaskLimit);
     }
 }
 
@@ -250,7 +255,7 @@ fn has_room_in_engine(
     report: ReasonSink<'_>,
 ) {
     if requirements.networks.is_empty() && candidate.taken.remaining_tasks(&[]) == 0 {
-        report(UnfitReason::TaskLimit);
+        report(NodeRejectionReason::TaskLimit);
     }
 }
 
@@ -264,7 +269,7 @@ fn has_recent_agent(
     if candidate.is_old && requirements.needs_format_3
         || needs_tunnel && !candidate.node.has_tunnel()
     {
-        report(UnfitReason::Release);
+        report(NodeRejectionReason::Release);
     }
 }
 
@@ -363,14 +368,14 @@ impl NodeRequirements {
 
     /// Returns the first category of reasons why a node cannot take one more task; `None` if the node can.
     #[must_use]
-    pub fn refusal(&self, candidate: &CandidateNode<'_>) -> Option<UnfitCause> {
+    pub fn refusal(&self, candidate: &CandidateNode<'_>) -> Option<NodeRejectionCategory> {
         self.run_filters(candidate, FilterInputs(u8::MAX))
     }
 
     /// Like [`NodeRequirements::refusal`], but runs only the filters that depend on load. This is for a node that passed
     /// all filters before and has received a task since.
     #[must_use]
-    pub fn refusal_by_load(&self, candidate: &CandidateNode<'_>) -> Option<UnfitCause> {
+    pub fn refusal_by_load(&self, candidate: &CandidateNode<'_>) -> Option<NodeRejectionCategory> {
         self.run_filters(candidate, FilterInputs::LOAD)
     }
 
@@ -379,11 +384,15 @@ impl NodeRequirements {
     pub fn refusal_ignoring_constraints(
         &self,
         candidate: &CandidateNode<'_>,
-    ) -> Option<UnfitCause> {
+    ) -> Option<NodeRejectionCategory> {
         self.run_filters(candidate, FilterInputs(FilterInputs::NODE.0 | FilterInputs::LOAD.0))
     }
 
-    fn run_filters(&self, candidate: &CandidateNode<'_>, what: FilterInputs) -> Option<UnfitCause> {
+    fn run_filters(
+        &self,
+        candidate: &CandidateNode<'_>,
+        what: FilterInputs,
+    ) -> Option<NodeRejectionCategory> {
         let mut is_refused = false;
         for (cause, filter, inputs) in &FILTERS {
             if inputs.0 & what.0 != 0 {

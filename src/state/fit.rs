@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::State;
 use super::affinity::{ServiceAffinity, TopologySpread};
-use super::filter::{CandidateNode, NodeRequirements, UnfitReason};
+use super::filter::{CandidateNode, NodeRejectionReason, NodeRequirements};
 use crate::domain::container::auxiliary::AuxiliaryRole;
 use crate::domain::container::resources::{
     GenericResource, Reservations, ResourceRequirements, Resources,
@@ -407,7 +407,7 @@ impl<'a> CapacityEstimator<'a> {
     pub fn evaluate(
         &mut self,
         node: &Node,
-        report: &mut dyn FnMut(UnfitReason<'_>),
+        report: &mut dyn FnMut(NodeRejectionReason<'_>),
     ) -> NodeCapacity {
         let (taken, services) = self.taken(node);
         let found = self.own.get(&node.id).copied().unwrap_or_default();

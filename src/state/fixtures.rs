@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use super::{Change, Command, Event, Object, Outcome, Precondition, State, apply};
-use crate::domain::admission::{MountScope, VolumeLimits};
+use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
 use crate::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
 use crate::domain::network::Subnet;
 use crate::domain::node::{Description, NodeStatus, Reachability, Role};
@@ -95,9 +95,9 @@ pub(crate) fn version(service: u8, number: VersionNumber, spec: ServiceSpec) -> 
         service,
         number,
         spec,
-        mount_scope: MountScope::default(),
+        mount_scope: AllowedMountPaths::default(),
         volume_limits: VolumeLimits::new(),
-        route_claims: crate::domain::route::RouteClaims::default(),
+        route_claims: crate::domain::route::RouteHostOwnership::default(),
     }
 }
 

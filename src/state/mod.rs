@@ -39,7 +39,7 @@ mod tunnels;
 mod view;
 
 pub use access::VolumeOperation;
-pub use addresses::AddressOwner;
+pub use addresses::IpAddressOwner;
 pub use apply::apply;
 pub use change::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection,
@@ -108,7 +108,7 @@ pub struct State {
     /// An index of the volume claims by slot and by volume.
     pub claim_table: data::VolumeClaimTable,
     /// An index of the IP addresses in use by gateways, services, and tasks that have not ended.
-    pub addresses: Table<(NetworkId, IpAddr), AddressOwner>,
+    pub addresses: Table<(NetworkId, IpAddr), IpAddressOwner>,
     /// An index of the fixed host ports in use by tasks that have a node and have not ended.
     pub host_ports: Table<(NodeId, Protocol, u16), TaskId>,
 }

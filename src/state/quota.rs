@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::canary::ReplicaSource;
+use super::canary::ReplicaCountSource;
 use super::fit::ResourceRequests;
 use super::{Change, Object, State};
 use crate::domain::access::stack_of;
@@ -99,7 +99,7 @@ impl State {
         let usage = services.iter().map(|&(service, spec)| {
             let named = |name: String| services.iter().copied().find(|(it, _)| it.name == name);
             let source =
-                ReplicaSource::of((service, spec), spec.managed_canary_of().and_then(named));
+                ReplicaCountSource::of((service, spec), spec.managed_canary_of().and_then(named));
             self.service_usage(service, spec, self.most_tasks(spec, &source))
         });
         usage.fold(QuotaUsage::default(), QuotaUsage::plus)
@@ -126,15 +126,15 @@ impl State {
         }
     }
 
-    fn most_tasks(&self, spec: &ServiceSpec, source: &ReplicaSource) -> u64 {
+    fn most_tasks(&self, spec: &ServiceSpec, source: &ReplicaCountSource) -> u64 {
         if spec.mode.is_per_node() {
             return self.nodes.len() as u64;
         }
         let fixed = spec.replicas().or_else(|| spec.mode.extent().map(|it| it.at_once));
         let scaled = match source {
-            ReplicaSource::Spec => None,
-            ReplicaSource::Primary(replicas) => Some(*replicas),
-            ReplicaSource::Autoscaling(policy) => {
+            ReplicaCountSource::Spec => None,
+            ReplicaCountSource::Primary(replicas) => Some(*replicas),
+            ReplicaCountSource::Autoscaling(policy) => {
                 let scheduled = policy.schedules.iter().flat_map(|it| [it.min, it.max]);
                 scheduled.flatten().chain([policy.max]).max()
             }

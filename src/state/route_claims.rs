@@ -8,7 +8,8 @@ use super::{Change, Object, State};
 use crate::domain::access::{SHARED, stack_of};
 use crate::domain::labels::ROUTE_SHARE;
 use crate::domain::route::{
-    RouteAuthor, RouteClaims, RouteOrigin, TraefikLabelOwner, has_routing_labels, host_ranks,
+    RouteAuthor, RouteHostOwnership, RouteOwnershipMetadata, TraefikLabelOwner, has_routing_labels,
+    host_ranks,
 };
 use crate::domain::{Format, Labels, ServiceId, ServiceSpec, SpecVersion};
 
@@ -22,7 +23,7 @@ impl State {
         if !labels.is_empty() && self.format().has(Format::ROUTE_CLAIMS) {
             let stack = stack_of(&spec.labels);
             let limits = self.cluster.as_ref().and_then(|it| it.spec.limits_of_stack(stack));
-            let origin = RouteOrigin {
+            let origin = RouteOwnershipMetadata {
                 stack: stack.to_owned(),
                 claims: version.route_claims.clone(),
                 domains: limits.map(|it| it.domains.clone()).unwrap_or_default(),
@@ -57,9 +58,9 @@ impl State {
     /// A rollback passes the claims of the restored version in `next`. Their author still limits the trust in the labels,
     /// but their ranks are not restored, because another stack may have been given a host name since.
     #[must_use]
-    pub fn route_claims(&self, next: &SpecVersion, requester: RouteAuthor) -> RouteClaims {
+    pub fn route_claims(&self, next: &SpecVersion, requester: RouteAuthor) -> RouteHostOwnership {
         if !self.format().has(Format::ROUTE_CLAIMS) || !affects_routes(&next.spec) {
-            return RouteClaims::default();
+            return RouteHostOwnership::default();
         }
         let current = self.current_version(next.service).filter(|it| affects_routes(&it.spec));
         let author = match current {
@@ -79,11 +80,11 @@ impl State {
             None => requester,
         };
         let author = author.max(next.route_claims.author);
-        let route_claims = RouteClaims { author, ranks: BTreeMap::new() };
+        let route_claims = RouteHostOwnership { author, ranks: BTreeMap::new() };
         let unranked = SpecVersion { route_claims, ..next.clone() };
         let labels = self.route_table_labels(&unranked, TraefikLabelOwner::BuiltInProxy);
         let present = self.labels_of_route_claimants(&next.spec);
-        RouteClaims { author, ranks: host_ranks(&next.spec.name, &labels, &present) }
+        RouteHostOwnership { author, ranks: host_ranks(&next.spec.name, &labels, &present) }
     }
 
     /// Returns, by service name, the routing labels of the services that compete with a spec for host names. A service

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::addresses::AddressOwner;
+use super::addresses::IpAddressOwner;
 use super::{Object, ObjectKey, State, canary};
 use crate::domain::service::{PortConfig, Protocol};
 use crate::domain::task::TaskAddress;
@@ -81,7 +81,7 @@ impl State {
             Object::Service(row) => {
                 let (id, name) = (row.id, row.name.clone());
                 let old = self.services.insert(id, Arc::clone(&row));
-                let owner = AddressOwner::Service(id);
+                let owner = IpAddressOwner::Service(id);
                 self.free(old.iter().flat_map(|old| &old.virtual_ips), owner);
                 for it in &row.virtual_ips {
                     self.addresses.insert((it.network, it.addr), Arc::new(owner));
@@ -108,7 +108,7 @@ impl State {
                 }
             }
             Object::NetworkNode(row) => {
-                let owner = Arc::new(AddressOwner::Gateway(row.node));
+                let owner = Arc::new(IpAddressOwner::Gateway(row.node));
                 self.addresses.insert((row.network, IpAddr::V4(row.gateway)), owner);
                 self.network_nodes.insert((row.network, row.node), row);
             }
@@ -141,7 +141,7 @@ impl State {
             }
             ObjectKey::Service(id) => {
                 if let Some(old) = self.services.remove(id) {
-                    self.free(old.virtual_ips.iter(), AddressOwner::Service(*id));
+                    self.free(old.virtual_ips.iter(), IpAddressOwner::Service(*id));
                     self.service_names.remove(&index_name(&old.name));
                 }
             }
@@ -213,7 +213,7 @@ impl State {
             return;
         }
         for it in &task.addresses {
-            self.addresses.insert((it.network, it.addr), Arc::new(AddressOwner::Task(task.id)));
+            self.addresses.insert((it.network, it.addr), Arc::new(IpAddressOwner::Task(task.id)));
         }
         for (node, protocol, port) in self.ports_wanted(task) {
             self.host_ports.insert((node, protocol, port), Arc::new(task.id));
@@ -223,7 +223,7 @@ impl State {
     /// Frees the addresses and host ports that [`Self::reserve`] indexed. Ports are found by their owner, since the
     /// task's spec version may be gone by now.
     fn release(&mut self, task: &Task) {
-        self.free(task.addresses.iter(), AddressOwner::Task(task.id));
+        self.free(task.addresses.iter(), IpAddressOwner::Task(task.id));
         let Some(node) = task.node else { return };
         let taken: Vec<_> = self
             .ports_taken_on(node)
@@ -236,7 +236,7 @@ impl State {
     }
 
     /// Removes addresses from the index if they still belong to an owner.
-    fn free<'a>(&mut self, all: impl Iterator<Item = &'a TaskAddress>, owner: AddressOwner) {
+    fn free<'a>(&mut self, all: impl Iterator<Item = &'a TaskAddress>, owner: IpAddressOwner) {
         for it in all {
             let key = (it.network, it.addr);
             if self.addresses.get(&key).is_some_and(|by| **by == owner) {

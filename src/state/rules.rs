@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use super::addresses::AddressOwner;
+use super::addresses::IpAddressOwner;
 use super::rows::index_name;
 use super::{Event, EventKind, Object, ObjectKey, Rejection, State};
 use crate::domain::{
@@ -254,7 +254,7 @@ fn check_virtual_ips(state: &State, new: &Service, old: Option<&Object>) -> Resu
     };
     let fresh = new.virtual_ips.iter().filter(|it| !known.contains(it));
     fresh.into_iter().try_for_each(|it| {
-        check_address_free(state, it.network, it.addr, AddressOwner::Service(new.id))
+        check_address_free(state, it.network, it.addr, IpAddressOwner::Service(new.id))
     })
 }
 
@@ -357,8 +357,8 @@ fn check_network_removal(state: &State, new: &Network, old: &Network) -> Result<
     let names = |version: &SpecVersion| state.networks_of(&version.spec).contains(&new.id);
     let runs_there = || {
         let mut tasks = state.addresses_taken(new.id).filter_map(|(_, owner)| match owner {
-            AddressOwner::Task(id) => state.task(id),
-            AddressOwner::Gateway(_) | AddressOwner::Service(_) => None,
+            IpAddressOwner::Task(id) => state.task(id),
+            IpAddressOwner::Gateway(_) | IpAddressOwner::Service(_) => None,
         });
         let wanted = tasks.find(|task| {
             let service = state.service(task.service);
@@ -398,7 +398,7 @@ fn check_network_unique(state: &State, new: &Network) -> Result<(), Rejection> {
 fn network_unused(state: &State, network: &Network) -> Result<(), Rejection> {
     let default = state.cluster.as_ref().is_some_and(|it| it.default_network == network.id);
     ensure!(!default, "the cluster's default network cannot be deleted");
-    let stands = |(_, owner)| matches!(owner, AddressOwner::Task(_) | AddressOwner::Service(_));
+    let stands = |(_, owner)| matches!(owner, IpAddressOwner::Task(_) | IpAddressOwner::Service(_));
     let is_used = state.addresses_taken(network.id).any(stands);
     ensure!(!is_used, "a network that has tasks cannot be deleted");
     Ok(())
@@ -408,14 +408,14 @@ fn network_node(state: &State, new: &NetworkNode) -> Result<(), Rejection> {
     let node = ObjectKey::Node(new.node);
     state.node(new.node).ok_or_else(|| missing(&node))?;
     let addr = IpAddr::V4(new.gateway);
-    check_address_free(state, new.network, addr, AddressOwner::Gateway(new.node))
+    check_address_free(state, new.network, addr, IpAddressOwner::Gateway(new.node))
 }
 
 fn check_address_free(
     state: &State,
     network: NetworkId,
     addr: IpAddr,
-    owner: AddressOwner,
+    owner: IpAddressOwner,
 ) -> Result<(), Rejection> {
     let key = ObjectKey::Network(network);
     let subnet = state.networks.get(&network).ok_or_else(|| missing(&key))?.subnet;
@@ -491,7 +491,7 @@ fn check_task_resources(state: &State, new: &Task) -> Result<(), Rejection> {
         }
     }
     for it in new.addresses.iter().filter(|_| !had_addresses) {
-        check_address_free(state, it.network, it.addr, AddressOwner::Task(new.id))?;
+        check_address_free(state, it.network, it.addr, IpAddressOwner::Task(new.id))?;
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ use super::slots::{ConnectionSlot, ConnectionSlots};
 use crate::domain::node::Role;
 use crate::env::{Env, LogThrottle, Scope};
 use crate::identity::{
-    CallerRequirement, Certificate, NodeIdentity, SharedIdentity, explain_handshake_error,
+    Certificate, NodeIdentity, RpcCallerRequirement, SharedIdentity, explain_handshake_error,
 };
 
 /// An idle connection is pinged after this time. That frees the resources of dead connections; a
@@ -139,7 +139,7 @@ pub async fn serve(
     let limiter = ConnectionLimiter::new(
         server_config,
         scope.clone(),
-        ServerQueues { managers, agents, anonymous },
+        AcceptedConnectionQueues { managers, agents, anonymous },
         &everything,
     );
     let limiter = Arc::new(limiter);
@@ -207,13 +207,13 @@ async fn accept(listener: &TcpListener, limiter: &Arc<ConnectionLimiter>) {
 }
 
 /// The queues that pass connections to the gRPC servers for managers, agents and peers without a certificate.
-struct ServerQueues {
+struct AcceptedConnectionQueues {
     managers: mpsc::Sender<io::Result<Connection>>,
     agents: mpsc::Sender<io::Result<Connection>>,
     anonymous: mpsc::Sender<io::Result<Connection>>,
 }
 
-impl ServerQueues {
+impl AcceptedConnectionQueues {
     async fn admit(&self, connection: Connection) {
         let queue = match connection.peer_identity.peer.as_ref().map(|peer| peer.identity.role) {
             Some(Role::Manager) => &self.managers,
@@ -230,7 +230,7 @@ impl ServerQueues {
 struct ConnectionLimiter {
     server_config: ServerConfig,
     scope: Scope,
-    queues: ServerQueues,
+    queues: AcceptedConnectionQueues,
     pending: ConnectionSlots<IpAddr>,
     anonymous: ConnectionSlots<IpAddr>,
     members: ConnectionSlots<NodeIdentity>,
@@ -240,7 +240,7 @@ impl ConnectionLimiter {
     fn new(
         server_config: ServerConfig,
         scope: Scope,
-        queues: ServerQueues,
+        queues: AcceptedConnectionQueues,
         all: &CancellationToken,
     ) -> Self {
         let limits = server_config.limits;
@@ -376,8 +376,8 @@ impl ConnectionLimiter {
 
     async fn check_member(&self, peer: NodeIdentity) {
         let requirement = match peer.role {
-            Role::Worker => CallerRequirement::Member,
-            Role::Manager => CallerRequirement::Manager,
+            Role::Worker => RpcCallerRequirement::Member,
+            Role::Manager => RpcCallerRequirement::Manager,
         };
         match self.server_config.directory.membership_status(peer, requirement).await {
             MembershipStatus::Authorized | MembershipStatus::Unknown => {}

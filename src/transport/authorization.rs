@@ -14,7 +14,7 @@ use tonic::body::Body;
 use tower::{Layer, Service};
 
 use crate::env::{Clock, Instant};
-use crate::identity::{CallerRequirement, NodeIdentity, SharedIdentity, permitted};
+use crate::identity::{NodeIdentity, RpcCallerRequirement, SharedIdentity, permitted};
 
 /// The address and, if it presented a certificate, the node identity of a connection's peer. It is attached to every
 /// request as an extension.
@@ -71,7 +71,7 @@ pub trait ClusterDirectory: Send + Sync + Debug {
     async fn membership_status(
         &self,
         peer: NodeIdentity,
-        requirement: CallerRequirement,
+        requirement: RpcCallerRequirement,
     ) -> MembershipStatus;
 }
 

@@ -26,7 +26,7 @@ where
 {
     #[expect(clippy::disallowed_methods, reason = "in tonic, a connection ends with its channel")]
     fn execute(&self, task: F) {
-        drop(tokio::spawn(Repoll { task: Box::pin(task), inner_waker: Arc::default() }));
+        drop(tokio::spawn(RepollFuture { task: Box::pin(task), inner_waker: Arc::default() }));
     }
 }
 
@@ -55,12 +55,12 @@ impl Wake for RepollWaker {
     }
 }
 
-struct Repoll<F> {
+struct RepollFuture<F> {
     task: Pin<Box<F>>,
     inner_waker: Arc<RepollWaker>,
 }
 
-impl<F: Future<Output = ()>> Future for Repoll<F> {
+impl<F: Future<Output = ()>> Future for RepollFuture<F> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {

@@ -62,11 +62,11 @@ pub trait StreamOrUnaryCalls: Send + Sync {
 pub struct RequestStream<W: StreamOrUnaryCalls> {
     calls: W,
     clock: Arc<dyn Clock>,
-    stream: Option<OpenStream<W>>,
+    stream: Option<OpenRequestStream<W>>,
     fallback_until: Instant,
 }
 
-struct OpenStream<W: StreamOrUnaryCalls> {
+struct OpenRequestStream<W: StreamOrUnaryCalls> {
     requests: mpsc::Sender<W::Request>,
     responses: Streaming<W::Reply>,
 }
@@ -120,7 +120,7 @@ impl<W: StreamOrUnaryCalls> RequestStream<W> {
             }
             Err(status) => return Err(status),
         };
-        let mut open = OpenStream { requests, responses };
+        let mut open = OpenRequestStream { requests, responses };
         let reply = open.responses.message().await?;
         let reply =
             reply.ok_or_else(|| Status::unavailable("the stream ended without a response"))?;
@@ -129,7 +129,7 @@ impl<W: StreamOrUnaryCalls> RequestStream<W> {
     }
 }
 
-impl<W: StreamOrUnaryCalls> OpenStream<W> {
+impl<W: StreamOrUnaryCalls> OpenRequestStream<W> {
     /// Sends a request on the open stream and returns the response. Returns `None` if the stream has ended or broken;
     /// opening the next stream will show the reason.
     async fn send(&mut self, request: W::Request) -> Option<W::Reply> {

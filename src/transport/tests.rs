@@ -28,7 +28,7 @@ use crate::domain::secret::Sensitive;
 use crate::domain::{Cluster, ClusterId, Meta, NetworkId, NodeId, Timestamp};
 use crate::env::{Clock, Env, Instant, Scope, SystemClock};
 use crate::identity::{
-    CallerRequirement, Credentials, NodeIdentity, NodeKey, SharedIdentity, authority, token,
+    Credentials, NodeIdentity, NodeKey, RpcCallerRequirement, SharedIdentity, authority, token,
 };
 use crate::wire::node::certificate_authority_server::{
     CertificateAuthority, CertificateAuthorityServer,
@@ -87,7 +87,7 @@ impl ClusterDirectory for TestDirectory {
     async fn membership_status(
         &self,
         peer: NodeIdentity,
-        requirement: CallerRequirement,
+        requirement: RpcCallerRequirement,
     ) -> MembershipStatus {
         if self.removed.lock().unwrap().contains(&peer.node) {
             MembershipStatus::Removed

@@ -10,15 +10,15 @@ use super::parts::{
 };
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
-use crate::domain::admission::{MountScope, VolumeLimits};
-use crate::domain::route::RouteClaims;
+use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
+use crate::domain::route::RouteHostOwnership;
 use crate::domain::secret::Sensitive;
 use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
 use crate::domain::service::instance::{ExternalInstance, InstanceHealth};
 use crate::domain::service::job::{CronJobHistory, CronJobRun};
 use crate::domain::service::scaling_schedule::ScalingSchedule;
 use crate::domain::service::slot_command::{SlotCommand, SlotCommandKind};
-use crate::domain::service::versions::VersionHealth;
+use crate::domain::service::versions::ServiceVersionHealth;
 use crate::domain::service::{JobRun, UpdateState, UpdateStatus};
 use crate::domain::{
     Config, ConfigId, Nanos, NodeId, Secret, SecretId, Service, ServiceId, SpecVersion, Timestamp,
@@ -33,7 +33,7 @@ numbered!(UpdateState {
     RollbackCompleted = 5,
 });
 
-numbered!(VersionHealth { Passed = 0, Open = 1, Failed = 2 });
+numbered!(ServiceVersionHealth { Passed = 0, Open = 1, Failed = 2 });
 
 impl From<&UpdateStatus> for types::UpdateStatus {
     fn from(it: &UpdateStatus) -> Self {
@@ -263,7 +263,7 @@ impl TryFrom<types::Service> for Service {
             removing: it.removing,
             virtual_ips: addresses(it.virtual_ips)?,
             ports: ports(it.ports)?,
-            trial: VersionHealth::numbered("trial", it.trial)?,
+            trial: ServiceVersionHealth::numbered("trial", it.trial)?,
             job: it.job.map(JobRun::from),
             autoscale: it.autoscale.map(Autoscale::from),
             scaled: it.scaled.map(AutoscaleState::from),
@@ -282,13 +282,13 @@ impl From<&SpecVersion> for types::SpecVersion {
             service: encode_id(it.service.to_bytes()),
             number: it.number,
             spec_json: encode_json(&*it.spec),
-            leads_anywhere: it.mount_scope == MountScope::Anywhere,
+            leads_anywhere: it.mount_scope == AllowedMountPaths::Anywhere,
             volume_limits_json: if it.volume_limits.is_empty() {
                 Bytes::new()
             } else {
                 encode_json(&it.volume_limits)
             },
-            route_claims_json: if it.route_claims == RouteClaims::default() {
+            route_claims_json: if it.route_claims == RouteHostOwnership::default() {
                 Bytes::new()
             } else {
                 encode_json(&it.route_claims)
@@ -306,9 +306,9 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
             number: it.number,
             spec: Arc::new(json("spec_json", &it.spec_json)?),
             mount_scope: if it.leads_anywhere {
-                MountScope::Anywhere
+                AllowedMountPaths::Anywhere
             } else {
-                MountScope::AsJudged
+                AllowedMountPaths::AsJudged
             },
             volume_limits: if it.volume_limits_json.is_empty() {
                 VolumeLimits::new()
@@ -316,7 +316,7 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
                 json("volume_limits_json", &it.volume_limits_json)?
             },
             route_claims: if it.route_claims_json.is_empty() {
-                RouteClaims::default()
+                RouteHostOwnership::default()
             } else {
                 json("route_claims_json", &it.route_claims_json)?
             },

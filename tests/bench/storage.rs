@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use swarm::env::disk::{LogDisk, LogRecord, LogStorageFormat};
+use swarm::env::disk::{LogStorageFormat, RaftLogRecord, RaftLogStorageBackend};
 use swarm::env::{OverwritableFile, StorageDevice, SystemDevice};
 
 /// The commits per figure; the logs take turns of ten commits.
@@ -34,7 +34,7 @@ trait Commit {
 }
 
 struct Log {
-    disk: Arc<dyn LogDisk>,
+    disk: Arc<dyn RaftLogStorageBackend>,
     floor: Box<dyn OverwritableFile>,
     round: u64,
 }
@@ -52,7 +52,7 @@ impl Log {
 
 impl Commit for Log {
     fn commit(&mut self, first: u64, count: usize) {
-        let records = (first..).take(count).map(|index| LogRecord {
+        let records = (first..).take(count).map(|index| RaftLogRecord {
             index,
             part: 0,
             bytes: vec![index.to_le_bytes()[0]; SIZE],

@@ -13,7 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde_json::json;
 use swarm::agent::{self, ClusterLeaveMode, Handle, OverlayDriver};
-use swarm::domain::admission::{MountScope, VolumeLimits};
+use swarm::domain::admission::{AllowedMountPaths, VolumeLimits};
 use swarm::domain::cluster::timing::Timing;
 use swarm::domain::network::Subnet;
 use swarm::domain::node::assignment::AssignmentItem;
@@ -205,9 +205,9 @@ fn assignments(node: NodeId, task: &Task) -> AssignmentSet {
             service: task.service,
             number: 1,
             spec: Arc::new(serde_json::from_value(spec).unwrap()),
-            mount_scope: MountScope::default(),
+            mount_scope: AllowedMountPaths::default(),
             volume_limits: VolumeLimits::new(),
-            route_claims: swarm::domain::route::RouteClaims::default(),
+            route_claims: swarm::domain::route::RouteHostOwnership::default(),
         })),
         AssignmentItem::Secret(Arc::new(Secret {
             id: SECRET,

@@ -18,7 +18,7 @@ use swarm::domain::{ClusterId, NodeId, RaftId};
 use swarm::env::disk::LogStorageFormat;
 use swarm::env::{Env, Scope, SystemDevice};
 use swarm::identity::{
-    CallerRequirement, CertificateDir, Credentials, NodeIdentity, NodeKey, SharedIdentity,
+    CertificateDir, Credentials, NodeIdentity, NodeKey, RpcCallerRequirement, SharedIdentity,
     authority,
 };
 use swarm::raft::{self, CompactionPolicy, Handle};
@@ -62,7 +62,11 @@ struct AllowAll;
 
 #[async_trait]
 impl ClusterDirectory for AllowAll {
-    async fn membership_status(&self, _: NodeIdentity, _: CallerRequirement) -> MembershipStatus {
+    async fn membership_status(
+        &self,
+        _: NodeIdentity,
+        _: RpcCallerRequirement,
+    ) -> MembershipStatus {
         MembershipStatus::Authorized
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use swarm::domain::cluster::timing::Timing;
 use swarm::domain::secret::PayloadSpec;
 use swarm::domain::{Config, ConfigId, Meta, NodeId, RaftId};
-use swarm::env::disk::{LogDisk, LogRecord, LogStorageFormat, OpenError};
+use swarm::env::disk::{LogStorageFormat, OpenError, RaftLogRecord, RaftLogStorageBackend};
 use swarm::env::{Env, Faults, InjectedBug, Scope, StorageDevice, SystemDevice, files};
 use swarm::raft::{
     self, CompactionPolicy, Error, Handle, PeerError, PeerTransport, ProposeError, RaftPeer,
@@ -106,7 +106,7 @@ fn content(operation: u64, index: u64) -> Vec<u8> {
 }
 
 /// The operation that wrote a record; 0 if no operation writes such bytes.
-fn written_by(record: &LogRecord) -> u64 {
+fn written_by(record: &RaftLogRecord) -> u64 {
     let operation = record.bytes.get(..8).and_then(|bytes| bytes.try_into().ok());
     let operation = operation.map_or(0, u64::from_le_bytes);
     if record.bytes == content(operation, record.index) { operation } else { 0 }
@@ -147,7 +147,7 @@ fn log(device: &SystemDevice, dir: &Path) {
 }
 
 /// Carries out one random operation on a log with the indexes `first..next`.
-fn operate(disk: &dyn LogDisk, span: &mut (u64, u64), operation: u64, rng: &mut Rng) {
+fn operate(disk: &dyn RaftLogStorageBackend, span: &mut (u64, u64), operation: u64, rng: &mut Rng) {
     let (first, next) = *span;
     let length = next - first;
     let done = match rng.below(100) {
@@ -170,7 +170,7 @@ fn operate(disk: &dyn LogDisk, span: &mut (u64, u64), operation: u64, rng: &mut 
         _ => {
             let end = next + 1 + rng.below(20);
             report(&format!("append {operation} {next} {end}"));
-            let record = |index| LogRecord { index, part: 0, bytes: content(operation, index) };
+            let record = |index| RaftLogRecord { index, part: 0, bytes: content(operation, index) };
             span.1 = end;
             disk.append((next..end).map(record).collect())
         }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm::env::disk::{LogCompletenessCheck, LogDisk, LogRecord, OpenError};
+use swarm::env::disk::{LogCompletenessCheck, OpenError, RaftLogRecord, RaftLogStorageBackend};
 use swarm::env::{AppendOnlyFile, OverwritableFile, SimulatedLatency, StorageDevice};
 
 use crate::rng::Rng;
@@ -336,8 +336,8 @@ impl SimDevice {
     }
 }
 
-impl LogDisk for SimDevice {
-    fn append(&self, records: Vec<LogRecord>) -> io::Result<()> {
+impl RaftLogStorageBackend for SimDevice {
+    fn append(&self, records: Vec<RaftLogRecord>) -> io::Result<()> {
         let ops: Vec<Op> = records
             .into_iter()
             .map(|record| Op::Append(record.index, record.part, record.bytes.into()))
@@ -378,7 +378,7 @@ impl LogDisk for SimDevice {
     fn scan(
         &self,
         indexes: RangeInclusive<u64>,
-        visit: &mut dyn FnMut(LogRecord) -> io::Result<()>,
+        visit: &mut dyn FnMut(RaftLogRecord) -> io::Result<()>,
     ) -> io::Result<()> {
         let (from, to) = ((*indexes.start(), 0), (*indexes.end(), u16::MAX));
         let found: Vec<_> = {
@@ -387,7 +387,7 @@ impl LogDisk for SimDevice {
             range.map(|(key, bytes)| (*key, bytes.clone())).collect()
         };
         for ((index, part), bytes) in found {
-            visit(LogRecord { index, part, bytes: bytes.to_vec() })?;
+            visit(RaftLogRecord { index, part, bytes: bytes.to_vec() })?;
         }
         Ok(())
     }
@@ -408,7 +408,7 @@ impl StorageDevice for SimDevice {
         &self,
         _: &Path,
         _: LogCompletenessCheck<'_>,
-    ) -> Result<Arc<dyn LogDisk>, OpenError> {
+    ) -> Result<Arc<dyn RaftLogStorageBackend>, OpenError> {
         Ok(Arc::new(self.clone()))
     }
 

@@ -43,7 +43,7 @@ type Backend = (TaskId, SocketAddr);
 
 /// The results of a backend's checks so far.
 #[derive(Debug)]
-struct CheckHistory {
+struct BackendCheckHistory {
     /// When the backend last worked, or was first seen.
     last_passed: Instant,
     next_check: Instant,
@@ -51,7 +51,7 @@ struct CheckHistory {
     port_failure: Option<BackendFailureCause>,
 }
 
-impl CheckHistory {
+impl BackendCheckHistory {
     const fn new(now: Instant) -> Self {
         Self { last_passed: now, next_check: now, port_failure: None }
     }
@@ -61,8 +61,13 @@ impl CheckHistory {
     }
 
     /// Records a check of the port, and schedules the next one.
-    fn record(&mut self, now: Instant, failure: Option<BackendFailureCause>, health: PoolHealth) {
-        let interval = if failure.is_none() && health == PoolHealth::Passing {
+    fn record(
+        &mut self,
+        now: Instant,
+        failure: Option<BackendFailureCause>,
+        health: BackendPoolHealth,
+    ) {
+        let interval = if failure.is_none() && health == BackendPoolHealth::Passing {
             self.last_passed = now;
             PASSING_INTERVAL
         } else if self.is_past_grace_period(now) {
@@ -77,9 +82,10 @@ impl CheckHistory {
         &self,
         now: Instant,
         backend: Backend,
-        health: PoolHealth,
+        health: BackendPoolHealth,
     ) -> Option<BackendFailure> {
-        let unhealthy = (health == PoolHealth::Failing).then_some(BackendFailureCause::HealthCheck);
+        let unhealthy =
+            (health == BackendPoolHealth::Failing).then_some(BackendFailureCause::HealthCheck);
         let cause = self.port_failure.clone().or(unhealthy)?;
         let (task, addr) = backend;
         let is_lasting = self.is_past_grace_period(now);
@@ -90,7 +96,7 @@ impl CheckHistory {
 /// Whether at least one task in a reverse proxy backend pool passes the pool's health check. A pool without a health
 /// check counts as healthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PoolHealth {
+enum BackendPoolHealth {
     Passing,
     Failing,
 }
@@ -98,7 +104,7 @@ enum PoolHealth {
 /// Checks the backends of this node for as long as the agent runs.
 pub(in crate::agent) async fn run(env: Env, shared: Arc<SharedState>, node: NodeId, scope: Scope) {
     let (mut sets, mut proxy) = (shared.assignments.subscribe(), shared.proxy_status.subscribe());
-    let mut histories: BTreeMap<Backend, CheckHistory> = BTreeMap::new();
+    let mut histories: BTreeMap<Backend, BackendCheckHistory> = BTreeMap::new();
     loop {
         let next_check = histories.values().map(|it| it.next_check).min();
         let pause = next_check.map(|at| at.since(env.clock.instant()));
@@ -116,12 +122,12 @@ pub(in crate::agent) async fn run(env: Env, shared: Arc<SharedState>, node: Node
             let set = Arc::clone(&sets.borrow_and_update());
             let mut known = std::mem::take(&mut histories);
             histories.extend(local_backends(&set, &routes, node).into_iter().map(|backend| {
-                (backend, known.remove(&backend).unwrap_or_else(|| CheckHistory::new(now)))
+                (backend, known.remove(&backend).unwrap_or_else(|| BackendCheckHistory::new(now)))
             }));
         }
         let health = |task: &TaskId| match status.unhealthy_tasks.contains(task) {
-            true => PoolHealth::Failing,
-            false => PoolHealth::Passing,
+            true => BackendPoolHealth::Failing,
+            false => BackendPoolHealth::Passing,
         };
         let due = histories.iter_mut().filter(|(_, history)| history.next_check <= now);
         let (env, shared, scope, health) = (&env, &shared, &scope, &health);
@@ -190,17 +196,17 @@ mod tests {
     fn failure_is_lasting_only_after_the_grace_period() {
         let at = |seconds| Instant(Duration::from_secs(seconds));
         let backend = (TaskId::default(), SocketAddr::from(([10, 0, 0, 2], 80)));
-        let mut history = CheckHistory::new(at(0));
+        let mut history = BackendCheckHistory::new(at(0));
         let mut check = |seconds, failure, health| {
             history.record(at(seconds), failure, health);
             history.failure(at(seconds), backend, health).map(|it| it.is_lasting)
         };
         let closed = || Some(BackendFailureCause::NotListening);
-        assert_eq!(check(19, closed(), PoolHealth::Passing), Some(false));
-        assert_eq!(check(20, closed(), PoolHealth::Passing), Some(true));
-        assert_eq!(check(23, None, PoolHealth::Passing), None);
-        assert_eq!(check(38, None, PoolHealth::Failing), Some(false));
-        assert_eq!(check(43, None, PoolHealth::Failing), Some(true));
+        assert_eq!(check(19, closed(), BackendPoolHealth::Passing), Some(false));
+        assert_eq!(check(20, closed(), BackendPoolHealth::Passing), Some(true));
+        assert_eq!(check(23, None, BackendPoolHealth::Passing), None);
+        assert_eq!(check(38, None, BackendPoolHealth::Failing), Some(false));
+        assert_eq!(check(43, None, BackendPoolHealth::Failing), Some(true));
     }
 
     #[test]

@@ -38,14 +38,14 @@ type Gateways = (Ipv4Addr, Ipv4Addr);
 
 /// Chooses the overlay network paths to other nodes that are probed next, and counts their failures.
 #[derive(Debug)]
-struct ProbeSchedule {
+struct OverlayProbeSchedule {
     /// The overlay network path that was probed last in round-robin order.
     cursor: OverlayPath,
     /// The number of consecutive failed probes of each overlay network path that is currently failing.
     failures: BTreeMap<OverlayPath, u32>,
 }
 
-impl ProbeSchedule {
+impl OverlayProbeSchedule {
     /// Creates a round-robin probe schedule that starts after this node's own ID, so that the nodes of a cluster start
     /// with different peers.
     const fn new(node: NodeId) -> Self {
@@ -93,7 +93,7 @@ enum ProbeOutcome {
 pub(in crate::agent) async fn run(env: Env, shared: Arc<SharedState>, node: NodeId) {
     let mut sets = shared.assignments.subscribe();
     sets.mark_changed();
-    let (mut schedule, mut paths) = (ProbeSchedule::new(node), BTreeMap::new());
+    let (mut schedule, mut paths) = (OverlayProbeSchedule::new(node), BTreeMap::new());
     loop {
         env.clock.sleep(env.clock.aligned_interval(ROUND_INTERVAL)).await;
         if sets.has_changed().unwrap_or_default() {
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn rounds_have_a_fixed_size_and_cover_all_paths() {
-        let (mut schedule, paths) = (ProbeSchedule::new(path(50).node), paths(100));
+        let (mut schedule, paths) = (OverlayProbeSchedule::new(path(50).node), paths(100));
         let rounds: Vec<_> = (0..25).map(|_| schedule.next_round(&paths)).collect();
         assert!(rounds.iter().all(|round| round.len() == PATHS_PER_ROUND));
         assert_eq!(rounds.into_iter().flatten().collect::<BTreeSet<_>>().len(), 100);
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn path_is_reported_from_its_third_failure_until_it_responds_or_is_unused() {
-        let (mut schedule, all) = (ProbeSchedule::new(path(0).node), paths(100));
+        let (mut schedule, all) = (OverlayProbeSchedule::new(path(0).node), paths(100));
         for expected in [vec![], vec![], vec![path(1), path(2)]] {
             for probed in schedule.next_round(&all) {
                 let is_closed = probed <= path(2);

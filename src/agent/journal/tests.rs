@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::domain::admission::{MountScope, VolumeLimits};
+use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
 use crate::domain::secret::PayloadSpec;
 use crate::domain::task::{RestartStreak, Slot};
 use crate::domain::{
@@ -61,9 +61,9 @@ fn set(index: u64, tasks: &[u8]) -> AssignmentSet {
         service: ServiceId::from_bytes([9; 16]),
         number: 1,
         spec: Arc::new(spec),
-        mount_scope: MountScope::default(),
+        mount_scope: AllowedMountPaths::default(),
         volume_limits: VolumeLimits::new(),
-        route_claims: crate::domain::route::RouteClaims::default(),
+        route_claims: crate::domain::route::RouteHostOwnership::default(),
     })));
     set.insert(AssignmentItem::Secret(Arc::new(Secret {
         id: SecretId::from_bytes([7; 16]),

@@ -22,13 +22,13 @@ const RESTART_BACKOFF: ExponentialBackoff =
 
 /// Backoff state for restarting the sidecars of a task.
 #[derive(Debug)]
-pub(super) struct SidecarRestart {
+pub(super) struct SidecarRestartBackoff {
     back_off: ExponentialBackoff,
     due: Option<Instant>,
     last: Instant,
 }
 
-impl Default for SidecarRestart {
+impl Default for SidecarRestartBackoff {
     fn default() -> Self {
         Self { back_off: RESTART_BACKOFF, due: None, last: Instant::default() }
     }
@@ -67,7 +67,7 @@ impl Runner {
     ) -> RunnerLoopControl {
         let clock = Arc::clone(&self.context.env.clock);
         let now = clock.instant();
-        let SidecarRestart { back_off, due, last } = &mut self.sidecar_restart;
+        let SidecarRestartBackoff { back_off, due, last } = &mut self.sidecar_restart;
         let rest = match *due {
             Some(due_at) if now < due_at => due_at.since(now),
             Some(_) => {

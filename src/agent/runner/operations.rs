@@ -420,8 +420,7 @@ impl Runner {
         }
     }
 
-    /// The error text for a container that was killed because it exceeded its stop grace period; empty if the container
-    /// stopped in time.
+    /// The error text for a container that was killed after its stop grace period; empty if it stopped in time.
     pub(super) fn kill_message(&self) -> String {
         match (self.exhausted_grace, self.seen) {
             (

@@ -1,6 +1,6 @@
 //! Applies the node's policy to a container before it is created.
 
-use super::RunnerContext;
+use super::TaskRunnerContext;
 use super::api_socket::await_socket;
 use crate::agent::node_policy::host_path_volumes;
 use crate::agent::worker::TaskRunnerInputs;
@@ -8,7 +8,7 @@ use crate::runtime::{ContainerPlan, Error};
 
 /// Checks whether the policy of this node permits the container.
 pub(super) async fn check_node_policy(
-    context: &RunnerContext,
+    context: &TaskRunnerContext,
     plan: &ContainerPlan,
     inputs: &TaskRunnerInputs,
 ) -> Result<(), Error> {

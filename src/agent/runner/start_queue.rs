@@ -2,7 +2,7 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-use super::{RunnerContext, SLOW_THRESHOLD};
+use super::{SLOW_THRESHOLD, TaskRunnerContext};
 use crate::agent::step::DesiredTaskState;
 use crate::agent::worker::TaskAssignment;
 
@@ -23,7 +23,7 @@ pub(super) async fn acquire_permit<'s>(
 /// Runs an operation that creates or starts a container. The permit is released after `SLOW_THRESHOLD`, so that other
 /// containers do not wait for an unresponsive volume.
 pub(super) async fn with_permit<T, P>(
-    context: &RunnerContext,
+    context: &TaskRunnerContext,
     permit: P,
     operation: impl Future<Output = T>,
 ) -> T {

@@ -65,10 +65,10 @@ async fn dependencies_stop_last() {
             manager.until(&world.env, db, TaskState::Shutdown).await;
         }
         let mut stops = world.engine.calls();
-        stops.retain(|call| matches!(call, RecordedCall::Stop(_)));
+        stops.retain(|call| matches!(call, RecordedEngineCall::Stop(_)));
         assert_eq!(
             stops[..2],
-            [RecordedCall::Stop(web), RecordedCall::Stop(db)],
+            [RecordedEngineCall::Stop(web), RecordedEngineCall::Stop(db)],
             "leaves: {leaves}"
         );
         if !leaves {

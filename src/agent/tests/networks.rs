@@ -50,8 +50,11 @@ async fn task_starts_once_all_its_networks_are_ready() {
     let (id, set) = joined(2, &[1, 2]);
     manager.assign(set).await;
     manager.until(&world.env, id, TaskState::Running).await;
-    let joins = RecordedCall::Join(id, "swarm-net2".to_owned());
-    assert_eq!(world.engine.calls(), [RecordedCall::Create(id), joins, RecordedCall::Start(id)]);
+    let joins = RecordedEngineCall::Join(id, "swarm-net2".to_owned());
+    assert_eq!(
+        world.engine.calls(),
+        [RecordedEngineCall::Create(id), joins, RecordedEngineCall::Start(id)]
+    );
     life.kill().await;
 }
 
@@ -114,7 +117,8 @@ async fn task_is_stopped_once_all_nodes_have_drained_it() {
     world.env.clock.timeout(LONG, asked).await.expect("the agent does not say that it waits");
     // Well after the fixed time that is used if no manager reports an index.
     world.env.clock.sleep(Duration::from_millis(100)).await;
-    let ends = || world.engine.calls().iter().any(|call| matches!(call, RecordedCall::Stop(..)));
+    let ends =
+        || world.engine.calls().iter().any(|call| matches!(call, RecordedEngineCall::Stop(..)));
     assert!(!ends(), "others may still send requests");
     manager.send(ToAgent::Settled(Settled { index: 7 })).await;
     world.until("it is stopped", ends).await;

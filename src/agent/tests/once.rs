@@ -16,14 +16,14 @@ async fn running(world: &TestNode) -> (AgentRun, FakeManager, TaskId) {
     manager.assign(set).await;
     manager.until(&world.env, id, TaskState::Ready).await;
     world.env.clock.sleep(Duration::from_secs(1)).await;
-    assert_eq!(world.count(&RecordedCall::Start(id)), 0, "the leader may not hear this node");
+    assert_eq!(world.count(&RecordedEngineCall::Start(id)), 0, "the leader may not hear this node");
     manager.confirms = true;
     manager.until(&world.env, id, TaskState::Running).await;
     (life, manager, id)
 }
 
 fn stops(world: &TestNode) -> usize {
-    world.engine.calls().iter().filter(|call| matches!(call, RecordedCall::Stop(..))).count()
+    world.engine.calls().iter().filter(|call| matches!(call, RecordedEngineCall::Stop(..))).count()
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
 use crate::domain::SpecPolicy;
-use crate::domain::admission::VolumeLimit;
+use crate::domain::admission::VolumeHostPathLimit;
 use crate::transport::TunnelError;
 use crate::wire::node::line_request::Kind as Asked;
 use crate::wire::node::{VolumeBackup, VolumeRestore};
@@ -33,7 +33,10 @@ async fn stricter_policy_rejects_new_tasks_and_keeps_running_ones() {
     );
     let kept = manager.until(&world.env, old.id, TaskState::Running).await;
     assert_eq!(kept.error, "");
-    assert_eq!(world.engine.calls(), [RecordedCall::Create(old.id), RecordedCall::Start(old.id)]);
+    assert_eq!(
+        world.engine.calls(),
+        [RecordedEngineCall::Create(old.id), RecordedEngineCall::Start(old.id)]
+    );
     life.kill().await;
 }
 
@@ -142,16 +145,16 @@ async fn existing_volume_must_stay_within_the_limit_of_its_mount() {
     let creator = (task(1, TaskState::Running), mounting("a", &first));
     manager.assign(set(1, std::slice::from_ref(&creator))).await;
     manager.until(&world.env, creator.0.id, TaskState::Running).await;
-    let policy = |path: &str| VolumeLimit::Policy {
+    let policy = |path: &str| VolumeHostPathLimit::Policy {
         bind_mounts: vec![path.to_owned()],
         docker_socket: false,
     };
     for (number, source, limit, refusal) in [
-        (2, "kept", VolumeLimit::NoHostPaths, "only an admin may give"),
-        (3, "{{.Service.Name}}", VolumeLimit::NoHostPaths, "only an admin may give"),
+        (2, "kept", VolumeHostPathLimit::NoHostPaths, "only an admin may give"),
+        (3, "{{.Service.Name}}", VolumeHostPathLimit::NoHostPaths, "only an admin may give"),
         (4, "kept", policy("/srv"), "`swarm policy allow bind-mount="),
         (5, "kept", policy(data.to_str().unwrap()), ""),
-        (6, "plain", VolumeLimit::NoHostPaths, ""),
+        (6, "plain", VolumeHostPathLimit::NoHostPaths, ""),
     ] {
         let spec = mounting("kept", &json!({"Type": "volume", "Source": source, "Target": "/x"}));
         let task = task(number, TaskState::Running);

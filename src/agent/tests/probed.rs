@@ -60,7 +60,7 @@ async fn unready_task_gets_no_requests_and_keeps_running() {
     wait_for_error(&mut manager, &world.env, id, "not ready: readiness probe: exit code 1: full")
         .await;
     assert!(world.env.clock.instant().since(begun) > Duration::from_secs(2), "once is chance");
-    assert_eq!(world.count(&RecordedCall::Start(id)), 1);
+    assert_eq!(world.count(&RecordedEngineCall::Start(id)), 1);
     life.kill().await;
 }
 

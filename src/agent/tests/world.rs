@@ -17,7 +17,7 @@ use crate::domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStat
 use crate::env::{Env, Scope};
 use crate::overlay::{NetworkApplyReport, NetworkReconcileScope};
 use crate::runtime::Runtime;
-use crate::runtime::model::{FakeRuntime, RecordedCall};
+use crate::runtime::model::{FakeRuntime, RecordedEngineCall};
 use crate::transport::{
     AgentSessionStreams, LinkError, ManagerLink, TUNNEL_QUEUE_CAPACITY, Tunnel,
 };
@@ -243,7 +243,7 @@ impl TestNode {
         }
     }
 
-    pub(super) fn count(&self, call: &RecordedCall) -> usize {
+    pub(super) fn count(&self, call: &RecordedEngineCall) -> usize {
         self.engine.calls().iter().filter(|made| *made == call).count()
     }
 }

@@ -113,7 +113,7 @@ pub(super) struct BlockReader {
 
 /// An ordered stream of the file blocks that the reader threads produce. Dropping the stream stops the threads.
 #[derive(Debug)]
-pub(super) struct BlockStream {
+pub(super) struct FileBlockStream {
     threads: Vec<Receiver<BlockReadResult>>,
     next: usize,
 }
@@ -129,7 +129,7 @@ impl BlockReader {
         &'scope self,
         scope: &'scope Scope<'scope, '_>,
         wanted: &'scope [FileBlockSelection],
-    ) -> Result<BlockStream, VolumeError> {
+    ) -> Result<FileBlockStream, VolumeError> {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         let blocks = wanted.iter().map(|it| it.numbers.len()).fold(0, usize::saturating_add);
         let count = cores.clamp(2, MAX_READER_THREADS).min(blocks);
@@ -141,7 +141,7 @@ impl BlockReader {
             started.map_err(|error| error.to_string())?;
             threads.push(read);
         }
-        Ok(BlockStream { threads, next: 0 })
+        Ok(FileBlockStream { threads, next: 0 })
     }
 
     /// Runs one of `count` reader threads, which reads every `count`th file block until the receiver is dropped.
@@ -200,7 +200,7 @@ impl BlockReader {
     }
 }
 
-impl BlockStream {
+impl FileBlockStream {
     /// The next block; `None` if its file no longer exists.
     pub(super) fn next(&mut self) -> BlockReadResult {
         let stopped =

@@ -21,7 +21,7 @@ use self::request::{
     IDLE_TIMEOUT, MAX_ATTEMPTS, S3RequestBody, element_texts, elements, error_message,
 };
 use super::pack::BackupDigestAndSize;
-use super::storage::{BackupReader, StoredFile, blocking};
+use super::storage::{BackupReader, StoredBackupFile, blocking};
 use super::tree::VolumeError;
 use crate::domain::backup::name::UNVERIFIED;
 use crate::env::{Env, Scope};
@@ -335,13 +335,13 @@ impl ObjectStore {
     }
 
     /// Lists the objects whose names start with a prefix.
-    pub(super) async fn list(&self, begin: &str) -> Result<Vec<StoredFile>, VolumeError> {
+    pub(super) async fn list(&self, begin: &str) -> Result<Vec<StoredBackupFile>, VolumeError> {
         let prefix = format!("{}{begin}", self.prefix);
         let (mut files, mut next) = (Vec::new(), None::<String>);
         let file = |object: &str| {
             let name = element_texts(object, "Key").next()?.strip_prefix(&self.prefix)?.to_owned();
             let bytes = element_texts(object, "Size").next().and_then(|size| size.parse().ok());
-            Some(StoredFile { name, bytes: bytes.unwrap_or_default() })
+            Some(StoredBackupFile { name, bytes: bytes.unwrap_or_default() })
         };
         loop {
             let mut query = vec![("list-type", "2"), ("prefix", &*prefix)];

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::archive::{unreadable, verify_archive};
 use super::pack::{BackupDecoder, BackupDigestAndSize, BackupEncoder};
-use super::shell::RunningCommand;
+use super::shell::RunningBackupCommand;
 use super::storage::{BackupReader, failed_at};
 use super::tree::{MARKER_FILE, VolumeError, VolumeTree};
 use crate::domain::backup::name::BackupKind;
@@ -24,7 +24,7 @@ pub(super) enum BackupContent {
     /// The files of a volume, read directly or from a temporary copy of it.
     Files(VolumeTree, VolumeDirectoryIdentity),
     /// The output of a command.
-    Dump(RunningCommand),
+    Dump(RunningBackupCommand),
 }
 
 /// Identifies a volume's data directory at the start of a backup, to detect whether a restore or a copy replaces the data
@@ -84,7 +84,7 @@ fn unwritable(error: &io::Error) -> VolumeError {
     format!("the backup cannot be written: {error}")
 }
 
-fn copy_dump(mut command: RunningCommand, out: &mut impl Write) -> Result<(), VolumeError> {
+fn copy_dump(mut command: RunningBackupCommand, out: &mut impl Write) -> Result<(), VolumeError> {
     let mut head = Vec::new();
     while let Some(event) = command.blocking_next()? {
         let CommandEvent::Stdout(bytes) = event else { continue };
@@ -168,7 +168,7 @@ mod tests {
         let (events, receiver) = mpsc::channel(2);
         events.try_send(CommandEvent::Stdout(output.to_vec().into())).unwrap();
         events.try_send(CommandEvent::Ended(Ok(()))).unwrap();
-        BackupContent::Dump(RunningCommand::new("dump", receiver))
+        BackupContent::Dump(RunningBackupCommand::new("dump", receiver))
     }
 
     #[test]

@@ -138,8 +138,11 @@ impl VolumeManager {
         let (node_policy, location) = (self.node_policy.clone(), location.to_owned());
         let checked =
             self.scope.blocking(move || node_policy.permits_backups(&location, access)).await;
-        let unchecked = || Err("the node is stopping, so the backup location was not checked against the node's \
-             policy".to_owned());
+        let unchecked = || {
+            Err("the node is stopping, so the backup location was not checked against the node's \
+             policy"
+                .to_owned())
+        };
         checked.unwrap_or_else(unchecked).map_err(TunnelError::Refused)
     }
 

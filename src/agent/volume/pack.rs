@@ -29,13 +29,13 @@ const MAX_PBKDF2_ROUNDS: u32 = 10_000_000;
 
 /// Whether a chunk of an encrypted backup is the last one in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ChunkPosition {
+enum BackupChunkPosition {
     NotLast,
     Last,
 }
 
 /// Encrypts a backup file chunk by chunk.
-struct ChunkEncryptor {
+struct BackupChunkEncryptor {
     key: EncryptionKey,
     entropy: Arc<dyn Entropy>,
     number: u64,
@@ -45,7 +45,7 @@ struct ChunkEncryptor {
 pub(super) struct BackupEncoder<W: Write> {
     out: W,
     chunk: Vec<u8>,
-    seal: Option<ChunkEncryptor>,
+    seal: Option<BackupChunkEncryptor>,
     plain: Hasher,
     bytes: u64,
 }
@@ -79,12 +79,12 @@ impl<W: Write> BackupEncoder<W> {
             out.write_all(&head)?;
             bytes = head.len() as u64;
             let key = EncryptionKey::new(&derive_from_passphrase(passphrase, &salt, PBKDF2_ROUNDS));
-            seal = Some(ChunkEncryptor { key, entropy, number: 0 });
+            seal = Some(BackupChunkEncryptor { key, entropy, number: 0 });
         }
         Ok(Self { out, chunk: Vec::with_capacity(CHUNK_SIZE), seal, plain: Hasher::new(), bytes })
     }
 
-    fn write_chunk(&mut self, position: ChunkPosition) -> io::Result<()> {
+    fn write_chunk(&mut self, position: BackupChunkPosition) -> io::Result<()> {
         self.plain.update(&self.chunk);
         let mut frame = compress_to_vec(&self.chunk[..], CompressionLevel::Fastest);
         self.chunk.clear();
@@ -101,7 +101,7 @@ impl<W: Write> BackupEncoder<W> {
 
     /// Writes the last chunk and flushes the output.
     pub(super) fn finish(mut self) -> io::Result<(W, BackupDigestAndSize)> {
-        self.write_chunk(ChunkPosition::Last)?;
+        self.write_chunk(BackupChunkPosition::Last)?;
         self.out.flush()?;
         Ok((self.out, BackupDigestAndSize { digest: self.plain.finish(), bytes: self.bytes }))
     }
@@ -110,7 +110,7 @@ impl<W: Write> BackupEncoder<W> {
 impl<W: Write> Write for BackupEncoder<W> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         if self.chunk.len() == CHUNK_SIZE {
-            self.write_chunk(ChunkPosition::NotLast)?;
+            self.write_chunk(BackupChunkPosition::NotLast)?;
         }
         let taken = data.len().min(CHUNK_SIZE - self.chunk.len());
         self.chunk.extend_from_slice(&data[..taken]);
@@ -122,8 +122,8 @@ impl<W: Write> Write for BackupEncoder<W> {
     }
 }
 
-fn associated_data(number: u64, position: ChunkPosition) -> [u8; 9] {
-    let mut purpose = [u8::from(position == ChunkPosition::Last); 9];
+fn associated_data(number: u64, position: BackupChunkPosition) -> [u8; 9] {
+    let mut purpose = [u8::from(position == BackupChunkPosition::Last); 9];
     purpose[..8].copy_from_slice(&number.to_le_bytes());
     purpose
 }
@@ -170,7 +170,8 @@ impl<R: Read> Read for DecryptingReader<R> {
             self.source.read_exact(&mut sealed)?;
             self.next = Self::length(&mut self.source)?;
             let is_last = self.next.is_none();
-            let position = if is_last { ChunkPosition::Last } else { ChunkPosition::NotLast };
+            let position =
+                if is_last { BackupChunkPosition::Last } else { BackupChunkPosition::NotLast };
             let purpose = associated_data(self.number, position);
             let opened = self.keys.iter().find_map(|key| key.decrypt(&purpose, &sealed).ok());
             let text = "the passphrase is wrong, or the backup is damaged";

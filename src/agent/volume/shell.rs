@@ -64,13 +64,13 @@ pub(super) type CommandStdinWithSize = (mpsc::Receiver<CommandInput>, u64);
 
 /// A command that runs in a container. Dropping it kills the command.
 #[derive(Debug)]
-pub(super) struct RunningCommand {
+pub(super) struct RunningBackupCommand {
     command: String,
     events: mpsc::Receiver<CommandEvent>,
     stderr: Vec<u8>,
 }
 
-impl RunningCommand {
+impl RunningBackupCommand {
     pub(super) fn new(command: &str, events: mpsc::Receiver<CommandEvent>) -> Self {
         Self { command: command.to_owned(), events, stderr: Vec::new() }
     }
@@ -158,7 +158,7 @@ impl VolumeManager {
         target: &BackupCommandContainer,
         command: &str,
         input: Option<CommandStdinWithSize>,
-    ) -> Result<RunningCommand, VolumeError> {
+    ) -> Result<RunningBackupCommand, VolumeError> {
         let (input, arguments) = match input {
             Some((input, size)) => (Some(input), reader_arguments(command, size)),
             None => (None, shell_arguments(command)),
@@ -167,7 +167,7 @@ impl VolumeManager {
         let wanted = StreamedCommand { argv, input, timeout: target.timeout };
         let events = self.runtime.exec(&target.container, wanted).await;
         let events = events.map_err(|error| format!("`{command}` cannot start: {error}"))?;
-        Ok(RunningCommand::new(command, events))
+        Ok(RunningBackupCommand::new(command, events))
     }
 
     /// Runs a hook to completion; does nothing for an empty command.
@@ -224,7 +224,7 @@ mod tests {
         let (events, receiver) = mpsc::channel(1);
         events.try_send(CommandEvent::Stderr("why\n".into())).unwrap();
         drop(events);
-        let mut running = RunningCommand::new("dump", receiver);
+        let mut running = RunningBackupCommand::new("dump", receiver);
         assert!(running.blocking_next().unwrap().is_some());
         let error = running.blocking_next().unwrap_err();
         assert_eq!(error, "`dump` failed: the daemon is stopping: why");

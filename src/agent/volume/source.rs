@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::blocks::{
-    BlockDigests, BlockHasher, BlockReader, BlockStream, FileBlockSelection, block_count,
+    BlockDigests, BlockHasher, BlockReader, FileBlockSelection, FileBlockStream, block_count,
 };
 use super::tree::{ScannedFile, VolumeError, VolumeTree};
 use crate::env::Clock;
@@ -30,7 +30,7 @@ const MAX_FILE_BYTES: u64 = 64 << 40;
 
 /// The state of a file on the target node of a volume transfer, as the source node tracks it.
 #[derive(Debug, Default)]
-struct TargetFileState {
+struct TransferTargetFileState {
     file: VolumeFile,
     digests: BlockDigests,
     /// The inode of the source file whose content the target node has; 0 if the two were not compared yet.
@@ -46,7 +46,7 @@ pub(super) struct VolumeCopySource {
     tree: VolumeTree,
     reader: Arc<BlockReader>,
     clock: Arc<dyn Clock>,
-    known: BTreeMap<Bytes, TargetFileState>,
+    known: BTreeMap<Bytes, TransferTargetFileState>,
     /// When the previous copy pass began, in nanoseconds since 1970; `None` before the first pass.
     began: Option<i64>,
     progress: VolumeProgress,
@@ -72,8 +72,10 @@ impl VolumeCopySource {
                 Frame::Pass(pass) => self.pass(&pass, out)?,
                 Frame::Settled(_) => send_frame(out, Frame::Passed(self.progress.clone()))?,
                 other => {
-                    return Err(format!("the source node of a volume transfer received an unexpected message: \
-                         {other:?}"));
+                    return Err(format!(
+                        "the source node of a volume transfer received an unexpected message: \
+                         {other:?}"
+                    ));
                 }
             }
         }
@@ -95,7 +97,7 @@ impl VolumeCopySource {
         }
         self.known.insert(
             file.path.clone(),
-            TargetFileState { file, digests, ..TargetFileState::default() },
+            TransferTargetFileState { file, digests, ..TransferTargetFileState::default() },
         );
     }
 
@@ -150,7 +152,7 @@ impl VolumeCopySource {
         &mut self,
         found: ScannedFile,
         since: i64,
-        blocks: &mut BlockStream,
+        blocks: &mut FileBlockStream,
         out: &mpsc::Sender<Frame>,
     ) -> Result<(), VolumeError> {
         let is_due = self.is_due(&found, since);
@@ -184,14 +186,14 @@ impl VolumeCopySource {
                 self.add_progress(length, out)?;
             }
             known = match has_vanished {
-                false => TargetFileState { digests, inode, changed, ..known },
+                false => TransferTargetFileState { digests, inode, changed, ..known },
                 // The next pass removes it there, too.
-                true => TargetFileState { digests: BlockDigests::new(), inode: 0, ..known },
+                true => TransferTargetFileState { digests: BlockDigests::new(), inode: 0, ..known },
             };
         } else {
             self.progress.done += file.size;
         }
-        self.known.insert(file.path.clone(), TargetFileState { file, ..known });
+        self.known.insert(file.path.clone(), TransferTargetFileState { file, ..known });
         Ok(())
     }
 

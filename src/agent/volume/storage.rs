@@ -21,18 +21,18 @@ pub(super) type BackupReader = Box<dyn Read + Send>;
 #[derive(Clone, Debug)]
 pub(super) struct BackupStorage {
     scope: Scope,
-    backend: StorageBackend,
+    backend: BackupStorageBackend,
 }
 
 #[derive(Clone, Debug)]
-enum StorageBackend {
+enum BackupStorageBackend {
     Directory(PathBuf),
     Bucket(Box<ObjectStore>),
 }
 
 /// The name and size of a stored file or object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct StoredFile {
+pub(super) struct StoredBackupFile {
     pub(super) name: String,
     pub(super) bytes: u64,
 }
@@ -54,8 +54,12 @@ impl BackupStorage {
         credentials: &[u8],
     ) -> Result<Self, VolumeError> {
         let backend = match is_bucket(location) {
-            true => StorageBackend::Bucket(Box::new(ObjectStore::new(env, location, credentials)?)),
-            false if location.starts_with('/') => StorageBackend::Directory(location.into()),
+            true => BackupStorageBackend::Bucket(Box::new(ObjectStore::new(
+                env,
+                location,
+                credentials,
+            )?)),
+            false if location.starts_with('/') => BackupStorageBackend::Directory(location.into()),
             false => {
                 return Err(format!(
                     "{location}: expected an absolute path of the node, or s3://BUCKET/PREFIX"
@@ -68,8 +72,10 @@ impl BackupStorage {
     /// The path or URL of a backup.
     pub(super) fn display_path(&self, name: &str) -> String {
         match &self.backend {
-            StorageBackend::Directory(directory) => directory.join(name).display().to_string(),
-            StorageBackend::Bucket(store) => store.display_path(name),
+            BackupStorageBackend::Directory(directory) => {
+                directory.join(name).display().to_string()
+            }
+            BackupStorageBackend::Bucket(store) => store.display_path(name),
         }
     }
 
@@ -77,8 +83,8 @@ impl BackupStorage {
     pub(super) async fn check_writable(&self, name: &BackupName) -> Result<(), VolumeError> {
         let draft = format!("{name}{UNVERIFIED}");
         match self.backend.clone() {
-            StorageBackend::Bucket(store) => store.check_writable(&draft).await,
-            StorageBackend::Directory(directory) => {
+            BackupStorageBackend::Bucket(store) => store.check_writable(&draft).await,
+            BackupStorageBackend::Directory(directory) => {
                 blocking(&self.scope, move || check_directory(&directory, &draft)).await
             }
         }
@@ -98,10 +104,10 @@ impl BackupStorage {
     {
         let name = name.to_string();
         match self.backend.clone() {
-            StorageBackend::Bucket(store) => {
+            BackupStorageBackend::Bucket(store) => {
                 store.store(&self.scope, (&name, size), pack, verify).await
             }
-            StorageBackend::Directory(directory) => {
+            BackupStorageBackend::Directory(directory) => {
                 blocking(&self.scope, move || write_file(&directory, &name, pack, verify)).await
             }
         }
@@ -118,10 +124,10 @@ impl BackupStorage {
             source.and_then(work).map_err(|error| format!("{display_path}: {error}"))
         };
         match &self.backend {
-            StorageBackend::Bucket(store) => {
+            BackupStorageBackend::Bucket(store) => {
                 store.read(&self.scope, name, move |source| named(Ok(source))).await
             }
-            StorageBackend::Directory(directory) => {
+            BackupStorageBackend::Directory(directory) => {
                 let path = directory.join(name);
                 let open =
                     move || Ok(Box::new(File::open(path).map_err(|it| it.to_string())?) as _);
@@ -166,13 +172,13 @@ impl BackupStorage {
     /// Removes the partial backup files that crashes of this node left behind for the same volume data as the upcoming
     /// backup `next`. Partial backups of other nodes are kept, since they may still be in progress.
     pub(super) async fn remove_unfinished(&self, next: &BackupName) -> Result<(), VolumeError> {
-        for StoredFile { name: draft, .. } in self.files(&next.volume).await? {
+        for StoredBackupFile { name: draft, .. } in self.files(&next.volume).await? {
             let Some(name) = draft.strip_suffix(UNVERIFIED) else { continue };
             let parsed = BackupName::parse(&next.volume, name);
             if !parsed.is_some_and(|it| it.node == next.node && it.has_same_data(next)) {
                 continue;
             }
-            if matches!(self.backend, StorageBackend::Bucket(_)) {
+            if matches!(self.backend, BackupStorageBackend::Bucket(_)) {
                 self.remove(name).await?;
             }
             self.remove(&draft).await?;
@@ -181,10 +187,10 @@ impl BackupStorage {
         Ok(())
     }
 
-    async fn files(&self, prefix: &str) -> Result<Vec<StoredFile>, VolumeError> {
+    async fn files(&self, prefix: &str) -> Result<Vec<StoredBackupFile>, VolumeError> {
         match self.backend.clone() {
-            StorageBackend::Bucket(store) => store.list(prefix).await,
-            StorageBackend::Directory(directory) => {
+            BackupStorageBackend::Bucket(store) => store.list(prefix).await,
+            BackupStorageBackend::Directory(directory) => {
                 let prefix = prefix.to_owned();
                 blocking(&self.scope, move || list_directory(&directory, &prefix)).await
             }
@@ -193,8 +199,8 @@ impl BackupStorage {
 
     async fn remove(&self, name: &str) -> Result<(), VolumeError> {
         match &self.backend {
-            StorageBackend::Bucket(store) => store.remove(name).await,
-            StorageBackend::Directory(directory) => {
+            BackupStorageBackend::Bucket(store) => store.remove(name).await,
+            BackupStorageBackend::Directory(directory) => {
                 let path = directory.join(name);
                 blocking(&self.scope, move || files::remove(&path).map_err(failed_at(&path))).await
             }
@@ -208,12 +214,12 @@ pub(super) fn failed_at(path: &Path) -> impl Fn(io::Error) -> VolumeError + use<
     move |error| format!("{path}: {error}")
 }
 
-fn list_directory(directory: &Path, prefix: &str) -> Result<Vec<StoredFile>, VolumeError> {
+fn list_directory(directory: &Path, prefix: &str) -> Result<Vec<StoredBackupFile>, VolumeError> {
     let paths = files::list(directory, prefix).map_err(failed_at(directory))?;
     // A file may have expired meanwhile.
     let file = |path: &PathBuf| {
         let name = path.file_name()?.to_str()?.to_owned();
-        Some(StoredFile { name, bytes: path.metadata().ok()?.len() })
+        Some(StoredBackupFile { name, bytes: path.metadata().ok()?.len() })
     };
     Ok(paths.iter().filter_map(file).collect())
 }

@@ -133,7 +133,9 @@ impl<R: Read> TarReader<R> {
             parts.extend(sparse_parts(more.sparse())?);
             is_extended = more.is_extended();
         }
-        let damaged = || io::Error::other("the list of data ranges of a sparse file in the archive is damaged");
+        let damaged = || {
+            io::Error::other("the list of data ranges of a sparse file in the archive is damaged")
+        };
         let (mut end, mut left) = (0, stored);
         for (offset, length) in parts {
             let hole = offset.checked_sub(end).ok_or_else(damaged)?;

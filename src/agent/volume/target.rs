@@ -17,7 +17,7 @@ use super::blocks::{
 use super::marker;
 use super::source::send_frame;
 use super::tree::{PreviousHardLinkState, VolumeError, VolumeTree, hard_link, parent_of};
-use super::writer::{BlockWriter, TargetFile};
+use super::writer::{BlockWriter, TransferTargetFile};
 use crate::domain::Timestamp;
 use crate::domain::volume::copy::{CopyKind, CopyMarker};
 use crate::domain::volume::data_set::DataSet;
@@ -46,7 +46,7 @@ pub(super) struct VolumeCopyTarget {
     written: BTreeMap<Bytes, Vec<u64>>,
     writer: Option<BlockWriter>,
     /// The file to which the next received blocks are written.
-    open: Option<Arc<TargetFile>>,
+    open: Option<Arc<TransferTargetFile>>,
     /// The volume size for which free space has been checked.
     checked_size: u64,
     /// The ID of the volume data that is being received, if known. The ID stays the same when a volume moves, and changes
@@ -244,7 +244,7 @@ impl VolumeCopyTarget {
         self.touch_folder(&file.path);
         self.touched.insert(file.path.clone(), file.clone());
         if file.kind() == Kind::Regular {
-            self.open = Some(Arc::new(TargetFile::new(&self.tree, file)?));
+            self.open = Some(Arc::new(TransferTargetFile::new(&self.tree, file)?));
         }
         Ok(())
     }
@@ -257,7 +257,8 @@ impl VolumeCopyTarget {
     }
 
     fn write(&mut self, block: VolumeBlock) -> Result<(), VolumeError> {
-        let open = self.open.clone().ok_or("received a block of file data before the file's metadata")?;
+        let open =
+            self.open.clone().ok_or("received a block of file data before the file's metadata")?;
         if !open.supports_direct_write(&block) {
             open.write(&block)?;
             self.written.entry(open.path.clone()).or_default().push(block.number);

@@ -23,7 +23,7 @@ const DIRECT_IO_ALIGNMENT: usize = 4 << 10;
 
 /// A file on the target node of a volume transfer, to which the received blocks are written.
 #[derive(Debug)]
-pub(super) struct TargetFile {
+pub(super) struct TransferTargetFile {
     pub(super) path: Bytes,
     /// The path as it is shown to users.
     display_path: String,
@@ -35,15 +35,15 @@ pub(super) struct TargetFile {
 
 /// A file block that the target node of a volume transfer has written.
 #[derive(Debug)]
-pub(super) struct WrittenBlock {
+pub(super) struct WrittenFileBlock {
     pub(super) path: Bytes,
     pub(super) number: u64,
     /// The digest of the data that was read back from disk; `None` if the block is only in the page cache so far.
     pub(super) digest: Option<Digest>,
 }
 
-type BlockWriteRequest = (Arc<TargetFile>, VolumeBlock);
-type BlockWriteResult = Result<Vec<WrittenBlock>, VolumeError>;
+type BlockWriteRequest = (Arc<TransferTargetFile>, VolumeBlock);
+type BlockWriteResult = Result<Vec<WrittenFileBlock>, VolumeError>;
 
 /// A pool of threads that write the full-size blocks of a volume transfer to disk. Blocks are distributed over the
 /// threads round-robin.
@@ -69,7 +69,7 @@ impl BlockWriter {
 
     /// Queues a file block for writing, and waits if the queue is full. Returns `false` if writing has failed:
     /// [`Self::end`] then returns the error.
-    pub(super) fn add(&mut self, file: Arc<TargetFile>, block: VolumeBlock) -> bool {
+    pub(super) fn add(&mut self, file: Arc<TransferTargetFile>, block: VolumeBlock) -> bool {
         self.next = (self.next + 1) % self.queues.len();
         self.queues[self.next].send((file, block)).is_ok()
     }
@@ -101,12 +101,12 @@ fn write_all(requests: &Receiver<BlockWriteRequest>, hasher: &BlockHasher) -> Bl
             }
             Err(error) => return Err(file.failed(&error)),
         };
-        written.push(WrittenBlock { path: file.path.clone(), number: block.number, digest });
+        written.push(WrittenFileBlock { path: file.path.clone(), number: block.number, digest });
     }
     Ok(written)
 }
 
-impl TargetFile {
+impl TransferTargetFile {
     /// Opens an existing regular file.
     pub(super) fn new(tree: &VolumeTree, file: &VolumeFile) -> Result<Self, VolumeError> {
         let (path, size) = (file.path.clone(), file.size);
@@ -182,7 +182,7 @@ mod tests {
             File::create(dir.path().join(name)).unwrap();
             let (path, size) = (Bytes::from(name), count * BLOCK_SIZE as u64);
             let mut file =
-                TargetFile::new(&tree, &VolumeFile { path, size, ..VolumeFile::default() })
+                TransferTargetFile::new(&tree, &VolumeFile { path, size, ..VolumeFile::default() })
                     .unwrap();
             file.direct = file.direct.filter(|_| may_be_direct);
             let (is_direct, file) = (file.direct.is_some(), Arc::new(file));
@@ -193,7 +193,7 @@ mod tests {
             }
             let written = writer.end().unwrap();
             assert_eq!(written.len() as u64, count);
-            for WrittenBlock { number, digest, .. } in written {
+            for WrittenFileBlock { number, digest, .. } in written {
                 let expected = hasher.digest_in_place(&mut data(number));
                 assert_eq!(digest, is_direct.then_some(expected), "{name}, block {number}");
             }
@@ -206,8 +206,13 @@ mod tests {
     fn disk_error_stops_writing_and_is_reported() {
         let full = || File::options().write(true).open("/dev/full").unwrap();
         let (path, display_path) = (Bytes::from("x"), "/data/x".to_owned());
-        let file =
-            TargetFile { path, display_path, size: u64::MAX, cached: full(), direct: Some(full()) };
+        let file = TransferTargetFile {
+            path,
+            display_path,
+            size: u64::MAX,
+            cached: full(),
+            direct: Some(full()),
+        };
         let (file, data) = (Arc::new(file), Bytes::from(vec![1; BLOCK_SIZE]));
         let mut writer = BlockWriter::begin(&BlockHasher::Sha256).unwrap();
         let mut add =

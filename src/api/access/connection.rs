@@ -30,12 +30,12 @@ pub(in crate::api) struct RemoteConnection {
     /// The credentials used on this connection, each with its account as it was at that time.
     identities: Mutex<Vec<(Credential, Account)>>,
     /// The newest request. In HTTP/1.1, no earlier request can still have an open stream.
-    request: Mutex<Option<WatchedRequest>>,
+    request: Mutex<Option<OpenAuthorizedRequest>>,
 }
 
 /// An authorized request whose stream may still be open.
 #[derive(Debug)]
-struct WatchedRequest {
+struct OpenAuthorizedRequest {
     account: Arc<Account>,
     rule: AccessRule,
     /// The service that the request is about; `None` if it may concern any service.
@@ -44,7 +44,7 @@ struct WatchedRequest {
     view: View,
 }
 
-impl WatchedRequest {
+impl OpenAuthorizedRequest {
     /// Whether the account has kept its permission for the services that the request concerns.
     fn revalidate(&mut self, view: &View) -> bool {
         let allows = |labels: &Labels| {
@@ -78,7 +78,7 @@ impl RemoteConnection {
         }
     }
 
-    fn request(&self) -> MutexGuard<'_, Option<WatchedRequest>> {
+    fn request(&self) -> MutexGuard<'_, Option<OpenAuthorizedRequest>> {
         self.request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -93,7 +93,7 @@ impl RemoteConnection {
     ) {
         let service = authorization::named_service(view, rule.3, id);
         let (account, view) = (Arc::clone(account), view.clone());
-        *self.request() = Some(WatchedRequest { account, rule, service, view });
+        *self.request() = Some(OpenAuthorizedRequest { account, rule, service, view });
     }
 
     /// Restricts the periodic authorization check of the open request to the service of one task. Only the handler of an

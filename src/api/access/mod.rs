@@ -26,7 +26,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 pub(super) use connection::RemoteConnection;
 use relayed::ForwardedReadRequest;
 
-use super::account_exec::ExecStep;
+use super::account_exec::ExecSessionRequest;
 use super::audit::AuditedRequest;
 use super::context::Ctx;
 use super::error::Error;
@@ -63,7 +63,8 @@ pub(super) async fn auth_middleware(
     mut request: Request<Body>,
     next: Next,
 ) -> Response {
-    let is_exec = path.is_empty() && ExecStep::of(request.method(), request.uri()).is_some();
+    let is_exec =
+        path.is_empty() && ExecSessionRequest::of(request.method(), request.uri()).is_some();
     let rule =
         if is_exec { AccessRule::EXEC } else { table.access_rule(request.method().as_str(), path) };
     let connection = match request.extensions().get::<RequestSource>() {

@@ -10,7 +10,8 @@ use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::users::connection_details;
 use crate::api_types::accounts::{
-    CreateProviderRequest, CreatedProvider, ProviderResponse, UpdateProviderRequest,
+    CreateIdentityProviderRequest, CreatedIdentityProvider, IdentityProviderResponse,
+    UpdateIdentityProviderRequest,
 };
 use crate::app::accounts::{self, ProviderUpdate, access};
 use crate::domain::access::IdentityProvider;
@@ -22,7 +23,7 @@ pub(in crate::api) async fn list(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    let shown = access(&read.view).providers.into_iter().map(|it| ProviderResponse {
+    let shown = access(&read.view).providers.into_iter().map(|it| IdentityProviderResponse {
         name: it.name,
         issuer: it.issuer,
         audience: it.audience,
@@ -39,7 +40,7 @@ pub(in crate::api) async fn create(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let request: CreateProviderRequest = extract::typed(extract::json(&body, &[])?)?;
+    let request: CreateIdentityProviderRequest = extract::typed(extract::json(&body, &[])?)?;
     let new = IdentityProvider {
         name: request.name,
         issuer: request.issuer,
@@ -49,7 +50,8 @@ pub(in crate::api) async fn create(
         ..IdentityProvider::default()
     };
     let port = accounts::add_provider(&ctx.app, &req.by, &new, request.address).await?;
-    let shown = CreatedProvider { name: new.name, connection: connection_details(&ctx, &port) };
+    let shown =
+        CreatedIdentityProvider { name: new.name, connection: connection_details(&ctx, &port) };
     Ok(json(StatusCode::CREATED, &shown))
 }
 
@@ -70,7 +72,7 @@ pub(in crate::api) async fn update(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let request: UpdateProviderRequest = extract::typed(extract::json(&body, &[])?)?;
+    let request: UpdateIdentityProviderRequest = extract::typed(extract::json(&body, &[])?)?;
     let request = ProviderUpdate {
         audience: request.audience,
         client: request.client,

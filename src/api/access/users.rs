@@ -13,11 +13,12 @@ use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::super::route_entry::{AccessRule, RouteTable};
 use crate::api_types::accounts::{
-    AccountResponse, AuthorizationResponse, CreateAccountRequest, CreatedAccount, IssueKeyRequest,
-    IssuedCredential, KeyResponse, RemoteApiAccessDetails, UpdateAccountRequest,
+    AccountKeyResponse, AccountResponse, AuthorizationResponse, CreateAccountRequest,
+    CreatedAccount, IssueKeyRequest, IssuedCredential, RemoteApiAccessDetails,
+    UpdateAccountRequest,
 };
 use crate::app::accounts::{
-    self, AccountUpdate, CreateKeyRequest, KeySecret, RemoteApiConnectionInfo, access,
+    self, AccessKeySecret, AccountUpdate, CreateKeyRequest, RemoteApiConnectionInfo, access,
 };
 use crate::app::authorization;
 use crate::domain::Timestamp;
@@ -35,7 +36,7 @@ pub(in crate::api) async fn list(
 }
 
 fn account(it: &Account, now: Timestamp) -> AccountResponse {
-    let key = |key: &AccessKey| KeyResponse {
+    let key = |key: &AccessKey| AccountKeyResponse {
         id: key.id().to_owned(),
         kind: key.kind,
         from: key.from.to_string(),
@@ -108,8 +109,8 @@ pub(in crate::api) async fn create_key(
         connection: connection_details(&ctx, &port),
     };
     match secret {
-        KeySecret::Token(token) => issued.token = token,
-        KeySecret::Certificate(made) => {
+        AccessKeySecret::Token(token) => issued.token = token,
+        AccessKeySecret::Certificate(made) => {
             issued.key = String::from_utf8_lossy(made.key_pem.expose()).into_owned();
             issued.certificate = made.certificate_pem;
         }

@@ -9,7 +9,7 @@ use serde_json::Map;
 use super::super::context::Ctx;
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
-use crate::api_types::audit::{AuditRecordResponse, VerificationResponse};
+use crate::api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
 use crate::app::accounts;
 use crate::dispatcher::AuditVerification;
 use crate::domain::Timestamp;
@@ -143,9 +143,9 @@ pub(in crate::api) async fn verify(
                     "records {from} to {to} are not on this manager's disk: check its free space"
                 )
             }));
-            VerificationResponse::Checked { manager, first, last, flaws }
+            AuditLogVerificationResponse::Checked { manager, first, last, flaws }
         }
-        Err(error) => VerificationResponse::Failed { manager, error },
+        Err(error) => AuditLogVerificationResponse::Failed { manager, error },
     };
     let others = others.into_iter().map(|(addr, check)| shown(name(addr), check));
     let all: Vec<_> =

@@ -11,9 +11,9 @@ use crate::domain::ServiceSpec;
 
 /// The body of `POST /api/containers`, checked for unknown members and arranged as a service spec.
 #[derive(Debug)]
-pub(super) struct ContainerBody(Value);
+pub(super) struct CreateContainerBody(Value);
 
-impl ContainerBody {
+impl CreateContainerBody {
     pub(super) fn decode(body: &[u8]) -> Result<Self, Error> {
         let mut container = extract::json(body, schemas::CONTAINER)?;
         let mut spec = json!({ "Mode": {"Replicated": {"Replicas": 1}} });

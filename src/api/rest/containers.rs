@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::container_spec::ContainerBody;
+use super::container_spec::CreateContainerBody;
 use super::{empty_ok, example};
 use crate::api::context::{Ctx, json};
 use crate::api::error::Error;
@@ -65,7 +65,7 @@ pub(in crate::api) async fn create(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let body = ContainerBody::decode(&body)?;
+    let body = CreateContainerBody::decode(&body)?;
     let draft = services::draft(&ctx.app, &req.by).await?;
     let mut spec = body.service(draft.name())?;
     set_registry_auth(&mut spec, req.registry_auth);

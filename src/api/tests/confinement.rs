@@ -5,7 +5,7 @@ use serde_json::json;
 use super::policy::set_policy;
 use super::*;
 use crate::domain::access::STACK;
-use crate::domain::admission::VolumeLimit;
+use crate::domain::admission::VolumeHostPathLimit;
 use crate::domain::network::rule::LABEL_RULES;
 use crate::domain::text::url::escape;
 
@@ -177,21 +177,25 @@ async fn a_volume_keeps_the_limit_of_whoever_added_its_mount() {
     };
     let policy = |paths: &[&str]| {
         let bind_mounts = paths.iter().map(ToString::to_string).collect();
-        Some(VolumeLimit::Policy { bind_mounts, docker_socket: false })
+        Some(VolumeHostPathLimit::Policy { bind_mounts, docker_socket: false })
     };
     accepted(&set_policy(&api, json!({"DockerSocket": true, "BindMounts": ["/"]})).await);
     accepted(&admin.deploy(&mounting(&["given"], true)).await);
     accepted(&ci.deploy(&mounting(&["given", "own"], true)).await);
-    assert_eq!((limit("given"), limit("own")), (None, Some(VolumeLimit::NoHostPaths)));
+    assert_eq!((limit("given"), limit("own")), (None, Some(VolumeHostPathLimit::NoHostPaths)));
     accepted(&set_policy(&api, json!({"BindMounts": ["/srv"]})).await);
     let all = ["given", "own", "later"];
     accepted(&admin.deploy(&mounting(&all, true)).await);
-    assert_eq!(all.map(limit), [None, Some(VolumeLimit::NoHostPaths), policy(&["/srv"])]);
+    assert_eq!(all.map(limit), [None, Some(VolumeHostPathLimit::NoHostPaths), policy(&["/srv"])]);
     accepted(&set_policy(&api, json!({"BindMounts": ["/opt"]})).await);
     accepted(&admin.deploy(&mounting(&all, true)).await);
     assert_eq!(limit("later"), policy(&["/opt", "/srv"]));
     accepted(&ci.deploy(&mounting(&all, false)).await);
-    assert_eq!(limit("given"), Some(VolumeLimit::NoHostPaths), "the admin gave it read-only");
+    assert_eq!(
+        limit("given"),
+        Some(VolumeHostPathLimit::NoHostPaths),
+        "the admin gave it read-only"
+    );
 }
 
 #[tokio::test]

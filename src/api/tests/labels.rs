@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::*;
 use crate::domain::service::versions::TaskSpecDifference;
-use crate::manifest::{ClientEnvironment, Diagnostics, StackRequest, load};
+use crate::manifest::{ClientEnvironment, Diagnostics, StackLoadOptions, load};
 
 const MANIFEST_WITH_VOLUMES: &str = "
 apiVersion: v1
@@ -51,7 +51,7 @@ fn stack_specs(text: &str) -> Vec<Value> {
     };
     let outside = ClientEnvironment { read: &read, variable: &|_| None, dir: Path::new("/app") };
     let log = Diagnostics::default();
-    let request = StackRequest { files: vec!["-".into()], ..StackRequest::default() };
+    let request = StackLoadOptions { files: vec!["-".into()], ..StackLoadOptions::default() };
     let stack = load(&request, &outside, &log).stack("shop", &outside, &log);
     log.finish().unwrap();
     let specs = stack.services.into_values().map(|mut service| {

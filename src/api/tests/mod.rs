@@ -85,7 +85,7 @@ fn id(number: u8) -> [u8; 16] {
 /// A mock of the daemon that returns prepared responses.
 #[derive(Debug)]
 struct MockControl {
-    state: Mutex<LocalState>,
+    state: Mutex<LocalNodeInfo>,
     vitals: Mutex<NodeDiagnostics>,
     init: Mutex<Option<InitRequest>>,
     join: Mutex<Option<JoinRequest>>,
@@ -95,7 +95,7 @@ struct MockControl {
 }
 
 impl MockControl {
-    fn new(state: LocalState, env: &Env) -> Self {
+    fn new(state: LocalNodeInfo, env: &Env) -> Self {
         Self {
             state: Mutex::new(state),
             vitals: Mutex::default(),
@@ -109,7 +109,7 @@ impl MockControl {
 }
 
 impl NodeControl for MockControl {
-    fn state(&self) -> LocalState {
+    fn state(&self) -> LocalNodeInfo {
         self.state.lock().unwrap().clone()
     }
 
@@ -146,7 +146,7 @@ impl NodeControl for MockControl {
                 return Err(ControlError::InvalidToken);
             }
             *self.join.lock().unwrap() = Some(request);
-            *self.state.lock().unwrap() = LocalState { is_manager: false, ..active() };
+            *self.state.lock().unwrap() = LocalNodeInfo { is_manager: false, ..active() };
             Ok(())
         })
     }
@@ -154,14 +154,14 @@ impl NodeControl for MockControl {
     fn leave(&self, leave: LeaveMode) -> BoxFuture<'_, Result<(), ControlError>> {
         Box::pin(async move {
             match (self.state(), leave) {
-                (LocalState { participation: LocalNodeState::Inactive, .. }, _) => {
+                (LocalNodeInfo { participation: LocalNodeState::Inactive, .. }, _) => {
                     Err(ControlError::NotInSwarm)
                 }
-                (LocalState { is_manager: true, .. }, LeaveMode::Gracefully) => {
+                (LocalNodeInfo { is_manager: true, .. }, LeaveMode::Gracefully) => {
                     Err(ControlError::LastManager)
                 }
                 _ => {
-                    *self.state.lock().unwrap() = LocalState::default();
+                    *self.state.lock().unwrap() = LocalNodeInfo::default();
                     self.stores.send_replace(None);
                     Ok(())
                 }
@@ -338,8 +338,8 @@ impl LogSource for MockSources {
     }
 }
 
-fn active() -> LocalState {
-    LocalState {
+fn active() -> LocalNodeInfo {
+    LocalNodeInfo {
         participation: LocalNodeState::Active,
         node: Some(NodeId::from_bytes(id(1))),
         addr: Some(IpAddr::V4(Ipv4Addr::new(10, 77, 0, 1))),
@@ -514,7 +514,7 @@ impl TestApi {
         let folder = tempfile::tempdir().unwrap();
         let scope = Scope::root("test");
         let env = Env::system();
-        let outside = LocalState { hostname: "vm".into(), ..LocalState::default() };
+        let outside = LocalNodeInfo { hostname: "vm".into(), ..LocalNodeInfo::default() };
         let control = Arc::new(MockControl::new(outside, &env));
         let logs = Arc::new(MockSources::default());
         let deps = ApiDeps {

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
-use crate::health::{CertificateValidity, LogDiskSpace};
+use crate::health::{CertificateValidity, RaftLogDiskSpace};
 use exposition::{Kind, parse};
 
 /// The diagnostics of a healthy manager.
 fn healthy_diagnostics() -> NodeDiagnostics {
     let mut vitals = NodeDiagnostics::default();
     vitals.local.is_connected = Some(true);
-    vitals.local.log_disk = Some(LogDiskSpace { free: 1 << 40, write_error: None });
+    vitals.local.log_disk = Some(RaftLogDiskSpace { free: 1 << 40, write_error: None });
     let from = Env::system().clock.now();
     let until = from.after(Duration::from_secs(3_600));
     vitals.local.certificate = Some(CertificateValidity { from, until });
@@ -50,7 +50,7 @@ impl TestApi {
 
     fn set(&self, participation: LocalNodeState, error: &str) {
         let error = error.to_owned();
-        *self.control.state.lock().unwrap() = LocalState { participation, error, ..active() };
+        *self.control.state.lock().unwrap() = LocalNodeInfo { participation, error, ..active() };
     }
 
     async fn ready(&self) -> (u16, String) {
@@ -82,7 +82,7 @@ async fn readiness_says_what_is_missing_in_each_state() {
     assert_eq!(api.ready().await, not("the raft data in /x is damaged"));
     api.set(LocalNodeState::Active, "");
     assert_eq!(api.ready().await, not("the manager is starting"));
-    *api.control.state.lock().unwrap() = LocalState { is_manager: false, ..active() };
+    *api.control.state.lock().unwrap() = LocalNodeInfo { is_manager: false, ..active() };
     assert_eq!(api.ready().await, ok("ok: worker"));
     api.change(|vitals| vitals.local.is_connected = Some(false));
     assert_eq!(api.ready().await, not("the node has no session with a manager"));
@@ -94,7 +94,9 @@ async fn readiness_says_what_is_missing_in_each_state() {
     let api = TestApi::healthy().await;
     assert_eq!(api.ready().await, ok("ok: manager"));
     let write_error = Some("1 MiB is free".to_owned());
-    api.change(|vitals| vitals.local.log_disk = Some(LogDiskSpace { free: 1 << 20, write_error }));
+    api.change(|vitals| {
+        vitals.local.log_disk = Some(RaftLogDiskSpace { free: 1 << 20, write_error })
+    });
     assert_eq!(api.ready().await, not("the manager's disk is full: 1 MiB is free"));
     api.change(|vitals| *vitals = healthy_diagnostics());
     api.lose_leader().await;
@@ -114,7 +116,7 @@ async fn metrics_are_valid_in_every_state() {
     let alarm = locked.iter().find(|metric| metric.name == "swarm_alarm").unwrap();
     let labels = [("name", "manager-locked"), ("severity", "critical")];
     assert_eq!(alarm.value(&labels), Some(1.0));
-    *api.control.state.lock().unwrap() = LocalState { is_manager: false, ..active() };
+    *api.control.state.lock().unwrap() = LocalNodeInfo { is_manager: false, ..active() };
     let worker = api.page().await;
     assert!(worker.iter().any(|metric| metric.name == "swarm_dns_query_duration_seconds"));
     assert!(worker.iter().all(|metric| metric.name != "swarm_nodes"));

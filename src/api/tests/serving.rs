@@ -17,7 +17,7 @@ async fn a_stale_socket_is_replaced_and_one_in_use_is_not() {
     };
     let settings = Settings { socket: api.socket(), group: None, metrics: None };
     let taken = serve(settings.clone(), deps(&api), &api.scope).await.unwrap_err();
-    assert!(matches!(taken, ServeError::InUse { .. }), "{taken}");
+    assert!(matches!(taken, ApiListenError::InUse { .. }), "{taken}");
 
     let stale = api.folder.path().join("stale.sock");
     drop(std::os::unix::net::UnixListener::bind(&stale).unwrap());
@@ -33,7 +33,7 @@ async fn a_stale_socket_is_replaced_and_one_in_use_is_not() {
     std::fs::write(&file, "x").unwrap();
     let settings = Settings { socket: file, group: None, metrics: None };
     let refused = serve(settings, deps(&api), &api.scope).await.unwrap_err();
-    assert!(matches!(refused, ServeError::NotASocket { .. }), "{refused}");
+    assert!(matches!(refused, ApiListenError::NotASocket { .. }), "{refused}");
 
     let settings = Settings {
         socket: api.folder.path().join("g"),
@@ -41,7 +41,7 @@ async fn a_stale_socket_is_replaced_and_one_in_use_is_not() {
         metrics: None,
     };
     let refused = serve(settings, deps(&api), &api.scope).await.unwrap_err();
-    assert!(matches!(refused, ServeError::NoSuchGroup { .. }), "{refused}");
+    assert!(matches!(refused, ApiListenError::NoSuchGroup { .. }), "{refused}");
 }
 
 #[tokio::test]

@@ -208,7 +208,7 @@ async fn ping_version_and_health_always_respond() {
     let ping = TestApi::manager().await.get("/_ping").await;
     assert_eq!(ping.headers.get("swarm").unwrap(), "active/manager");
     *api.control.state.lock().unwrap() =
-        LocalState { participation: LocalNodeState::Pending, ..active() };
+        LocalNodeInfo { participation: LocalNodeState::Pending, ..active() };
     assert_eq!(api.get("/readyz").await.status, StatusCode::SERVICE_UNAVAILABLE);
 }
 

@@ -48,7 +48,7 @@ pub(crate) fn app_without_engine(
     node: NodeId,
     scope: &Scope,
 ) -> App {
-    let control = Arc::new(MockControl::new(LocalState { node: Some(node), ..active() }, env));
+    let control = Arc::new(MockControl::new(LocalNodeInfo { node: Some(node), ..active() }, env));
     control.stores.send_replace(Some(store.clone()));
     App {
         env: env.clone(),

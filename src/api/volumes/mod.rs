@@ -17,8 +17,8 @@ use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
 use super::schemas;
 use crate::api_types::volumes::{
-    ApiVolume, DetachResponse, StandbyCopyStatus, UnusedVolume, VolumeBackupStatus, VolumeRemoval,
-    VolumeSelection,
+    ApiVolume, StandbyCopyStatus, UnusedVolume, VolumeBackupStatus, VolumeDetachResponse,
+    VolumeRemoval, VolumeSelection,
 };
 use crate::app::Caller;
 use crate::app::volumes::choices::{self, named};
@@ -116,7 +116,7 @@ pub(super) async fn detach(
 ) -> Result<Response, Error> {
     let request: VolumeSelection = extract::typed(extract::json(&body, schemas::VOLUME)?)?;
     let warnings = choices::detach(&ctx.app, &req.by, &request.volume).await?;
-    Ok(answer(StatusCode::OK, &DetachResponse { warnings }))
+    Ok(answer(StatusCode::OK, &VolumeDetachResponse { warnings }))
 }
 
 /// `POST /x/v1/volumes/use`: switches the service to the copy of its data on another node.

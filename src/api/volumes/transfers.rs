@@ -7,7 +7,7 @@ use super::steps;
 use crate::api::context::Ctx;
 use crate::api::error::Error;
 use crate::api::extract::ApiRequest;
-use crate::app::volumes::transfers::{self, TransferMode, VolumeTransferRequest};
+use crate::app::volumes::transfers::{self, VolumeTransferMode, VolumeTransferRequest};
 
 /// `POST /x/v1/volumes/{name}/copy`: copies a volume to another node and streams the progress.
 pub(in crate::api) async fn copy(
@@ -15,7 +15,7 @@ pub(in crate::api) async fn copy(
     Path(name): Path<String>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
-    begin(&ctx, &name, &req, TransferMode::Copy).await
+    begin(&ctx, &name, &req, VolumeTransferMode::Copy).await
 }
 
 /// `POST /x/v1/volumes/{name}/move`: moves a volume to another node. With `to=*` the manager chooses the node; `dry-run`
@@ -25,8 +25,11 @@ pub(in crate::api) async fn relocate(
     Path(name): Path<String>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
-    let purpose =
-        if req.params.flag("dry-run") { TransferMode::PlanMove } else { TransferMode::Move };
+    let purpose = if req.params.flag("dry-run") {
+        VolumeTransferMode::PlanMove
+    } else {
+        VolumeTransferMode::Move
+    };
     begin(&ctx, &name, &req, purpose).await
 }
 
@@ -34,7 +37,7 @@ async fn begin(
     ctx: &Ctx,
     volume: &str,
     req: &ApiRequest,
-    purpose: TransferMode,
+    purpose: VolumeTransferMode,
 ) -> Result<Response, Error> {
     let read = ctx.read(req).await?;
     let [from, to, limit, every] =

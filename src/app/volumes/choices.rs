@@ -12,7 +12,7 @@ use crate::domain::access::Permission;
 use crate::domain::task::Slot;
 use crate::domain::volume::claim::VolumePresence;
 use crate::domain::volume::copy::CopyKind;
-use crate::domain::volume::data_set::{DataOrigin, DataSet};
+use crate::domain::volume::data_set::{DataSet, VolumeDataOrigin};
 use crate::domain::{Format, Node, NodeId, VolumeClaim};
 use crate::health::data::waiting_reasons;
 use crate::health::volumes::{VolumeRow, VolumeState, find, volumes};
@@ -75,7 +75,7 @@ pub(crate) async fn adopt(app: &App, by: &Requester, copies: &[String]) -> Resul
         )));
     }
     let data_sets: Vec<_> =
-        rows.iter().map(|_| DataSet::new(DataOrigin::Copy, app.env.entropy.id())).collect();
+        rows.iter().map(|_| DataSet::new(VolumeDataOrigin::Copy, app.env.entropy.id())).collect();
     let decide = |state: &State| {
         let node = state.node(first.node).ok_or_else(|| Error::not_found("node", &first.host))?;
         let (mut changed, mut all) = (Vec::new(), Vec::new());

@@ -113,7 +113,7 @@ impl MovePlan {
 
 /// A volume move that is in progress.
 #[derive(Debug)]
-pub(super) struct RunningMove {
+pub(super) struct RunningVolumeMove {
     app: App,
     from: NodeId,
     to: NodeId,
@@ -131,7 +131,7 @@ pub(super) async fn run(
     steps: ProgressSender,
 ) -> Result<(), Error> {
     let MovePlan { from, to, volumes, images, .. } = plan.clone();
-    let work = RunningMove { app, from, to, volumes, rate, steps };
+    let work = RunningVolumeMove { app, from, to, volumes, rate, steps };
     let (mut sessions, mut images) = (Vec::new(), Some(images));
     for volume in &work.volumes {
         let transfer =
@@ -173,7 +173,8 @@ pub(super) async fn resume(
     own: NodeId,
 ) -> Result<(), Error> {
     let (steps, _unread) = ProgressSender::new();
-    let work = |from, to, rate| RunningMove { app: app.clone(), from, to, volumes, rate, steps };
+    let work =
+        |from, to, rate| RunningVolumeMove { app: app.clone(), from, to, volumes, rate, steps };
     match (claim.maintenance, &claim.switch) {
         (
             Some(lost @ VolumeMaintenance { work: MaintenanceOperation::Move { to, rate }, .. }),
@@ -191,7 +192,7 @@ pub(super) async fn resume(
     }
 }
 
-impl RunningMove {
+impl RunningVolumeMove {
     fn transfer(&self, volume: &str) -> Transfer {
         let Self { app, from, to, rate, steps, .. } = self;
         let (volume, images) = (volume.to_owned(), Vec::new());

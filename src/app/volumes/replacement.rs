@@ -11,7 +11,7 @@ use crate::app::admit::require_format;
 use crate::app::{App, Error, Requester};
 use crate::dispatcher::StagedRestore;
 use crate::domain::volume::claim::{MaintenanceOperation, VolumePresence};
-use crate::domain::volume::data_set::{DataOrigin, DataSet};
+use crate::domain::volume::data_set::{DataSet, VolumeDataOrigin};
 use crate::domain::{Format, NodeId, VolumeClaim};
 use crate::health::data::waiting_reasons;
 use crate::state::State;
@@ -45,7 +45,7 @@ pub(super) fn check(state: &State, volume: &str, node: NodeId) -> Result<(), Err
         Some(_) => Ok(()),
         None => {
             // The id matters only when the claims are stored.
-            let data_set = DataSet::new(DataOrigin::Restore, [0; 16]);
+            let data_set = DataSet::new(VolumeDataOrigin::Restore, [0; 16]);
             arriving_claims(state, (volume, node), data_set).map(drop)
         }
     }
@@ -74,7 +74,7 @@ pub(super) async fn replace(
     let volumes = [volume.to_owned()];
     maintenance::await_jobs(app, node, &volumes).await?;
     let _lock = app.volume_locks.lock(node, &volumes).ok_or_else(|| busy(volume))?;
-    let data_set = DataSet::new(DataOrigin::Restore, app.env.entropy.id());
+    let data_set = DataSet::new(VolumeDataOrigin::Restore, app.env.entropy.id());
     let mark = maintenance::begin(app, MaintenanceOperation::Restore)?;
     let mut in_place = None;
     app.change(&Requester::daemon(), |read| {

@@ -33,7 +33,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The purpose of a volume transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TransferMode {
+pub(crate) enum VolumeTransferMode {
     /// The volume is copied, and services continue to use the original.
     Copy,
     /// The new copy becomes the current one, and the services move with it.
@@ -50,7 +50,7 @@ const BEST_NODE: &str = "*";
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct VolumeTransferRequest<'a> {
     pub(crate) volume: &'a str,
-    pub(crate) purpose: TransferMode,
+    pub(crate) purpose: VolumeTransferMode,
     /// The node that has the data, if several have such a volume.
     pub(crate) from: Option<&'a str>,
     pub(crate) to: Option<&'a str>,
@@ -86,8 +86,8 @@ pub(crate) fn begin(
     let rate = rate.map_err(|_| Error::invalid("limit: expected a number of bytes per second"))?;
     let to = request.to.ok_or_else(|| Error::invalid("to: the destination node is required"))?;
     match request.purpose {
-        TransferMode::Copy => begin_copy(app, view, (request, lookup::node(view, to)?), rate),
-        TransferMode::Move | TransferMode::PlanMove => {
+        VolumeTransferMode::Copy => begin_copy(app, view, (request, lookup::node(view, to)?), rate),
+        VolumeTransferMode::Move | VolumeTransferMode::PlanMove => {
             let to = (to != BEST_NODE).then(|| lookup::node(view, to)).transpose()?;
             begin_move(app, view, (request, to.map(AsRef::as_ref)), rate)
         }
@@ -136,7 +136,7 @@ fn begin_move(
     rate: u64,
 ) -> Result<ProgressReceiver, Error> {
     let (own, volume, data) = (app.clone(), request.volume.to_owned(), view.data());
-    let is_real = request.purpose == TransferMode::Move;
+    let is_real = request.purpose == VolumeTransferMode::Move;
     if let Some(to) = to.map(|it| it.id).filter(|to| is_real && is_under_way(view, &volume, *to)) {
         return Ok(steps::begin(app, |_| async move { await_end(&own, &volume, to).await }));
     }

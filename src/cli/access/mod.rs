@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 
 pub(super) use bundle::ContextArchive;
 pub(crate) use can::CheckPermissionArgs;
-pub(crate) use provider::ProviderCommand;
+pub(crate) use provider::IdentityProviderCommand;
 
 use super::os;
 use super::shell::Shell;
@@ -52,10 +52,10 @@ pub(crate) enum TokenCommand {
     Create(CreateTokenArgs),
     /// List the keys (API tokens and client certificates) of accounts
     #[command(visible_alias = "list")]
-    Ls(ListKeysArgs),
+    Ls(ListAccountCredentialsArgs),
     /// Revoke one or more keys (API tokens or client certificates)
     #[command(visible_alias = "remove")]
-    Rm(RemoveKeyArgs),
+    Rm(RevokeAccountCredentialsArgs),
 }
 
 /// The arguments of `swarm user add`, which creates a user or service account.
@@ -146,7 +146,7 @@ pub(crate) struct CreateTokenArgs {
 #[command(after_help = "Examples:
   swarm token ls
   swarm token ls ci")]
-pub(crate) struct ListKeysArgs {
+pub(crate) struct ListAccountCredentialsArgs {
     /// Only list the keys of this account
     name: Option<String>,
     /// Output format: 'table', 'table TEMPLATE', 'json', or a Go template such as '{{.ID}} {{.Until}}'
@@ -158,7 +158,7 @@ pub(crate) struct ListKeysArgs {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm token rm ci 5f0c3a9be712")]
-pub(crate) struct RemoveKeyArgs {
+pub(crate) struct RevokeAccountCredentialsArgs {
     /// Account name
     name: String,
     /// Key IDs, as shown by `swarm token ls`
@@ -215,12 +215,12 @@ fn dashboard_url(connection: &RemoteApiAccessDetails, address: Option<&str>) -> 
 
 /// Whether a command grants a role or revokes it.
 #[derive(Clone, Copy, Debug)]
-enum GrantChange {
+enum RoleGrantAction {
     Grant,
     Revoke,
 }
 
-impl GrantChange {
+impl RoleGrantAction {
     /// Returns the values for the `grant` and `revoke` fields of a request that changes roles. Exactly one of them is
     /// set.
     const fn fields<T>(self, grant: T) -> (Option<T>, Option<T>) {
@@ -412,7 +412,7 @@ impl TokenCommand {
                 }
                 Ok(())
             }
-            Self::Rm(RemoveKeyArgs { name, keys }) => {
+            Self::Rm(RevokeAccountCredentialsArgs { name, keys }) => {
                 for key in &keys {
                     shell.client.remove_key(&name, key).await?;
                     shell.out.line(key)?;
@@ -449,15 +449,15 @@ impl CreateTokenArgs {
 impl GrantArgs {
     /// Grants a role to an account or to an identity provider's logins.
     pub(crate) async fn grant(self, shell: &mut Shell) -> anyhow::Result<()> {
-        self.send(shell, GrantChange::Grant).await
+        self.send(shell, RoleGrantAction::Grant).await
     }
 
     /// Revokes a role from an account or from an identity provider's logins.
     pub(crate) async fn revoke(self, shell: &mut Shell) -> anyhow::Result<()> {
-        self.send(shell, GrantChange::Revoke).await
+        self.send(shell, RoleGrantAction::Revoke).await
     }
 
-    async fn send(self, shell: &mut Shell, change: GrantChange) -> anyhow::Result<()> {
+    async fn send(self, shell: &mut Shell, change: RoleGrantAction) -> anyhow::Result<()> {
         let grant =
             RoleGrant { role: self.role, stack: self.stack, label: self.label, exec: self.exec };
         if !self.claims.is_empty() {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 
-use super::{GrantChange, dashboard_url, warn_if_remote_api_disabled};
-use crate::api_types::accounts::{CreateProviderRequest, UpdateProviderRequest};
+use super::{RoleGrantAction, dashboard_url, warn_if_remote_api_disabled};
+use crate::api_types::accounts::{CreateIdentityProviderRequest, UpdateIdentityProviderRequest};
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
@@ -18,7 +18,7 @@ const MAX_CLIENT_SECRET_BYTES: usize = 4_096;
 
 /// The subcommands of `swarm provider`, which manage OIDC identity providers.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ProviderCommand {
+pub(crate) enum IdentityProviderCommand {
     /// Add an OIDC identity provider for CI pipelines or single sign-on
     Add(AddProviderArgs),
     /// List identity providers and the roles granted to their logins
@@ -27,15 +27,15 @@ pub(crate) enum ProviderCommand {
     /// Update the audience, client ID or client secret of an identity provider
     Update(UpdateProviderArgs),
     /// Link an OIDC identity to an account
-    Link(LinkArgs),
+    Link(LinkOidcIdentityArgs),
     /// Unlink an OIDC identity from an account
-    Unlink(LinkArgs),
+    Unlink(LinkOidcIdentityArgs),
     /// Enable one or more identity providers that a restore or recovery has suspended
     #[command(after_help = "Examples:\n  swarm provider enable gitlab")]
-    Enable(ProviderNames),
+    Enable(IdentityProviderNameArgs),
     /// Remove one or more identity providers and revoke their logins
     #[command(visible_alias = "remove", after_help = "Examples:\n  swarm provider rm gitlab")]
-    Rm(ProviderNames),
+    Rm(IdentityProviderNameArgs),
 }
 
 /// The arguments of `swarm provider add`, which adds an OIDC identity provider.
@@ -61,7 +61,7 @@ pub(crate) struct AddProviderArgs {
     #[arg(long, value_name = "URL")]
     issuer: String,
     #[command(flatten)]
-    settings: ProviderSettings,
+    settings: IdentityProviderFlags,
     /// Hostname or IP address that clients use to reach the managers, if it is not one of the managers' own
     #[arg(long, value_name = "HOST")]
     address: Option<String>,
@@ -72,7 +72,7 @@ pub(crate) struct AddProviderArgs {
 
 /// The settings of an identity provider that `swarm provider update` can change.
 #[derive(Args, Clone, Debug)]
-struct ProviderSettings {
+struct IdentityProviderFlags {
     /// Audience (`aud` claim) that the ID tokens of CI pipelines must have
     #[arg(long, value_name = "TEXT")]
     audience: Option<String>,
@@ -93,7 +93,7 @@ pub(crate) struct UpdateProviderArgs {
     /// Provider name
     name: String,
     #[command(flatten)]
-    settings: ProviderSettings,
+    settings: IdentityProviderFlags,
 }
 
 /// The arguments of `swarm provider link` and `unlink`, which link an OIDC identity to an account or remove that link.
@@ -101,7 +101,7 @@ pub(crate) struct UpdateProviderArgs {
 #[command(after_help = "Examples:
   swarm provider link corp anna --claim email=anna@example.com
   swarm provider unlink corp anna --claim email=anna@example.com")]
-pub(crate) struct LinkArgs {
+pub(crate) struct LinkOidcIdentityArgs {
     /// Provider name
     provider: String,
     /// Account name
@@ -124,7 +124,7 @@ pub(crate) struct ListProvidersArgs {
 
 /// The provider names that `swarm provider enable` and `rm` operate on.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ProviderNames {
+pub(crate) struct IdentityProviderNameArgs {
     /// Provider names
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
@@ -144,13 +144,14 @@ pub(super) fn parse_claim(text: &str) -> Result<(String, String), String> {
 /// given claims.
 pub(super) async fn update_claim_grant(
     shell: &mut Shell,
-    change: GrantChange,
+    change: RoleGrantAction,
     provider: &str,
     claims: Vec<(String, String)>,
     to: Entitlement,
 ) -> anyhow::Result<()> {
     let (grant, revoke) = change.fields(ClaimGrant { claims: BTreeMap::from_iter(claims), to });
-    let request = UpdateProviderRequest { grant, revoke, ..UpdateProviderRequest::default() };
+    let request =
+        UpdateIdentityProviderRequest { grant, revoke, ..UpdateIdentityProviderRequest::default() };
     shell.client.update_provider(provider, &request).await?;
     shell.out.line(provider)?;
     Ok(())
@@ -180,7 +181,7 @@ fn read_client_secret(file: Option<&str>) -> anyhow::Result<Option<String>> {
     Ok(Some(text.trim().to_owned()))
 }
 
-impl ProviderCommand {
+impl IdentityProviderCommand {
     /// Runs a `swarm provider` subcommand.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         match self {
@@ -200,34 +201,36 @@ impl ProviderCommand {
                 PROVIDERS.print(&mut shell.out, list.format.as_deref(), rows.collect())
             }
             Self::Update(UpdateProviderArgs { name, settings }) => {
-                let request = UpdateProviderRequest {
+                let request = UpdateIdentityProviderRequest {
                     audience: settings.audience,
                     client: settings.client_id,
                     secret: read_client_secret(settings.client_secret.as_deref())?,
-                    ..UpdateProviderRequest::default()
+                    ..UpdateIdentityProviderRequest::default()
                 };
                 shell.client.update_provider(&name, &request).await?;
                 shell.out.line(&name)?;
                 Ok(())
             }
-            Self::Link(LinkArgs { provider, account, claims }) => {
+            Self::Link(LinkOidcIdentityArgs { provider, account, claims }) => {
                 let to = Entitlement::Account(account);
-                update_claim_grant(shell, GrantChange::Grant, &provider, claims, to).await
+                update_claim_grant(shell, RoleGrantAction::Grant, &provider, claims, to).await
             }
-            Self::Unlink(LinkArgs { provider, account, claims }) => {
+            Self::Unlink(LinkOidcIdentityArgs { provider, account, claims }) => {
                 let to = Entitlement::Account(account);
-                update_claim_grant(shell, GrantChange::Revoke, &provider, claims, to).await
+                update_claim_grant(shell, RoleGrantAction::Revoke, &provider, claims, to).await
             }
-            Self::Enable(ProviderNames { names }) => {
-                let request =
-                    UpdateProviderRequest { enable: true, ..UpdateProviderRequest::default() };
+            Self::Enable(IdentityProviderNameArgs { names }) => {
+                let request = UpdateIdentityProviderRequest {
+                    enable: true,
+                    ..UpdateIdentityProviderRequest::default()
+                };
                 for name in &names {
                     shell.client.update_provider(name, &request).await?;
                     shell.out.line(name)?;
                 }
                 Ok(())
             }
-            Self::Rm(ProviderNames { names }) => {
+            Self::Rm(IdentityProviderNameArgs { names }) => {
                 for name in &names {
                     shell.client.remove_provider(name).await?;
                     shell.out.line(name)?;
@@ -241,7 +244,7 @@ impl ProviderCommand {
 impl AddProviderArgs {
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let Self { name, issuer, settings, address, ca } = self;
-        let request = CreateProviderRequest {
+        let request = CreateIdentityProviderRequest {
             name: name.clone(),
             issuer,
             audience: settings.audience.unwrap_or_default(),

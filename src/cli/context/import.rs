@@ -35,8 +35,11 @@ impl ContextImportArgs {
         let invalid = || format!("{file} is not a context file from `swarm user add`");
         // The parser's own message may quote the file, which can contain a private key.
         let archive = ContextArchive::parse(&bytes).ok().with_context(invalid)?;
-        let host =
-            archive.meta.address().context("the daemon address in the file does not start with tcp://").with_context(invalid)?;
+        let host = archive
+            .meta
+            .address()
+            .context("the daemon address in the file does not start with tcp://")
+            .with_context(invalid)?;
         let directory = store.tls_directory(&name)?;
         store.change(|known| {
             if known.contexts.contains_key(&name) {

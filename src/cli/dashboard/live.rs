@@ -12,9 +12,9 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
 use super::page::Body;
-use crate::api_types::map::ClusterMapUpdate;
+use crate::api_types::map::ClusterOverviewUpdate;
 use crate::cli::os::{self, MonotonicInstant};
-use crate::client::extensions::map::ClusterMapOptions;
+use crate::client::extensions::map::ClusterOverviewOptions;
 use crate::client::{Client, ResponseStream};
 
 /// The poll interval for resource usage and for the connections between services. It equals the agents' own sampling
@@ -25,7 +25,7 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The timeout of requests to the daemon, which serves them from memory.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct EventStream {
+struct DashboardEventStream {
     client: Client,
     /// The daemon's stream of changes to the cluster state (`GET /x/v1/map`), or `None` while the stream is not
     /// connected.
@@ -44,7 +44,7 @@ struct EventStream {
 
 /// Returns the event stream for one browser. A browser that reconnects passes the last revision that it received.
 pub(super) fn follow(client: &Client, last_revision: Option<&str>) -> Body {
-    let live = EventStream {
+    let live = DashboardEventStream {
         client: client.clone(),
         map: None,
         last_revision: last_revision.map(str::to_owned),
@@ -60,7 +60,7 @@ pub(super) fn follow(client: &Client, last_revision: Option<&str>) -> Body {
     BodyExt::boxed_unsync(StreamBody::new(events))
 }
 
-impl EventStream {
+impl DashboardEventStream {
     async fn next(&mut self) -> Bytes {
         loop {
             if let Some(event) = self.queued_events.pop_front() {
@@ -119,7 +119,8 @@ impl EventStream {
             return;
         }
         // A stale read lets a manager without a quorum serve its last known state.
-        let options = ClusterMapOptions { allow_stale: true, since: self.last_revision.as_deref() };
+        let options =
+            ClusterOverviewOptions { allow_stale: true, since: self.last_revision.as_deref() };
         // An error is ignored here, because the status event reports its cause.
         self.map = os::timeout(REQUEST_TIMEOUT, self.client.stream_map(options))
             .await
@@ -156,7 +157,8 @@ async fn read(map: &mut Option<ResponseStream>) -> Option<Bytes> {
 /// Extracts the cluster state revision from a line of the daemon's stream. Returns the revision and the server-sent event
 /// `id:` field for it, which the browser sends back when it reconnects. Both are empty if the line has no revision.
 fn revision(line: &[u8]) -> (Option<String>, Vec<u8>) {
-    let Ok(ClusterMapUpdate { revision: Some(revision), .. }) = serde_json::from_slice(line) else {
+    let Ok(ClusterOverviewUpdate { revision: Some(revision), .. }) = serde_json::from_slice(line)
+    else {
         return (None, Vec::new());
     };
     (Some(revision.to_string()), format!("id: {revision}\n").into_bytes())

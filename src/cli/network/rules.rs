@@ -3,7 +3,7 @@
 use anyhow::bail;
 use clap::Args;
 
-use crate::api_types::network_rules::ApiRule;
+use crate::api_types::network_rules::ApiNetworkPolicyRule;
 use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::domain::network::rule::{
@@ -58,7 +58,7 @@ pub(crate) struct ListNetworkRulesArgs {
   swarm network test outside web:80
 
 Evaluates the rules without sending traffic. The exit status is 1 if the connection is denied.")]
-pub(crate) struct PolicyTestArgs {
+pub(crate) struct NetworkPolicyTestArgs {
     /// Source: a service, `outside` or an address
     from: String,
     /// Destination, with an optional port: a service, `outside`, `hosts` or an address
@@ -104,7 +104,7 @@ impl ListNetworkRulesArgs {
         }
         let all = shell.client.network_rules().await?;
         let names = |rule: &NetworkRule, name: &str| rule.services().any(|it| it == name);
-        let is_asked = |it: &&ApiRule| {
+        let is_asked = |it: &&ApiNetworkPolicyRule| {
             let Some(name) = &self.service else { return true };
             it.rule.parse().is_ok_and(|rule| names(&rule, name))
         };
@@ -149,7 +149,7 @@ impl DeniedConnectionsArgs {
     }
 }
 
-impl PolicyTestArgs {
+impl NetworkPolicyTestArgs {
     /// Prints why a connection is allowed, or returns an error with the reason if it is denied.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let response = shell.client.test_network_policy(&self.from, &self.to).await?;

@@ -6,7 +6,7 @@ use std::io::IsTerminal;
 use anyhow::bail;
 use clap::Args;
 
-use crate::api_types::services::CapacityResponse;
+use crate::api_types::services::ServiceCapacityResponse;
 use crate::cli::os;
 use crate::cli::shell::Shell;
 
@@ -15,21 +15,21 @@ const MAX_UNCONFIRMED_REPLICAS: u64 = 20;
 
 /// The `--yes` flag, which skips the confirmation prompt when the requested replicas exceed the cluster's capacity.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct CapacityFlags {
+pub(crate) struct CapacityConfirmationFlags {
     /// Do not prompt for confirmation if the replicas exceed the cluster's capacity
     #[arg(short = 'y', long)]
     yes: bool,
 }
 
 /// Returns a message that the requested replica count exceeds the cluster's capacity, or `None` if all tasks fit.
-fn excess(capacity: CapacityResponse, name: &str, count: u64) -> Option<String> {
-    let CapacityResponse { running, room } = capacity;
+fn excess(capacity: ServiceCapacityResponse, name: &str, count: u64) -> Option<String> {
+    let ServiceCapacityResponse { running, room } = capacity;
     (count > room.max(running)).then(|| {
         format!("{name}: the cluster has capacity for {room} tasks, but {count} are requested")
     })
 }
 
-impl CapacityFlags {
+impl CapacityConfirmationFlags {
     /// Prompts for confirmation if `count` exceeds the cluster's capacity. Without a terminal it returns a warning
     /// instead, so that scripts continue.
     ///
@@ -64,10 +64,14 @@ mod tests {
 
     #[test]
     fn only_counts_beyond_capacity_need_confirmation() {
-        let room = CapacityResponse { running: 3, room: 3_000 };
+        let room = ServiceCapacityResponse { running: 3, room: 3_000 };
         assert_eq!(excess(room, "web", 3_000), None);
         let text = excess(room, "web", 99_999).unwrap();
         assert_eq!(text, "web: the cluster has capacity for 3000 tasks, but 99999 are requested");
-        assert_eq!(excess(CapacityResponse { running: 3, room: 2 }, "web", 3), None, "they run");
+        assert_eq!(
+            excess(ServiceCapacityResponse { running: 3, room: 2 }, "web", 3),
+            None,
+            "they run"
+        );
     }
 }

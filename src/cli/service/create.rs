@@ -50,7 +50,7 @@ pub(crate) struct ServiceCreateArgs {
     #[arg(long, value_name = "MODE", default_value = "replicated")]
     mode: String,
     #[command(flatten)]
-    lists: RepeatableFlags,
+    lists: RepeatableServiceCreateFlags,
     #[command(flatten)]
     routes: RouteFlags,
     #[command(flatten)]
@@ -61,7 +61,7 @@ pub(crate) struct ServiceCreateArgs {
 
 /// The repeatable flags of `swarm service create`.
 #[derive(Args, Clone, Debug)]
-struct RepeatableFlags {
+struct RepeatableServiceCreateFlags {
     /// Service labels
     #[arg(short, long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
@@ -181,7 +181,7 @@ impl ServiceCreateArgs {
     }
 }
 
-impl RepeatableFlags {
+impl RepeatableServiceCreateFlags {
     fn apply(&self, spec: &mut ServiceSpec, lookup: env::EnvLookup<'_>) -> anyhow::Result<()> {
         let task = &mut spec.task_template;
         let container = &mut task.container_spec;

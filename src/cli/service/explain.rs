@@ -2,19 +2,19 @@
 
 use clap::Args;
 
-use crate::api_types::services::{ExplainResponse, PendingTaskRow};
+use crate::api_types::services::{PendingTaskRow, PlacementExplanationResponse};
 use crate::cli::shell::Shell;
 use crate::cli::text::table::align;
 
 /// The arguments of `swarm service explain`, which shows on which nodes a service's tasks can be scheduled, and why not
 /// on others.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ExplainArgs {
+pub(crate) struct ExplainSchedulingArgs {
     /// Service name or ID
     service: String,
 }
 
-impl ExplainArgs {
+impl ExplainSchedulingArgs {
     pub(super) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let response = shell.client.explain_service(&self.service).await?;
         shell.out.text(render(&response))?;
@@ -22,7 +22,7 @@ impl ExplainArgs {
     }
 }
 
-fn render(response: &ExplainResponse) -> String {
+fn render(response: &PlacementExplanationResponse) -> String {
     let mut table = "NODE\tRUNS\tROOM FOR\tWHY\n".to_owned();
     for row in &response.nodes {
         let data = row.data.join(", ");
@@ -52,17 +52,18 @@ mod tests {
 
     #[test]
     fn output_lists_reasons_per_node_and_suggestions_only_when_needed() {
-        let mut response: ExplainResponse = serde_json::from_value(serde_json::json!({
-            "Service": "web",
-            "Waiting": [],
-            "Nodes": [
-                {"Node": "n1", "Tasks": ["web.1"], "Room": 2, "Reasons": [], "Data": ["web.1"]},
-                {"Node": "n2", "Tasks": [], "Room": 0, "Data": [],
-                 "Reasons": ["drained", "node.labels.ssd is not true"]},
-            ],
-            "Ways": ["swarm node update --availability active n2"],
-        }))
-        .unwrap();
+        let mut response: PlacementExplanationResponse =
+            serde_json::from_value(serde_json::json!({
+                "Service": "web",
+                "Waiting": [],
+                "Nodes": [
+                    {"Node": "n1", "Tasks": ["web.1"], "Room": 2, "Reasons": [], "Data": ["web.1"]},
+                    {"Node": "n2", "Tasks": [], "Room": 0, "Data": [],
+                     "Reasons": ["drained", "node.labels.ssd is not true"]},
+                ],
+                "Ways": ["swarm node update --availability active n2"],
+            }))
+            .unwrap();
         let table = "NODE      RUNS      ROOM FOR   WHY\n\
                      n1        web.1     2 more     has the data of web.1\n\
                      n2                  0 more     drained; node.labels.ssd is not true\n";

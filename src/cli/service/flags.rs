@@ -4,9 +4,9 @@
 use anyhow::bail;
 use clap::Args;
 
-use super::once::AtMostOnceFlag;
+use super::once::ExclusiveReplicaFlag;
 use super::probes::ProbeFlags;
-use super::schedule::ScheduleFlags;
+use super::schedule::CronJobFlags;
 use crate::domain::container::{ContainerSpec, Healthcheck};
 use crate::domain::service::policy::{
     FailureAction, RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy,
@@ -22,13 +22,13 @@ pub(crate) struct CreateAndUpdateFlags {
     #[command(flatten)]
     pub(crate) scale: ScaleFlags,
     #[command(flatten)]
-    once: AtMostOnceFlag,
+    once: ExclusiveReplicaFlag,
     #[command(flatten)]
     resources: ResourceFlags,
     #[command(flatten)]
     restart: RestartFlags,
     #[command(flatten)]
-    update: UpdateFlags,
+    update: RollingUpdateFlags,
     #[command(flatten)]
     rollback: RollbackFlags,
     #[command(flatten)]
@@ -38,7 +38,7 @@ pub(crate) struct CreateAndUpdateFlags {
     #[command(flatten)]
     container: ContainerFlags,
     #[command(flatten)]
-    pub(super) schedule: ScheduleFlags,
+    pub(super) schedule: CronJobFlags,
 }
 
 /// The flags for the number of tasks and the endpoint mode.
@@ -97,7 +97,7 @@ struct RestartFlags {
 
 /// The flags for the rolling update policy.
 #[derive(Args, Clone, Debug, Default)]
-struct UpdateFlags {
+struct RollingUpdateFlags {
     /// Maximum number of tasks updated simultaneously (0 to update all at once) (default 1)
     #[arg(long, value_name = "COUNT")]
     update_parallelism: Option<u64>,
@@ -359,7 +359,7 @@ fn default_policy() -> UpdatePolicy {
     }
 }
 
-impl UpdateFlags {
+impl RollingUpdateFlags {
     fn apply(&self, policy: &mut Option<UpdatePolicy>) {
         let given = self.update_parallelism.is_some()
             || self.update_delay.is_some()
@@ -382,7 +382,7 @@ impl UpdateFlags {
 
 impl RollbackFlags {
     fn apply(&self, policy: &mut Option<UpdatePolicy>) {
-        UpdateFlags {
+        RollingUpdateFlags {
             update_parallelism: self.rollback_parallelism,
             update_delay: self.rollback_delay,
             update_monitor: self.rollback_monitor,

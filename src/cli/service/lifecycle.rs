@@ -7,13 +7,13 @@ use crate::cli::shell::Shell;
 
 /// The services or tasks that `swarm service stop`, `start`, `restart`, `pause` or `unpause` acts on.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct LifecycleArgs {
+pub(crate) struct TaskLifecycleArgs {
     /// Services, or single tasks such as web.2
     #[arg(value_name = "SERVICE|TASK", required = true)]
     names: Vec<String>,
 }
 
-impl LifecycleArgs {
+impl TaskLifecycleArgs {
     /// Sends the lifecycle action (stop, start, restart, pause or unpause) to the daemon for each named service or task.
     pub(super) async fn run(self, shell: &mut Shell, action: &str) -> anyhow::Result<()> {
         let mut failures = Vec::new();

@@ -12,7 +12,7 @@ use crate::cli::text::units;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
 use crate::domain::Timestamp;
-use crate::domain::service::progress::SlotCounts;
+use crate::domain::service::progress::ReplicaCounts;
 use crate::domain::service::{PortConfig, PublishMode};
 
 /// The arguments of `swarm service inspect`, which displays detailed information on services.
@@ -93,7 +93,7 @@ fn progress_from_task_counts(service: &reply::ApiService) -> String {
     let (completed, is_job) = (status.completed_tasks, service.spec.mode.is_job());
     let total = service.spec.mode.extent().map_or(wanted + completed, |it| it.total);
     let completed = if is_job { completed } else { 0 };
-    SlotCounts { running, wanted, completed, stopped: 0, total, is_job }.to_string()
+    ReplicaCounts { running, wanted, completed, stopped: 0, total, is_job }.to_string()
 }
 
 /// Returns the short form of an image's digest, or an empty string if the reference has only a tag.

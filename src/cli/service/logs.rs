@@ -11,7 +11,7 @@ use futures::future::select_all;
 use crate::cli::events::unix_time;
 use crate::cli::os;
 use crate::cli::shell::Shell;
-use crate::cli::tasks::NameCache;
+use crate::cli::tasks::ServiceAndNodeNameCache;
 use crate::cli::text::units;
 use crate::client::engine_api::logs::{LogQuery, LogSourceKind};
 use crate::client::log_frames::{FrameDecoder, LogFrame, TaskLogLine, Timestamps};
@@ -111,9 +111,9 @@ impl LogFlags {
         let most = open.iter().map(|it| it.source.replicas).max().unwrap_or(1);
         let mut prefixes = LogPrefixCache {
             names: if self.no_resolve {
-                NameCache::non_resolving(shell.client.clone())
+                ServiceAndNodeNameCache::non_resolving(shell.client.clone())
             } else {
-                NameCache::resolving(shell.client.clone())
+                ServiceAndNodeNameCache::resolving(shell.client.clone())
             },
             digits: most.max(1).to_string().len(),
             known: BTreeMap::new(),
@@ -264,7 +264,7 @@ pub(in crate::cli) fn messages(stream: &[u8]) -> Vec<Vec<u8>> {
 
 /// A cache of the task name prefixes of log lines, each looked up on the daemon once.
 struct LogPrefixCache {
-    names: NameCache,
+    names: ServiceAndNodeNameCache,
     /// The number of digits of the highest slot number. Task names are padded to this width so that log lines align.
     digits: usize,
     known: BTreeMap<String, String>,

@@ -29,7 +29,7 @@ pub(super) use list::list;
 use super::shell::Shell;
 use super::tasks::PsArgs;
 use super::text::rows::ListArgs;
-use super::usage::StatsArgs;
+use super::usage::ServiceStatsArgs;
 
 /// The subcommands of `swarm service`, which manage services and their tasks.
 #[derive(Clone, Debug, Subcommand)]
@@ -41,9 +41,9 @@ pub(crate) enum ServiceCommand {
     /// Explain where a service's tasks can be scheduled, and why not elsewhere
     #[command(after_help = "Examples:
   swarm service explain web")]
-    Explain(explain::ExplainArgs),
+    Explain(explain::ExplainSchedulingArgs),
     /// Deregister an external service
-    Deregister(register::DeregisterArgs),
+    Deregister(register::DeregisterExternalServiceArgs),
     /// Display detailed information on one or more services
     Inspect(list::ServiceInspectArgs),
     /// Fetch the logs of a service or task
@@ -61,7 +61,7 @@ pub(crate) enum ServiceCommand {
     #[command(after_help = "Examples:
   swarm service pause web.2
   swarm service unpause web.2")]
-    Pause(lifecycle::LifecycleArgs),
+    Pause(lifecycle::TaskLifecycleArgs),
     /// List the tasks of one or more services
     #[command(after_help = "Examples:
   swarm service ps web
@@ -75,12 +75,12 @@ pub(crate) enum ServiceCommand {
         args: PsArgs,
     },
     /// Register an external service, so that tasks can discover it by name
-    Register(Box<register::RegisterArgs>),
+    Register(Box<register::RegisterExternalServiceArgs>),
     /// Restart individual tasks, or all tasks of a service, by replacing them
     #[command(after_help = "Examples:
   swarm service restart web.2
   swarm service restart web")]
-    Restart(lifecycle::LifecycleArgs),
+    Restart(lifecycle::TaskLifecycleArgs),
     /// Remove one or more services
     #[command(
         visible_alias = "remove",
@@ -104,18 +104,18 @@ pub(crate) enum ServiceCommand {
     #[command(after_help = "Examples:
   swarm service start web.2
   swarm service start web")]
-    Start(lifecycle::LifecycleArgs),
+    Start(lifecycle::TaskLifecycleArgs),
     /// Display a live stream of the resource usage of services' tasks
-    Stats(StatsArgs),
+    Stats(ServiceStatsArgs),
     /// Stop individual tasks, or all tasks of a service, until they are started again
     #[command(after_help = "Examples:
   swarm service stop web.2
   swarm service stop web")]
-    Stop(lifecycle::LifecycleArgs),
+    Stop(lifecycle::TaskLifecycleArgs),
     /// Unpause individual tasks, or all tasks of a service
     #[command(after_help = "Examples:
   swarm service unpause web.2")]
-    Unpause(lifecycle::LifecycleArgs),
+    Unpause(lifecycle::TaskLifecycleArgs),
     /// Update a service
     Update(Box<update::ServiceUpdateArgs>),
 }

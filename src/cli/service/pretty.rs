@@ -13,9 +13,9 @@ use crate::domain::{Labels, Nanos, ServiceSpec, Timestamp};
 
 /// A builder for the human-readable output of `swarm service inspect --pretty`.
 #[derive(Default)]
-struct PrettyText(String);
+struct PrettyInspectBuilder(String);
 
-impl PrettyText {
+impl PrettyInspectBuilder {
     fn line(&mut self, line: impl AsRef<str>) {
         self.0.push_str(line.as_ref());
         self.0.push('\n');
@@ -41,7 +41,7 @@ impl PrettyText {
 /// Formats a service in the `--pretty` layout.
 pub(super) fn service(service: &reply::ApiService, now: Timestamp) -> String {
     let spec = &service.spec;
-    let mut page = PrettyText::default();
+    let mut page = PrettyInspectBuilder::default();
     page.line("");
     page.line(format!("ID:\t\t{}", service.id));
     page.line(format!("Name:\t\t{}", spec.name));
@@ -106,7 +106,7 @@ pub(super) fn service(service: &reply::ApiService, now: Timestamp) -> String {
     page.0
 }
 
-fn log_driver(page: &mut PrettyText, spec: &ServiceSpec) {
+fn log_driver(page: &mut PrettyInspectBuilder, spec: &ServiceSpec) {
     if let Some(driver) = &spec.task_template.log_driver {
         page.line("Log Driver:");
         page.line(format!(" Name:\t\t{}", driver.name));
@@ -119,7 +119,7 @@ fn log_driver(page: &mut PrettyText, spec: &ServiceSpec) {
     }
 }
 
-fn probes(page: &mut PrettyText, spec: &ServiceSpec) {
+fn probes(page: &mut PrettyInspectBuilder, spec: &ServiceSpec) {
     for (nth, (kind, probe)) in Probes::of(spec).unwrap_or_default().iter().enumerate() {
         if nth == 0 {
             page.line("Probes:");
@@ -130,7 +130,7 @@ fn probes(page: &mut PrettyText, spec: &ServiceSpec) {
 
 /// Adds the registered instances of an external service to the `--pretty` output. Such a service has no tasks and no
 /// image.
-fn instances(page: &mut PrettyText, instances: &[reply::ApiInstance]) {
+fn instances(page: &mut PrettyInspectBuilder, instances: &[reply::ApiExternalServiceInstance]) {
     page.line("Service Mode:\tExternal");
     page.line("Instances:");
     for it in instances {
@@ -141,7 +141,7 @@ fn instances(page: &mut PrettyText, instances: &[reply::ApiInstance]) {
     }
 }
 
-fn placement(page: &mut PrettyText, spec: &ServiceSpec) {
+fn placement(page: &mut PrettyInspectBuilder, spec: &ServiceSpec) {
     let Some(placement) = &spec.task_template.placement else { return };
     let preferences: Vec<String> = placement
         .preferences
@@ -166,7 +166,12 @@ fn placement(page: &mut PrettyText, spec: &ServiceSpec) {
     }
 }
 
-fn policy(page: &mut PrettyText, title: &str, order: &str, policy: Option<&UpdatePolicy>) {
+fn policy(
+    page: &mut PrettyInspectBuilder,
+    title: &str,
+    order: &str,
+    policy: Option<&UpdatePolicy>,
+) {
     let Some(policy) = policy else { return };
     page.line(title);
     page.line(format!(" Parallelism:\t{}", policy.parallelism));
@@ -191,7 +196,7 @@ fn duration(nanos: Nanos) -> String {
     units::go_duration(nanos.0)
 }
 
-fn container(page: &mut PrettyText, container: &ContainerSpec) {
+fn container(page: &mut PrettyInspectBuilder, container: &ContainerSpec) {
     page.line("ContainerSpec:");
     page.line(format!(" Image:\t\t{}", container.image));
     if !container.command.is_empty() {
@@ -255,7 +260,7 @@ fn container(page: &mut PrettyText, container: &ContainerSpec) {
     }
 }
 
-fn mounts(page: &mut PrettyText, container: &ContainerSpec) {
+fn mounts(page: &mut PrettyInspectBuilder, container: &ContainerSpec) {
     if container.mounts.is_empty() {
         return;
     }
@@ -275,7 +280,7 @@ fn mounts(page: &mut PrettyText, container: &ContainerSpec) {
     }
 }
 
-fn restart_policy(page: &mut PrettyText, policy: &RestartPolicy) {
+fn restart_policy(page: &mut PrettyInspectBuilder, policy: &RestartPolicy) {
     let attempts = policy.max_attempts.unwrap_or_default();
     let window = policy.window.filter(|window| window.0 > 0);
     // Docker's client shows this section only where the policy differs from the default.
@@ -294,7 +299,7 @@ fn restart_policy(page: &mut PrettyText, policy: &RestartPolicy) {
     page.line_if_not_empty(" Window:\t", &window.map(duration).unwrap_or_default());
 }
 
-fn resources(page: &mut PrettyText, wanted: &ResourceRequirements) {
+fn resources(page: &mut PrettyInspectBuilder, wanted: &ResourceRequirements) {
     if let Some(reserved) = &wanted.reservations
         && (reserved.nano_cpus > 0 || reserved.memory_bytes > 0)
     {
@@ -312,7 +317,7 @@ fn resources(page: &mut PrettyText, wanted: &ResourceRequirements) {
     }
 }
 
-fn amounts(page: &mut PrettyText, nano_cpus: i64, bytes: i64) {
+fn amounts(page: &mut PrettyInspectBuilder, nano_cpus: i64, bytes: i64) {
     if nano_cpus > 0 {
         page.line(format!("  CPU:\t\t{}", units::cpus(nano_cpus)));
     }
@@ -321,7 +326,7 @@ fn amounts(page: &mut PrettyText, nano_cpus: i64, bytes: i64) {
     }
 }
 
-fn endpoint(page: &mut PrettyText, service: &reply::ApiService) {
+fn endpoint(page: &mut PrettyInspectBuilder, service: &reply::ApiService) {
     let spec = &service.spec;
     if !spec.task_template.networks.is_empty() {
         let names: Vec<&str> =

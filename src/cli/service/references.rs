@@ -60,7 +60,7 @@ async fn list_by_name(
     client: &Client,
     kind: SecretOrConfigKind,
     requests: &[SecretOrConfigRef],
-) -> anyhow::Result<Vec<reply::ApiPayload>> {
+) -> anyhow::Result<Vec<reply::ApiSecretOrConfig>> {
     if requests.is_empty() {
         return Ok(Vec::new());
     }

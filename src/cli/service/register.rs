@@ -19,7 +19,7 @@ use crate::values::env;
   swarm service register api --address 192.0.2.7:80 --version 1.4 --health-http /healthz
   swarm service register job --address 192.0.2.8:90 --ttl 30s          expires unless renewed
   swarm service ps db                                                  show instance health")]
-pub(crate) struct RegisterArgs {
+pub(crate) struct RegisterExternalServiceArgs {
     /// Service name, which tasks resolve through DNS
     name: String,
     /// Address of the instance, which must be reachable from all nodes
@@ -58,7 +58,7 @@ pub(crate) struct RegisterArgs {
     ttl: Option<Nanos>,
 }
 
-impl RegisterArgs {
+impl RegisterExternalServiceArgs {
     /// Registers an instance of a service, or renews its registration.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let registration = self.registration();
@@ -100,7 +100,7 @@ impl RegisterArgs {
 #[command(after_help = "Examples:
   swarm service deregister db
   swarm service deregister db --address 192.0.2.6:5432   remove only this instance")]
-pub(crate) struct DeregisterArgs {
+pub(crate) struct DeregisterExternalServiceArgs {
     /// Service name or ID
     service: String,
     /// Only deregister the instance with this address
@@ -108,7 +108,7 @@ pub(crate) struct DeregisterArgs {
     address: Option<String>,
 }
 
-impl DeregisterArgs {
+impl DeregisterExternalServiceArgs {
     /// Removes the registration of a service, or of one of its instances.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let name = &self.service;
@@ -130,7 +130,7 @@ mod tests {
     #[derive(Parser)]
     struct RegisterCli {
         #[command(flatten)]
-        register: RegisterArgs,
+        register: RegisterExternalServiceArgs,
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use anyhow::bail;
 use clap::Args;
 
-use super::capacity::CapacityFlags;
+use super::capacity::CapacityConfirmationFlags;
 use super::follow::{self, SubmitAndWaitFlags};
 use crate::cli::shell::Shell;
 use crate::client::follow::AwaitedServiceChange;
@@ -20,7 +20,7 @@ pub(crate) struct ScaleArgs {
     #[arg(value_name = "SERVICE=REPLICAS", required = true)]
     wishes: Vec<String>,
     #[command(flatten)]
-    room: CapacityFlags,
+    room: CapacityConfirmationFlags,
     #[command(flatten)]
     follow: SubmitAndWaitFlags,
 }

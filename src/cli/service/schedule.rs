@@ -9,7 +9,7 @@ use crate::cli::shell::Shell;
 use crate::cli::text::rows::{Row, TableLayout};
 use crate::cli::text::units;
 use crate::client::follow::AwaitedServiceChange;
-use crate::client::reply::{ApiRun, ApiService};
+use crate::client::reply::{ApiCronJobRun, ApiService};
 use crate::client::service_actions;
 use crate::domain::service::job::{
     JobSchedule, JobSetting, LABEL_DEADLINE, LABEL_OVERLAP, LABEL_SCHEDULE, LABEL_TIMEOUT,
@@ -20,7 +20,7 @@ use crate::domain::{Labels, Timestamp};
 
 /// The cron job flags of `service create` and `service update`.
 #[derive(Args, Clone, Debug, Default)]
-pub(super) struct ScheduleFlags {
+pub(super) struct CronJobFlags {
     /// Cron schedule of the job (minute, hour, day, month, weekday), such as '30 2 * * *'; '' removes the schedule
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
@@ -42,7 +42,7 @@ pub(super) struct ScheduleFlags {
     time_limit: Option<String>,
 }
 
-impl ScheduleFlags {
+impl CronJobFlags {
     /// Returns the mode of a new service. `--schedule` turns a replicated or global service into a replicated or global
     /// job.
     pub(super) fn mode(&self, mode: Mode) -> Mode {
@@ -139,7 +139,7 @@ impl ListJobRunsArgs {
     }
 }
 
-fn row(run: &ApiRun, now: Timestamp) -> Row {
+fn row(run: &ApiCronJobRun, now: Timestamp) -> Row {
     let began = run.began.as_deref().and_then(units::parse_time).unwrap_or_default();
     let ended = run.ended.as_deref().and_then(units::parse_time);
     let seconds = ended.unwrap_or(now).since(began).as_secs();
@@ -224,10 +224,10 @@ mod tests {
         let mut labels: Labels = [(LABEL_SCHEDULE, "@daily"), (LABEL_TIMEZONE, "UTC"), ("a", "b")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into();
-        let on = ScheduleFlags { suspended: Some(true), ..ScheduleFlags::default() };
+        let on = CronJobFlags { suspended: Some(true), ..CronJobFlags::default() };
         on.apply(&mut labels);
         assert_eq!(labels[LABEL_SUSPENDED], "true");
-        let off = ScheduleFlags { schedule: Some(String::new()), ..ScheduleFlags::default() };
+        let off = CronJobFlags { schedule: Some(String::new()), ..CronJobFlags::default() };
         off.apply(&mut labels);
         assert_eq!(labels.into_keys().collect::<Vec<_>>(), ["a"]);
     }

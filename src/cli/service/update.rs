@@ -10,7 +10,7 @@ use clap::Args;
 
 use self::lists::{ListEditFlags, edit_list};
 use super::canary::{self, CanaryStep};
-use super::capacity::CapacityFlags;
+use super::capacity::CapacityConfirmationFlags;
 use super::flags::{CommandLine, CreateAndUpdateFlags, command_line};
 use super::follow::{self, SubmitAndWaitFlags};
 use super::references;
@@ -69,13 +69,13 @@ pub(crate) struct ServiceUpdateArgs {
     #[command(flatten)]
     lists: ListEditFlags,
     #[command(flatten)]
-    objects: ObjectEditFlags,
+    objects: StructuredEntryEditFlags,
     #[command(flatten)]
     routes: RouteEditFlags,
     #[command(flatten)]
     shared: CreateAndUpdateFlags,
     #[command(flatten)]
-    room: CapacityFlags,
+    room: CapacityConfirmationFlags,
     #[command(flatten)]
     follow: SubmitAndWaitFlags,
 }
@@ -111,7 +111,7 @@ struct KeyValueEditFlags {
 
 /// The flags that add and remove structured entries, such as mounts, ports, networks and secrets.
 #[derive(Args, Clone, Debug, Default)]
-struct ObjectEditFlags {
+struct StructuredEntryEditFlags {
     /// Add or update a mount on a service
     #[arg(long, value_name = "MOUNT", value_parser = mount::parse)]
     mount_add: Vec<Mount>,
@@ -331,7 +331,7 @@ impl KeyValueEditFlags {
     }
 }
 
-impl ObjectEditFlags {
+impl StructuredEntryEditFlags {
     fn apply(&self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
         let task = &mut spec.task_template;
         let container = &mut task.container_spec;

@@ -26,12 +26,12 @@ struct StackDeployInput {
     prune: bool,
     /// Query the registry to resolve image digest and supported platforms
     #[arg(long, value_name = "WHEN", default_value = "always")]
-    resolve_image: ResolveImage,
+    resolve_image: ImageResolutionPolicy,
 }
 
 /// When image tags are resolved to digests in the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum ResolveImage {
+enum ImageResolutionPolicy {
     /// Resolve every image's digest again, so that a tag that was pushed again is deployed.
     Always,
     /// Resolve only the images that have changed in the files.
@@ -49,7 +49,7 @@ enum ResolveImage {
 
 Waits until all services are running; Ctrl-C stops waiting but not the deployment. Unchanged objects
 are not touched. Variables come from the environment, then from .env next to the first file.")]
-pub(crate) struct DeployArgs {
+pub(crate) struct StackDeployArgs {
     #[command(flatten)]
     target: StackDeployInput,
     /// Exit immediately instead of waiting for the services to converge
@@ -75,7 +75,7 @@ pub(crate) struct DeployArgs {
   swarm stack plan -c stack.yml shop
   swarm stack plan -c stack.yml --format json shop | jq .changes
   swarm stack plan -c stack.yml --exit-code shop || swarm stack deploy -c stack.yml shop")]
-pub(crate) struct PlanArgs {
+pub(crate) struct StackPlanArgs {
     #[command(flatten)]
     target: StackDeployInput,
     /// Output format: 'text' or 'json'
@@ -90,9 +90,9 @@ pub(crate) struct PlanArgs {
 /// 3.
 #[derive(Debug, thiserror::Error)]
 #[error("the plan has changes")]
-pub(crate) struct PlanHasChanges;
+pub(crate) struct PlanHasChangesError;
 
-impl PlanArgs {
+impl StackPlanArgs {
     /// Prints the changes that deploying the stack would make.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let plan = self.target.plan(shell).await?.plan;
@@ -104,14 +104,14 @@ impl PlanArgs {
             }
         }
         if self.exit_code && plan.changing_steps().next().is_some() {
-            Err(PlanHasChanges.into())
+            Err(PlanHasChangesError.into())
         } else {
             Ok(())
         }
     }
 }
 
-impl DeployArgs {
+impl StackDeployArgs {
     /// Deploys the stack and waits until its services run.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let planned = self.target.plan(shell).await?;
@@ -131,9 +131,9 @@ impl StackDeployInput {
     async fn plan(&self, shell: &mut Shell) -> anyhow::Result<PlannedDeploy> {
         let stack = self.files.stack(shell, self.stack.as_deref())?;
         let lookup = match self.resolve_image {
-            ResolveImage::Always => ImageResolution::Always,
-            ResolveImage::Changed => ImageResolution::Changed,
-            ResolveImage::Never => ImageResolution::Never,
+            ImageResolutionPolicy::Always => ImageResolution::Always,
+            ImageResolutionPolicy::Changed => ImageResolution::Changed,
+            ImageResolutionPolicy::Never => ImageResolution::Never,
         };
         let leftovers =
             if self.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::cli::shell::Shell;
 use crate::client::stack::files::StackFiles;
-use crate::manifest::{Stack, StackRequest};
+use crate::manifest::{Stack, StackLoadOptions};
 
 /// The flags that select a stack's files and control how they are loaded.
 #[derive(Args, Clone, Debug, Default)]
@@ -57,7 +57,7 @@ impl StackConfigArgs {
 impl StackFileFlags {
     fn to_stack_files(&self) -> StackFiles {
         let Self { files, env_files, profiles, traefik_file, strict } = self.clone();
-        let request = StackRequest { files, env_files, profiles };
+        let request = StackLoadOptions { files, env_files, profiles };
         StackFiles { request, traefik_files: traefik_file, strict, fallback: None }
     }
 

@@ -23,13 +23,13 @@ pub(crate) struct StackLimitArgs {
     stack: Option<String>,
     /// The most CPUs that the stack's tasks may reserve, or 'none'
     #[arg(long, value_name = "CPUS", requires = "stack", value_parser = cpus)]
-    cpus: Option<Quota>,
+    cpus: Option<StackQuotaArg>,
     /// The most memory that the stack's tasks may reserve, or 'none'
     #[arg(long, value_name = "BYTES", requires = "stack", value_parser = memory)]
-    memory: Option<Quota>,
+    memory: Option<StackQuotaArg>,
     /// The most tasks that the stack may run at a time, or 'none'
     #[arg(long, value_name = "COUNT", requires = "stack", value_parser = tasks)]
-    tasks: Option<Quota>,
+    tasks: Option<StackQuotaArg>,
     /// Allow routes only in this domain and its subdomains (repeatable; replaces the list), or 'none'
     #[arg(long = "domain", value_name = "DOMAIN", requires = "stack")]
     domains: Vec<String>,
@@ -46,25 +46,25 @@ const NO_LIMIT: &str = "none";
 
 /// The value of a quota option; `None` removes the quota.
 #[derive(Clone, Copy, Debug)]
-struct Quota(Option<u64>);
+struct StackQuotaArg(Option<u64>);
 
-fn quota(text: &str, parse: fn(&str) -> Result<i64, String>) -> Result<Quota, String> {
+fn quota(text: &str, parse: fn(&str) -> Result<i64, String>) -> Result<StackQuotaArg, String> {
     if text == NO_LIMIT {
-        return Ok(Quota(None));
+        return Ok(StackQuotaArg(None));
     }
     let amount = u64::try_from(parse(text)?).map_err(|_| "the quota must not be negative")?;
-    Ok(Quota(Some(amount)))
+    Ok(StackQuotaArg(Some(amount)))
 }
 
-fn cpus(text: &str) -> Result<Quota, String> {
+fn cpus(text: &str) -> Result<StackQuotaArg, String> {
     quota(text, number::cpus)
 }
 
-fn memory(text: &str) -> Result<Quota, String> {
+fn memory(text: &str) -> Result<StackQuotaArg, String> {
     quota(text, number::bytes)
 }
 
-fn tasks(text: &str) -> Result<Quota, String> {
+fn tasks(text: &str) -> Result<StackQuotaArg, String> {
     quota(text, |text| text.parse().map_err(|_| "expected a whole number, or 'none'".to_owned()))
 }
 

@@ -8,7 +8,7 @@ mod remove;
 mod rollback;
 
 use clap::Subcommand;
-pub(crate) use deploy::PlanHasChanges;
+pub(crate) use deploy::PlanHasChangesError;
 
 use super::shell::Shell;
 
@@ -17,9 +17,9 @@ use super::shell::Shell;
 pub(crate) enum StackCommand {
     /// Deploy a new stack or update an existing stack
     #[command(visible_alias = "up")]
-    Deploy(deploy::DeployArgs),
+    Deploy(deploy::StackDeployArgs),
     /// Show the changes that a deployment would make, without applying them
-    Plan(deploy::PlanArgs),
+    Plan(deploy::StackPlanArgs),
     /// List stacks
     #[command(visible_alias = "list")]
     Ls(list::StackListArgs),

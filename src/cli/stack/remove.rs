@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::cli::shell::Shell;
-use crate::client::stack::remove::{self, RemovalOrder};
+use crate::client::stack::remove::{self, ServiceRemovalOrder};
 
 /// The arguments of `swarm stack rm`, which removes stacks.
 #[derive(Args, Clone, Debug)]
@@ -23,8 +23,11 @@ pub(crate) struct StackRemoveArgs {
 impl StackRemoveArgs {
     /// Removes all objects of the stacks.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
-        let removal =
-            if self.detach { RemovalOrder::AllAtOnce } else { RemovalOrder::DependentsFirst };
+        let removal = if self.detach {
+            ServiceRemovalOrder::AllAtOnce
+        } else {
+            ServiceRemovalOrder::DependentsFirst
+        };
         let mut failures = Vec::new();
         for stack in &self.stacks {
             let found = remove::remove_stack(&mut shell.session(), stack, removal).await?;

@@ -1,6 +1,6 @@
 //! Tells the admin which accounts and identity providers to review after a restore or recovery.
 
-use crate::api_types::accounts::{AccountResponse, ProviderResponse};
+use crate::api_types::accounts::{AccountResponse, IdentityProviderResponse};
 use crate::cli::shell::Shell;
 
 /// Prints the accounts and identity providers that an admin must review after a restore or recovery, because recent
@@ -12,7 +12,10 @@ pub(super) async fn print_access_review(shell: &mut Shell) -> anyhow::Result<()>
     Ok(lines.iter().try_for_each(|line| shell.out.note(line))?)
 }
 
-fn access_review(accounts: &[AccountResponse], providers: &[ProviderResponse]) -> Vec<String> {
+fn access_review(
+    accounts: &[AccountResponse],
+    providers: &[IdentityProviderResponse],
+) -> Vec<String> {
     let accounts: Vec<_> = accounts.iter().filter(|it| it.suspended || !it.disabled).collect();
     if accounts.is_empty() && providers.is_empty() {
         return Vec::new();

@@ -102,7 +102,7 @@ async fn show(shell: &mut Shell) -> anyhow::Result<()> {
 
 /// Shows the rotation's progress until it finishes. Returns `false` if the user pressed Ctrl-C.
 async fn follow(shell: &mut Shell, screen: Option<StdoutKind>) -> anyhow::Result<bool> {
-    let mut display = RotationDisplay { screen, drawn: 0, printed: BTreeMap::new() };
+    let mut display = CaRotationDisplay { screen, drawn: 0, printed: BTreeMap::new() };
     let mut failures = 0;
     // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
     let mut interrupted = std::pin::pin!(os::interrupted());
@@ -131,16 +131,16 @@ async fn follow(shell: &mut Shell, screen: Option<StdoutKind>) -> anyhow::Result
     }
 }
 
-async fn poll_progress(shell: &Shell) -> anyhow::Result<RotationProgress> {
+async fn poll_progress(shell: &Shell) -> anyhow::Result<CaRotationProgress> {
     os::sleep(POLL_INTERVAL).await;
     let cluster = shell.client.inspect_swarm().await?;
     let nodes = shell.client.list_nodes(&FilterArgs::default()).await?;
-    Ok(RotationProgress::of(&cluster, &nodes))
+    Ok(CaRotationProgress::of(&cluster, &nodes))
 }
 
 /// The progress of a root CA rotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct RotationProgress {
+struct CaRotationProgress {
     digest: String,
     in_progress: bool,
     nodes: usize,
@@ -150,7 +150,7 @@ struct RotationProgress {
     pending_nodes: Vec<String>,
 }
 
-impl RotationProgress {
+impl CaRotationProgress {
     /// Counts the nodes that have completed each phase of a root CA rotation, as Docker does. A node's certificate counts
     /// as rotated if the new CA issued it. Nodes that trust the new root are counted only after all node certificates
     /// have been replaced.
@@ -231,17 +231,17 @@ fn bar(done: usize, all: usize) -> String {
 }
 
 /// The rotation's progress display. On a terminal the lines are redrawn; otherwise a line is printed when it changes.
-struct RotationDisplay {
+struct CaRotationDisplay {
     screen: Option<StdoutKind>,
     drawn: usize,
     printed: BTreeMap<&'static str, String>,
 }
 
-impl RotationDisplay {
+impl CaRotationDisplay {
     fn draw(
         &mut self,
         out: &mut OutputStreams,
-        progress: &RotationProgress,
+        progress: &CaRotationProgress,
     ) -> std::io::Result<()> {
         match self.screen {
             None => Ok(()),
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn progress_lists_pending_nodes() {
         let nodes = [node("n1", "ready", "old+next", "next"), node("n2", "down", "old", "old")];
-        let progress = RotationProgress::of(&cluster("old+next", "next", "sha256:ab"), &nodes);
+        let progress = CaRotationProgress::of(&cluster("old+next", "next", "sha256:ab"), &nodes);
         assert!(!progress.is_done());
         let lines: Vec<String> = progress.lines(0).into_iter().map(|(_, line)| line).collect();
         assert_eq!(
@@ -312,9 +312,9 @@ mod tests {
     fn rotation_is_done_when_all_nodes_trust_only_the_new_root() {
         let switched = cluster("next", "next", "");
         let nodes = [node("n1", "ready", "next", "next"), node("n2", "ready", "", "next")];
-        let progress = RotationProgress::of(&switched, &nodes);
+        let progress = CaRotationProgress::of(&switched, &nodes);
         assert_eq!((progress.certificates, progress.roots, progress.is_done()), (2, 1, false));
-        let progress = RotationProgress::of(&switched, &nodes[..1]);
+        let progress = CaRotationProgress::of(&switched, &nodes[..1]);
         assert!(progress.is_done() && progress.pending_nodes.is_empty());
         assert_eq!(progress.lines(0).len(), 2);
     }

@@ -20,7 +20,7 @@ const DEFAULT_SUBNET_PREFIX_LENGTH: u32 = 24;
 
 /// The address and availability flags of `swarm init` and `swarm join`.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct AddressFlags {
+pub(crate) struct NodeAddressFlags {
     /// The address at which other nodes reach this node.
     #[arg(
         long,
@@ -76,7 +76,7 @@ Starts the daemon if it is not running: through the systemd unit if one is insta
 background process that logs to daemon.log in the state directory.")]
 pub(crate) struct InitArgs {
     #[command(flatten)]
-    address: AddressFlags,
+    address: NodeAddressFlags,
     /// Default address pool in CIDR format, from which networks get their subnets
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     default_addr_pool: Vec<String>,
@@ -118,7 +118,7 @@ pub(crate) struct JoinArgs {
     #[arg(long)]
     behind_nat: bool,
     #[command(flatten)]
-    address: AddressFlags,
+    address: NodeAddressFlags,
 }
 
 /// The arguments of `swarm leave`, which removes this node from its swarm.

@@ -24,7 +24,7 @@ const GRANTS_HELP: &str = "WHAT is one of
 /// The subcommands of `swarm policy`, which manage the security policy for host mounts, devices and other privileged
 /// options.
 #[derive(Debug, Subcommand)]
-pub(crate) enum PolicyCommand {
+pub(crate) enum SecurityPolicyCommand {
     /// Display the privileged options that services may use
     Show(PolicyShowArgs),
     /// Allow services to use privileged options
@@ -87,7 +87,7 @@ Examples:
 )]
 pub(crate) struct PolicyRestrictArgs {}
 
-impl PolicyCommand {
+impl SecurityPolicyCommand {
     /// Shows or changes the security policy, which decides the privileged options that services may use.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let cluster = shell.client.inspect_swarm().await?;

@@ -11,11 +11,11 @@ use super::admin::{self, JoinRole};
 use super::backups::BackupListArgs;
 use super::membership::availability;
 use super::start;
-use crate::api_types::cluster_backups::RecoverResponse;
+use crate::api_types::cluster_backups::ClusterRecoveryResponse;
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::client::extensions::cluster_backups::ManagerAddresses;
-use crate::domain::access::RecoveredAccess;
+use crate::domain::access::AccountRecoveryPolicy;
 use crate::domain::node::Availability;
 use crate::values::UsageError;
 
@@ -34,7 +34,7 @@ pub(crate) enum BackupCommand {
     /// Verify a backup file; no daemon is needed
     Verify(VerifyBackupArgs),
     /// Restore a swarm from a backup, with this host as its only manager
-    Restore(RestoreArgs),
+    Restore(BackupRestoreArgs),
 }
 
 /// The flags that supply a backup's passphrase.
@@ -98,7 +98,7 @@ This host starts the backup's services immediately, even if they still run elsew
 
 Accounts and identity providers are suspended, because the backup lacks later revocations. Review
 them, then run `swarm user enable` and `swarm provider enable`.")]
-pub(crate) struct RestoreArgs {
+pub(crate) struct BackupRestoreArgs {
     /// Backup file
     file: String,
     #[command(flatten)]
@@ -109,7 +109,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "WORD", default_value = "active", value_parser = availability)]
     availability: Availability,
     #[command(flatten)]
-    access: RecoveredAccessFlag,
+    access: KeepAccessFlag,
 }
 
 /// The arguments of `swarm recover`, which recovers from a loss of quorum, or gives this node a manager's new address.
@@ -122,7 +122,7 @@ pub(crate) struct RestoreArgs {
 Use this when a majority of the managers is permanently lost. `swarm init --force-new-cluster` does
 the same without a preview. If the managers have only changed their addresses, --manager is
 enough: no state is lost, and no container is restarted.")]
-pub(crate) struct RecoverArgs {
+pub(crate) struct RecoverQuorumArgs {
     /// Make this node the only manager; without this flag, only show a preview
     #[arg(short, long)]
     force: bool,
@@ -132,21 +132,21 @@ pub(crate) struct RecoverArgs {
     #[command(flatten)]
     places: RecoveryAddressFlags,
     #[command(flatten)]
-    access: RecoveredAccessFlag,
+    access: KeepAccessFlag,
 }
 
 /// The `--keep-access` flag, which decides whether accounts and identity providers stay enabled or are suspended after a
 /// restore or recovery.
 #[derive(Args, Clone, Copy, Debug)]
-struct RecoveredAccessFlag {
+struct KeepAccessFlag {
     /// Do not suspend accounts and identity providers; access that was revoked in the lost changes is valid again
     #[arg(long)]
     keep_access: bool,
 }
 
-impl RecoveredAccessFlag {
-    const fn choice(self) -> RecoveredAccess {
-        if self.keep_access { RecoveredAccess::Keep } else { RecoveredAccess::Suspend }
+impl KeepAccessFlag {
+    const fn choice(self) -> AccountRecoveryPolicy {
+        if self.keep_access { AccountRecoveryPolicy::Keep } else { AccountRecoveryPolicy::Suspend }
     }
 }
 
@@ -266,7 +266,7 @@ fn write(file: &Path, content: &[u8]) -> anyhow::Result<()> {
     }
 }
 
-impl RestoreArgs {
+impl BackupRestoreArgs {
     async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
         let (content, secret) = (read_backup(&self.file)?, self.secret.read_required()?);
         start::ensure_daemon_running(shell).await?;
@@ -286,7 +286,7 @@ impl RestoreArgs {
     }
 }
 
-impl RecoverArgs {
+impl RecoverQuorumArgs {
     /// Runs `swarm recover`. With `--manager`, it gives this node the new addresses of managers. Otherwise it makes this
     /// node the only manager, or only previews that recovery unless `--force` is given.
     pub(crate) async fn run(self, shell: &mut Shell) -> anyhow::Result<()> {
@@ -298,7 +298,8 @@ impl RecoverArgs {
         }
         let (addresses, access) = (self.places.addresses(), self.access.choice());
         let recovery = shell.client.recover_cluster(addresses, access, !self.force).await?;
-        let RecoverResponse { node, addr, last_index, last_term, committed_index, .. } = &recovery;
+        let ClusterRecoveryResponse { node, addr, last_index, last_term, committed_index, .. } =
+            &recovery;
         let verb = if self.force { "is" } else { "would be" };
         let mut lines = vec![
             format!("This node ({node} at {addr}) {verb} the only manager of the swarm."),
@@ -328,7 +329,7 @@ impl RecoverArgs {
             ));
         }
         let may_lose_changes = !recovery.removed_managers.is_empty();
-        if may_lose_changes && access == RecoveredAccess::Suspend && !self.force {
+        if may_lose_changes && access == AccountRecoveryPolicy::Suspend && !self.force {
             lines.push(" Suspended until reviewed: all accounts and identity providers (see --keep-access)".to_owned());
         }
         shell.out.line(lines.join("\n"))?;

@@ -45,7 +45,7 @@ pub(crate) async fn ensure_daemon_running(shell: &mut Shell) -> anyhow::Result<(
         && state_dir.as_deref().is_none_or(|path| path == Path::new(DEFAULT_STATE_DIR));
     let hint = if as_installed && Path::new("/run/systemd/system").is_dir() && unit_installed() {
         run(Command::new("systemctl").args(["start", "swarm.service"])).await?;
-        LogLocation::Journal
+        DaemonLogLocation::Journal
     } else {
         let program =
             std::env::current_exe().context("cannot determine the path of this executable")?;
@@ -56,7 +56,7 @@ pub(crate) async fn ensure_daemon_running(shell: &mut Shell) -> anyhow::Result<(
         }
         started?;
         let state_dir = state_dir.as_deref().unwrap_or_else(|| Path::new(DEFAULT_STATE_DIR));
-        LogLocation::File(state_dir.join("daemon.log"))
+        DaemonLogLocation::File(state_dir.join("daemon.log"))
     };
     let started = MonotonicInstant::now();
     while started.elapsed() < STARTUP_TIMEOUT {
@@ -91,12 +91,12 @@ fn unit_installed() -> bool {
 }
 
 /// The location of the daemon's log.
-enum LogLocation {
+enum DaemonLogLocation {
     Journal,
     File(PathBuf),
 }
 
-impl LogLocation {
+impl DaemonLogLocation {
     fn text(&self) -> String {
         match self {
             Self::Journal => "see `journalctl -u swarm.service -n 50`".to_owned(),

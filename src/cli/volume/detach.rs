@@ -10,7 +10,7 @@ use crate::cli::shell::Shell;
 /// The arguments of `swarm volume detach`, which abandons the data of a lost volume so that its services start with an
 /// empty one.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct DetachArgs {
+pub(crate) struct VolumeDetachArgs {
     /// Volume whose data to abandon; NODE/NAME if several nodes have a volume of this name
     #[arg(value_name = "VOLUME")]
     volume: String,
@@ -19,7 +19,7 @@ pub(crate) struct DetachArgs {
     yes: bool,
 }
 
-pub(super) async fn run(shell: &mut Shell, args: &DetachArgs) -> anyhow::Result<()> {
+pub(super) async fn run(shell: &mut Shell, args: &VolumeDetachArgs) -> anyhow::Result<()> {
     let volume = shell.client.volume(&args.volume).await?;
     let (name, host) = (&volume.name, &volume.hostname);
     let services = volume.services.join(", ");

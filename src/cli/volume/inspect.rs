@@ -7,7 +7,7 @@ use crate::cli::shell::Shell;
 
 /// The arguments of `swarm volume inspect`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct InspectArgs {
+pub(crate) struct VolumeInspectArgs {
     /// Volume names; NODE/NAME if several nodes have a volume of the same name
     #[arg(value_name = "VOLUME", required = true)]
     volumes: Vec<String>,
@@ -16,7 +16,7 @@ pub(crate) struct InspectArgs {
     format: Option<String>,
 }
 
-pub(super) async fn run(shell: &mut Shell, args: &InspectArgs) -> anyhow::Result<()> {
+pub(super) async fn run(shell: &mut Shell, args: &VolumeInspectArgs) -> anyhow::Result<()> {
     let mut found = InspectResults::default();
     for name in &args.volumes {
         found.add(shell.client.volume_json(name).await)?;

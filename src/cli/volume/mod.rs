@@ -16,7 +16,7 @@ mod transfer;
 use clap::Subcommand;
 
 use self::backup::{VolumeBackupFlags, VolumeRestoreFlags};
-use self::transfer::{CopyFlags, TransferFlags};
+use self::transfer::{VolumeCopyArgs, VolumeTransferArgs};
 use super::shell::Shell;
 
 /// The subcommands of `swarm volume`, which manage the volumes on all nodes.
@@ -36,7 +36,7 @@ pub(crate) enum VolumeCommand {
     #[command(after_help = "Examples:
   swarm volume inspect shop_db-data
   swarm volume inspect host-2/shop_db-data")]
-    Inspect(inspect::InspectArgs),
+    Inspect(inspect::VolumeInspectArgs),
     /// Remove volumes and their data, unless a service still needs the data
     #[command(
         visible_alias = "remove",
@@ -44,19 +44,19 @@ pub(crate) enum VolumeCommand {
   swarm volume rm host-2/shop_db-data
   swarm volume rm --node host-2 shop_db-data shop_files"
     )]
-    Rm(rm::RmArgs),
+    Rm(rm::VolumeRemoveArgs),
     /// Remove unused anonymous volumes on all nodes
     #[command(after_help = "Examples:
   swarm volume prune                 # lists the volumes and prompts for confirmation
   swarm volume prune --all           # also leftovers of removed services and `volume move`")]
-    Prune(rm::PruneArgs),
+    Prune(rm::VolumePruneArgs),
     /// Abandon the data of a lost or missing volume, so that its services start with an empty one
     #[command(after_help = "Examples:
   swarm volume detach host-2/shop_db-data
 
 The volume itself is kept. When its node returns, the old task is stopped there, and
 `swarm volume use host-2/shop_db-data` switches back to the old data.")]
-    Detach(detach::DetachArgs),
+    Detach(detach::VolumeDetachArgs),
     /// Switch a service to a copy of its data on another node
     #[command(after_help = "Examples:
   swarm volume use host-3/shop_db-data
@@ -69,12 +69,12 @@ Writes made after the copy was taken remain only in the previous copy, which is 
   swarm volume copy db-data host-3
   swarm volume copy host-2/db-data host-3 --limit 20MB
   swarm volume copy --every 15m db-data host-3        # and keep it up to date")]
-    Copy(CopyFlags),
+    Copy(VolumeCopyArgs),
     /// Move a volume to another node, with its services and their other volumes; the services stop briefly
     #[command(after_help = "Examples:
   swarm volume move db-data host-3
   swarm volume move host-2/db-data host-3")]
-    Move(TransferFlags),
+    Move(VolumeTransferArgs),
     /// Back up a volume while its service keeps running
     #[command(after_help = "Examples:
   swarm volume backup db-data --to /mnt/backup --keep daily=7,weekly=4
@@ -92,7 +92,7 @@ Writes made after the copy was taken remain only in the previous copy, which is 
   swarm volume snapshot db-data                    # prints the name of the new volume
   swarm volume snapshot db-data before-upgrade
   swarm volume restore db-data --from before-upgrade")]
-    Snapshot(snapshot::SnapshotArgs),
+    Snapshot(snapshot::VolumeSnapshotArgs),
     /// Restore a volume from a backup, keeping the previous data under another name, or load a dump
     #[command(after_help = "Examples:
   swarm volume restore db-data --from /mnt/backup                  # the newest backup

@@ -12,7 +12,7 @@ use crate::cli::text::units::human_size;
 
 /// The arguments of `swarm volume rm`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct RmArgs {
+pub(crate) struct VolumeRemoveArgs {
     /// Volume names; NODE/NAME if several nodes have a volume of the same name
     #[arg(value_name = "VOLUME", required = true)]
     volumes: Vec<String>,
@@ -26,7 +26,7 @@ pub(crate) struct RmArgs {
 
 /// The arguments of `swarm volume prune`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct PruneArgs {
+pub(crate) struct VolumePruneArgs {
     /// Also remove named volumes, except those with the data of existing services
     #[arg(short, long)]
     all: bool,
@@ -38,7 +38,7 @@ pub(crate) struct PruneArgs {
     force: bool,
 }
 
-pub(super) async fn run(shell: &mut Shell, args: &RmArgs) -> anyhow::Result<()> {
+pub(super) async fn run(shell: &mut Shell, args: &VolumeRemoveArgs) -> anyhow::Result<()> {
     let if_missing =
         if args.force { MissingVolumePolicy::Ignore } else { MissingVolumePolicy::Fail };
     let mut failed = Vec::new();
@@ -74,7 +74,7 @@ async fn remove(
     shell.client.remove_volume(&request).await
 }
 
-pub(super) async fn prune(shell: &mut Shell, args: &PruneArgs) -> anyhow::Result<()> {
+pub(super) async fn prune(shell: &mut Shell, args: &VolumePruneArgs) -> anyhow::Result<()> {
     let found = shell.client.unused_volumes(args.node.as_deref(), args.all).await?;
     if found.is_empty() {
         let more = if args.all { "" } else { "; use --all to include named volumes" };

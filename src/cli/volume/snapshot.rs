@@ -10,7 +10,7 @@ use crate::client::extensions::volumes::VolumeOnNode;
 
 /// The arguments of `swarm volume snapshot`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct SnapshotArgs {
+pub(crate) struct VolumeSnapshotArgs {
     /// Volume name; prefix it with the node if several nodes have a volume of this name
     #[arg(value_name = "[NODE/]VOLUME")]
     volume: String,
@@ -19,7 +19,7 @@ pub(crate) struct SnapshotArgs {
     name: Option<String>,
 }
 
-pub(super) async fn run(shell: &mut Shell, args: &SnapshotArgs) -> anyhow::Result<()> {
+pub(super) async fn run(shell: &mut Shell, args: &VolumeSnapshotArgs) -> anyhow::Result<()> {
     let source = VolumeOnNode::parse(&args.volume);
     let volume = source.name;
     let name = args.name.clone().unwrap_or_else(|| {

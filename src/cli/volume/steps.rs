@@ -74,8 +74,9 @@ fn persistent_message(step: &VolumeProgressEvent) -> Option<String> {
         VolumeProgressEvent::Planned(MovePlan { volumes, services, .. }) => {
             let [first, others @ ..] = volumes.as_slice() else { return None };
             let (names, services) = (others.join(", "), services.join(", "));
-            (!others.is_empty())
-                .then(|| format!("volume {first} moves together with {names}; affected services: {services}"))
+            (!others.is_empty()).then(|| {
+                format!("volume {first} moves together with {names}; affected services: {services}")
+            })
         }
         _ => None,
     }

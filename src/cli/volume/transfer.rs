@@ -10,7 +10,7 @@ use crate::api_types::volumes::MovePlan;
 use crate::cli::os;
 use crate::cli::shell::Shell;
 use crate::client::ApiError;
-use crate::client::extensions::volumes::{TransferKind, VolumeOnNode};
+use crate::client::extensions::volumes::{VolumeOnNode, VolumeTransferKind};
 use crate::domain::Nanos;
 use crate::domain::text::duration;
 use crate::domain::volume::short_duration;
@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The volume, the destination node and the bandwidth limit of a copy or move.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct TransferFlags {
+pub(crate) struct VolumeTransferArgs {
     /// Volume name; prefix it with the node if several nodes have a volume of this name
     #[arg(value_name = "[NODE/]VOLUME")]
     volume: String,
@@ -37,20 +37,20 @@ pub(crate) struct TransferFlags {
 
 /// The arguments of `swarm volume copy`.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct CopyFlags {
+pub(crate) struct VolumeCopyArgs {
     #[command(flatten)]
-    transfer: TransferFlags,
+    transfer: VolumeTransferArgs,
     /// Keep the copy up to date by syncing changes at this interval, such as 15m; 0 stops syncing
     #[arg(long, value_name = "TIME", value_parser = duration::parse_extended)]
     every: Option<Nanos>,
 }
 
-impl CopyFlags {
+impl VolumeCopyArgs {
     /// Creates a standby copy of a volume.
     pub(super) async fn copy(self, shell: &mut Shell) -> anyhow::Result<()> {
         let every = self.every.map(|every| every.duration().as_secs());
-        self.transfer.transfer(shell, TransferKind::Copy { every }).await?;
-        let TransferFlags { volume, node, .. } = self.transfer;
+        self.transfer.transfer(shell, VolumeTransferKind::Copy { every }).await?;
+        let VolumeTransferArgs { volume, node, .. } = self.transfer;
         let text = match self.every {
             None => format!("{node} has a standby copy of {volume}; no container uses it"),
             Some(Nanos(0)) => format!("the copy of {volume} on {node} is no longer synced"),
@@ -86,22 +86,22 @@ pub(super) async fn relocate(
     to: &str,
 ) -> anyhow::Result<()> {
     let flags =
-        TransferFlags { volume: format!("{from}/{volume}"), node: to.to_owned(), limit: None };
-    flags.transfer(shell, TransferKind::Move).await?;
+        VolumeTransferArgs { volume: format!("{from}/{volume}"), node: to.to_owned(), limit: None };
+    flags.transfer(shell, VolumeTransferKind::Move).await?;
     Ok(shell.out.note(format!("{volume} is on {to} now"))?)
 }
 
-impl TransferFlags {
+impl VolumeTransferArgs {
     /// Runs `swarm volume move`, which moves a volume and its services to another node.
     pub(super) async fn relocate(self, shell: &mut Shell) -> anyhow::Result<()> {
-        self.transfer(shell, TransferKind::Move).await?;
+        self.transfer(shell, VolumeTransferKind::Move).await?;
         let Self { volume, node, .. } = self;
         let text =
             format!("{volume} is on {node} now; the previous copy is kept until you remove it");
         Ok(shell.out.line(text)?)
     }
 
-    async fn transfer(&self, shell: &mut Shell, kind: TransferKind) -> anyhow::Result<()> {
+    async fn transfer(&self, shell: &mut Shell, kind: VolumeTransferKind) -> anyhow::Result<()> {
         let source = VolumeOnNode::parse(&self.volume);
         let (volume, limit) = (source.name, self.limit.unwrap_or_default());
         let mut tries = 0;

@@ -8,10 +8,10 @@ use crate::client::observer::{Observer, Session};
 use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use crate::client::stack::files::StackFiles;
 use crate::client::stack::plan::OrphanedServicePolicy;
-use crate::client::stack::remove::{self, RemovalOrder};
+use crate::client::stack::remove::{self, ServiceRemovalOrder};
 use crate::client::stack::{rollback, stack_filter};
 use crate::client::{ApiPath, Client, Error, ServiceInfo, reply};
-use crate::manifest::StackRequest;
+use crate::manifest::StackLoadOptions;
 
 /// The files and options of a deployment, equivalent to the arguments of `swarm stack deploy`.
 #[derive(Clone, Debug, Default)]
@@ -80,7 +80,8 @@ impl Client {
     /// Returns [`Error::Invalid`] with all errors in the files, each with its line number.
     pub async fn deploy(&self, stack: &StackDeploy) -> Result<DeployReport, Error> {
         let mut report = DeployReport::default();
-        let request = StackRequest { files: stack.files.clone(), ..StackRequest::default() };
+        let request =
+            StackLoadOptions { files: stack.files.clone(), ..StackLoadOptions::default() };
         let fallback = stack.files.first().and_then(|file| name_from_directory(file));
         let files = StackFiles { request, fallback, ..StackFiles::default() };
         let read = files.stack(&mut report, stack.name.as_deref());
@@ -110,7 +111,7 @@ impl Client {
         }
         let overlays = ApiPath::new(["networks"]).filters(&mine.clone().with("scope", "swarm"));
         let networks: Vec<reply::ApiNetwork> = self.get(&overlays).await?;
-        let secrets: Vec<reply::ApiPayload> =
+        let secrets: Vec<reply::ApiSecretOrConfig> =
             self.get(&ApiPath::new(["secrets"]).filters(&mine)).await?;
         Ok(StackInfo {
             name: name.to_owned(),
@@ -141,7 +142,7 @@ impl Client {
         let mut report = DeployReport::default();
         let mut session = Session { client: self, out: &mut report };
         let removed =
-            remove::remove_stack(&mut session, name, RemovalOrder::DependentsFirst).await?;
+            remove::remove_stack(&mut session, name, ServiceRemovalOrder::DependentsFirst).await?;
         Ok(crate::client::combine_failures(&removed.ok_or_else(|| stack_not_found(name))?)?)
     }
 }

@@ -38,7 +38,7 @@ impl Client {
         &self,
         kind: SecretOrConfigKind,
         filters: &FilterArgs,
-    ) -> anyhow::Result<Vec<reply::ApiPayload>> {
+    ) -> anyhow::Result<Vec<reply::ApiSecretOrConfig>> {
         self.get(&ApiPath::new([kind.plural()]).filters(filters)).await
     }
 

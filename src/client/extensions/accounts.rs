@@ -1,9 +1,9 @@
 //! The routes below `/x/v1/users` and `/x/v1/providers`.
 
 use crate::api_types::accounts::{
-    AccountResponse, AuthorizationResponse, CreateAccountRequest, CreateProviderRequest,
-    CreatedProvider, IssueKeyRequest, IssuedCredential, ProviderResponse, UpdateAccountRequest,
-    UpdateProviderRequest,
+    AccountResponse, AuthorizationResponse, CreateAccountRequest, CreateIdentityProviderRequest,
+    CreatedIdentityProvider, IdentityProviderResponse, IssueKeyRequest, IssuedCredential,
+    UpdateAccountRequest, UpdateIdentityProviderRequest,
 };
 use crate::api_types::login::CallerResponse;
 use crate::client::{ApiPath, Client, is_not_found};
@@ -87,15 +87,15 @@ impl Client {
     }
 
     /// Lists the identity providers with their grants.
-    pub(crate) async fn list_providers(&self) -> anyhow::Result<Vec<ProviderResponse>> {
+    pub(crate) async fn list_providers(&self) -> anyhow::Result<Vec<IdentityProviderResponse>> {
         self.get(&providers_path()).await
     }
 
     /// Adds an identity provider without any grants.
     pub(crate) async fn create_provider(
         &self,
-        request: &CreateProviderRequest,
-    ) -> anyhow::Result<CreatedProvider> {
+        request: &CreateIdentityProviderRequest,
+    ) -> anyhow::Result<CreatedIdentityProvider> {
         self.post_for(&providers_path(), request, None).await
     }
 
@@ -103,7 +103,7 @@ impl Client {
     pub(crate) async fn update_provider(
         &self,
         name: &str,
-        request: &UpdateProviderRequest,
+        request: &UpdateIdentityProviderRequest,
     ) -> anyhow::Result<()> {
         self.post(&providers_path().join([name, "update"]), request).await
     }

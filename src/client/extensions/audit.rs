@@ -1,6 +1,6 @@
 //! The routes below `/x/v1/audit`.
 
-use crate::api_types::audit::{AuditRecordResponse, VerificationResponse};
+use crate::api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
 use crate::client::{ApiPath, Client};
 use crate::domain::access::audit::AuditLimits;
 
@@ -50,7 +50,9 @@ impl Client {
     }
 
     /// Checks the integrity of each manager's copy of the audit log.
-    pub(crate) async fn verify_audit_log(&self) -> anyhow::Result<Vec<VerificationResponse>> {
+    pub(crate) async fn verify_audit_log(
+        &self,
+    ) -> anyhow::Result<Vec<AuditLogVerificationResponse>> {
         self.get(&audit_path().join(["verify"])).await
     }
 

@@ -3,9 +3,11 @@
 use anyhow::Context as _;
 use bytes::Bytes;
 
-use crate::api_types::cluster_backups::{BackupsResponse, PASSPHRASE_HEADER, RecoverResponse};
+use crate::api_types::cluster_backups::{
+    BackupsResponse, ClusterRecoveryResponse, PASSPHRASE_HEADER,
+};
 use crate::client::{ApiPath, Client};
-use crate::domain::access::RecoveredAccess;
+use crate::domain::access::AccountRecoveryPolicy;
 use crate::domain::node::Availability;
 use crate::domain::text::base64;
 
@@ -22,8 +24,11 @@ impl ManagerAddresses<'_> {
     }
 }
 
-fn with_access(path: ApiPath, access: RecoveredAccess) -> ApiPath {
-    path.optional_queries(&[("keep-access", (access == RecoveredAccess::Keep).then_some("true"))])
+fn with_access(path: ApiPath, access: AccountRecoveryPolicy) -> ApiPath {
+    path.optional_queries(&[(
+        "keep-access",
+        (access == AccountRecoveryPolicy::Keep).then_some("true"),
+    )])
 }
 
 impl Client {
@@ -51,7 +56,7 @@ impl Client {
         (backup, passphrase): (Vec<u8>, &[u8]),
         addresses: ManagerAddresses<'_>,
         availability: Availability,
-        access: RecoveredAccess,
+        access: AccountRecoveryPolicy,
     ) -> anyhow::Result<String> {
         let path = addresses.add_to_query(ApiPath::new(["x", "v1", "restore"]));
         let path = with_access(path, access).query("availability", availability.as_str());
@@ -67,9 +72,9 @@ impl Client {
     pub(crate) async fn recover_cluster(
         &self,
         addresses: ManagerAddresses<'_>,
-        access: RecoveredAccess,
+        access: AccountRecoveryPolicy,
         dry_run: bool,
-    ) -> anyhow::Result<RecoverResponse> {
+    ) -> anyhow::Result<ClusterRecoveryResponse> {
         let path =
             with_access(addresses.add_to_query(ApiPath::new(["x", "v1", "recover"])), access);
         self.post_empty_for(&path.optional_queries(&[("dry-run", dry_run.then_some("true"))])).await

@@ -4,7 +4,7 @@ use crate::client::{ApiPath, Client, ResponseStream};
 
 /// The options for the stream of the live cluster overview (`GET /x/v1/map`).
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ClusterMapOptions<'a> {
+pub(crate) struct ClusterOverviewOptions<'a> {
     /// Whether a manager without a quorum may serve its last known state.
     pub(crate) allow_stale: bool,
     /// The revision from which to resume the stream.
@@ -16,7 +16,7 @@ impl Client {
     /// [`ClusterOverviewUpdate`](crate::api_types::map::ClusterOverviewUpdate) per line.
     pub(crate) async fn stream_map(
         &self,
-        options: ClusterMapOptions<'_>,
+        options: ClusterOverviewOptions<'_>,
     ) -> anyhow::Result<ResponseStream> {
         let route = ApiPath::new(["x", "v1", "map"])
             .flag("stale", "true", options.allow_stale)

@@ -1,7 +1,7 @@
 //! The network policy routes: `/x/v1/network/…` and `/x/v1/services/{id}/rules`.
 
 use crate::api_types::network_rules::{
-    AddRuleRequest, DeniedConnectionsResponse, PolicyTestResponse, RulesResponse,
+    AddRuleRequest, DeniedConnectionsResponse, NetworkPolicyRulesResponse, PolicyTestResponse,
 };
 use crate::client::{ApiPath, Client};
 use crate::domain::network::rule::NetworkRule;
@@ -16,7 +16,7 @@ fn service_rules_path(rule: &NetworkRule) -> ApiPath {
 
 impl Client {
     /// Lists the network policy rules of all services.
-    pub(crate) async fn network_rules(&self) -> anyhow::Result<RulesResponse> {
+    pub(crate) async fn network_rules(&self) -> anyhow::Result<NetworkPolicyRulesResponse> {
         self.get(&network_path("rules")).await
     }
 

@@ -4,7 +4,8 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 
 use crate::api_types::services::{
-    CapacityResponse, ExplainResponse, ForwardTarget, RebalanceResponse, RegistryAuthResponse,
+    ForwardTarget, PlacementExplanationResponse, RebalanceResponse, RegistryAuthResponse,
+    ServiceCapacityResponse,
 };
 use crate::client::{ApiPath, Client};
 use crate::domain::container::RegistryAuth;
@@ -21,12 +22,18 @@ pub(crate) enum ReplicasAfterAutoscaling {
 
 impl Client {
     /// Returns the number of a service's tasks that the cluster has capacity for.
-    pub(crate) async fn service_capacity(&self, service: &str) -> anyhow::Result<CapacityResponse> {
+    pub(crate) async fn service_capacity(
+        &self,
+        service: &str,
+    ) -> anyhow::Result<ServiceCapacityResponse> {
         self.get(&ApiPath::new(["x", "v1", "services", service, "room"])).await
     }
 
     /// Explains the placement of a service's tasks.
-    pub(crate) async fn explain_service(&self, service: &str) -> anyhow::Result<ExplainResponse> {
+    pub(crate) async fn explain_service(
+        &self,
+        service: &str,
+    ) -> anyhow::Result<PlacementExplanationResponse> {
         self.get(&ApiPath::new(["x", "v1", "services", service, "explain"])).await
     }
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::api_types::cluster_backups::PASSPHRASE_HEADER;
 use crate::api_types::volumes::{
-    ApiVolume, DetachResponse, UnusedVolume, VolumeBackupList, VolumeProgressEvent, VolumeRemoval,
-    VolumeSelection,
+    ApiVolume, UnusedVolume, VolumeBackupList, VolumeDetachResponse, VolumeProgressEvent,
+    VolumeRemoval, VolumeSelection,
 };
 use crate::client::filters::FilterArgs;
 use crate::client::{ApiPath, Client, ResponseStream};
@@ -37,7 +37,7 @@ impl<'a> VolumeOnNode<'a> {
 
 /// Whether a transfer moves a volume to another node, or creates a standby copy of the volume there.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum TransferKind {
+pub(crate) enum VolumeTransferKind {
     /// Creates a standby copy. `every` sets the interval of its syncs in seconds; 0 stops them.
     Copy { every: Option<u64> },
     /// Moves the volume with its services.
@@ -138,7 +138,7 @@ impl Client {
     pub(crate) async fn detach_volume(
         &self,
         request: &VolumeSelection,
-    ) -> anyhow::Result<DetachResponse> {
+    ) -> anyhow::Result<VolumeDetachResponse> {
         self.post_for(&volumes_path().join(["detach"]), request, None).await
     }
 
@@ -162,12 +162,12 @@ impl Client {
         &self,
         volume: VolumeOnNode<'_>,
         to: &str,
-        kind: TransferKind,
+        kind: VolumeTransferKind,
         limit: i64,
     ) -> anyhow::Result<VolumeProgressStream> {
         let (action, every) = match kind {
-            TransferKind::Copy { every } => ("copy", every),
-            TransferKind::Move => ("move", None),
+            VolumeTransferKind::Copy { every } => ("copy", every),
+            VolumeTransferKind::Move => ("move", None),
         };
         let every = every.map(|seconds| seconds.to_string()).unwrap_or_default();
         let path = volume.transfer_path(action, to).query("limit", &limit.to_string());

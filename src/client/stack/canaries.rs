@@ -1,6 +1,6 @@
 //! Managed canaries in a stack's plans. They are in no file, and stay or go with their primary services.
 
-use super::plan::{DesiredObject, ObjectKind, PlanAction, PlanStep};
+use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep};
 use crate::client::reply::ApiService;
 
 /// Separates a stack's own services from the canary services that the daemon manages for them.
@@ -26,7 +26,7 @@ pub(super) fn add_notes(
         let Some(step) = steps.iter_mut().find(is_primary) else { continue };
         if is_removed(step.action) {
             step.notes.push(format!("its canary {name} is removed"));
-        } else if matches!(step.wanted, DesiredObject::Service(_)) {
+        } else if matches!(step.wanted, DesiredStackObject::Service(_)) {
             step.notes.push(format!(
                 "its canary {name} keeps running: end it with `swarm service update --canary \
                  done {}`, or with `--canary back`",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::plan::{CurrentState, DesiredObject, ObjectKind, PlanAction, StackPlan};
+use super::plan::{CurrentState, DesiredStackObject, ObjectKind, PlanAction, StackPlan};
 use super::wildcard;
 use crate::domain::route::check_route_labels;
 use crate::domain::{ServiceSpec, SpecPolicy};
@@ -72,10 +72,12 @@ pub(super) fn check_routes(stack: &Stack, present: &CurrentState) -> anyhow::Res
 /// Fails if the policy forbids a setting.
 pub(crate) fn check_policy(plan: &StackPlan, policy: &SpecPolicy) -> anyhow::Result<()> {
     let asking = plan.changing_steps().filter_map(|step| match &step.wanted {
-        DesiredObject::Service(spec) if step.action != PlanAction::Update => {
+        DesiredStackObject::Service(spec) if step.action != PlanAction::Update => {
             Some((&step.name, &**spec))
         }
-        DesiredObject::Service(_) | DesiredObject::Body(_) | DesiredObject::Nothing => None,
+        DesiredStackObject::Service(_)
+        | DesiredStackObject::Body(_)
+        | DesiredStackObject::Nothing => None,
     });
     let asking: Vec<(&String, &ServiceSpec)> = asking.collect();
     let refused = asking.iter().flat_map(|(name, spec)| {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::follow::{self, WaitCondition};
 use super::plan::{
-    self, CurrentState, DesiredObject, LABEL_LAST_DEPLOY, LABEL_VERSION_OF, ObjectKind,
+    self, CurrentState, DesiredStackObject, LABEL_LAST_DEPLOY, LABEL_VERSION_OF, ObjectKind,
     OrphanedServicePolicy, PlanAction, PlanStep, StackPlan,
 };
 use super::{
@@ -116,8 +116,13 @@ impl PlannedDeploy {
         if plan.changing_steps().next().is_none() {
             session.out.line(format_args!("stack {name} is up to date"))?;
         }
-        let mut work =
-            DeployRun { options, name, stack, created: BTreeMap::new(), warned: BTreeSet::new() };
+        let mut work = DeploymentInProgress {
+            options,
+            name,
+            stack,
+            created: BTreeMap::new(),
+            warned: BTreeSet::new(),
+        };
         match work.apply_plan(session, plan).await {
             Err(error) if options.atomic => {
                 Err(work.abort_and_roll_back(session, plan, &error).await)
@@ -174,7 +179,7 @@ async fn in_use(client: &Client, present: &CurrentState) -> anyhow::Result<BTree
         let own = all.iter().filter(|it| it.spec.labels.contains_key(NAMESPACE));
         for earlier in own.filter(|it| !present.current.contains(&it.id)) {
             let route = ApiPath::new([kind.plural(), &earlier.id]).query("users", "true");
-            let found: reply::ApiPayload = client.get(&route).await?;
+            let found: reply::ApiSecretOrConfig = client.get(&route).await?;
             if found.used_by.iter().any(|user| !user.takes_any_replacement) {
                 ids.insert(found.id);
             }
@@ -189,24 +194,25 @@ async fn payloads(
     client: &Client,
     kind: ObjectKind,
     wanted: &BTreeMap<String, Option<StackSecretOrConfig>>,
-) -> anyhow::Result<Vec<reply::ApiPayload>> {
+) -> anyhow::Result<Vec<reply::ApiSecretOrConfig>> {
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
     let named =
         wanted.keys().fold(FilterArgs::default(), |filters, name| filters.with("names", name));
     let later = FilterArgs::default().with("label", LABEL_VERSION_OF);
-    let mut all: Vec<reply::ApiPayload> =
+    let mut all: Vec<reply::ApiSecretOrConfig> =
         client.get(&ApiPath::new([kind.plural()]).filters(&named)).await?;
-    let more: Vec<reply::ApiPayload> =
+    let more: Vec<reply::ApiSecretOrConfig> =
         client.get(&ApiPath::new([kind.plural()]).filters(&later)).await?;
-    let is_mine = |it: &reply::ApiPayload| {
+    let is_mine = |it: &reply::ApiSecretOrConfig| {
         it.spec.labels.get(LABEL_VERSION_OF).is_some_and(|of| wanted.contains_key(of))
     };
     all.extend(more.into_iter().filter(is_mine));
     if wanted.keys().any(|name| wildcard::prefix(name).is_some()) {
-        let every: Vec<reply::ApiPayload> = client.get(&ApiPath::new([kind.plural()])).await?;
-        let is_meant = |it: &reply::ApiPayload| {
+        let every: Vec<reply::ApiSecretOrConfig> =
+            client.get(&ApiPath::new([kind.plural()])).await?;
+        let is_meant = |it: &reply::ApiSecretOrConfig| {
             wanted.keys().any(|name| wildcard::matches(name, &it.spec.name))
         };
         all.extend(every.into_iter().filter(is_meant));
@@ -220,7 +226,7 @@ async fn payloads(
 /// before it checks the version. Version 0 never exists, so the request changes nothing in either case.
 async fn secret_has_content(
     client: &Client,
-    secret: &reply::ApiPayload,
+    secret: &reply::ApiSecretOrConfig,
     data: &[u8],
 ) -> anyhow::Result<bool> {
     let route = ApiPath::new(["secrets", &secret.id, "update"]).query("version", "0");
@@ -252,7 +258,7 @@ fn changed(plan: &StackPlan) -> BTreeSet<String> {
 }
 
 /// The state of a deployment in progress.
-struct DeployRun<'a> {
+struct DeploymentInProgress<'a> {
     options: DeployOptions,
     name: &'a str,
     stack: &'a Stack,
@@ -262,7 +268,7 @@ struct DeployRun<'a> {
     warned: BTreeSet<(String, String)>,
 }
 
-impl DeployRun<'_> {
+impl DeploymentInProgress<'_> {
     async fn apply_plan(
         &mut self,
         session: &mut Session<'_>,
@@ -357,9 +363,9 @@ impl DeployRun<'_> {
             PlanAction::Keep => return Ok(()),
         };
         let done = match &step.wanted {
-            DesiredObject::Nothing => self.remove(session.client, step).await,
-            DesiredObject::Body(body) => self.put(session.client, step, body).await,
-            DesiredObject::Service(spec) => {
+            DesiredStackObject::Nothing => self.remove(session.client, step).await,
+            DesiredStackObject::Body(body) => self.put(session.client, step, body).await,
+            DesiredStackObject::Service(spec) => {
                 self.wait_for_dependencies(session, name).await?;
                 match (self.put_service(session, step, (**spec).clone()).await, &step.scaling) {
                     (Ok(()), Some(change)) => {

@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use super::plan::{DesiredObject, ObjectKind, PlanStep, StackPlan};
+use super::plan::{DesiredStackObject, ObjectKind, PlanStep, StackPlan};
 use crate::api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep};
 use crate::client::Client;
 
@@ -32,9 +32,9 @@ pub(super) async fn check(client: &Client, stack: &str, plan: &StackPlan) -> any
 /// configs are left out: they come last, and depend on how far the services have been updated by then.
 fn requests(step: &PlanStep) -> impl Iterator<Item = DeployStep> {
     let body = match &step.wanted {
-        DesiredObject::Nothing => None,
-        DesiredObject::Body(body) => Some(body.clone()),
-        DesiredObject::Service(spec) => Some(json!(spec)),
+        DesiredStackObject::Nothing => None,
+        DesiredStackObject::Body(body) => Some(body.clone()),
+        DesiredStackObject::Service(spec) => Some(json!(spec)),
     };
     let change = match (step.kind, body, step.present.is_some()) {
         (ObjectKind::Service, None, _) => Some(DeployChange::RemoveService),

@@ -12,14 +12,14 @@ use crate::domain::ServiceSpec;
 use crate::domain::route::unrouted_auth_services;
 use crate::domain::route::writer::write_route_port;
 use crate::manifest::{
-    self, ClientEnvironment, Diagnostics, KUSTOMIZATIONS, Project, Stack, StackRequest,
+    self, ClientEnvironment, Diagnostics, KUSTOMIZATIONS, Project, Stack, StackLoadOptions,
 };
 use crate::values::{UsageError, env};
 
 /// The files of a stack, and the options for loading them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StackFiles {
-    pub(crate) request: StackRequest,
+    pub(crate) request: StackLoadOptions,
     /// Traefik dynamic configuration files that labels refer to, or directories of them.
     pub(crate) traefik_files: Vec<PathBuf>,
     /// Whether to reject files with unsupported options instead of ignoring those options.
@@ -30,10 +30,10 @@ pub(crate) struct StackFiles {
 
 impl StackFiles {
     fn load(&self, outside: &ClientEnvironment<'_>, log: &Diagnostics) -> anyhow::Result<Project> {
-        let StackRequest { files, env_files, profiles } = self.request.clone();
+        let StackLoadOptions { files, env_files, profiles } = self.request.clone();
         let files = files.into_iter().map(manifests);
         let files = files.collect::<anyhow::Result<Vec<_>>>()?.concat();
-        Ok(manifest::load(&StackRequest { files, env_files, profiles }, outside, log))
+        Ok(manifest::load(&StackLoadOptions { files, env_files, profiles }, outside, log))
     }
 
     fn report_diagnostics(&self, out: &mut dyn Observer, log: &Diagnostics) -> anyhow::Result<()> {
@@ -169,7 +169,7 @@ pub(crate) fn service_spec_from_compose(
     };
     let outside = ClientEnvironment { read: &read, variable: &|_| None, dir: Path::new("/") };
     let log = Diagnostics::default();
-    let request = StackRequest { files: vec!["-".into()], ..StackRequest::default() };
+    let request = StackLoadOptions { files: vec!["-".into()], ..StackLoadOptions::default() };
     let made = manifest::load(&request, &outside, &log).stack(stack, &outside, &log);
     log.finish()?;
     log.deny_warnings()?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-pub(crate) use self::step::{DesiredObject, ObjectKind, PlanAction, PlanStep};
+pub(crate) use self::step::{DesiredStackObject, ObjectKind, PlanAction, PlanStep};
 use super::canaries;
 use super::changes::changes;
 use super::checks;
@@ -40,8 +40,8 @@ pub(crate) struct CurrentState {
     pub(crate) services: Vec<reply::ApiService>,
     /// All networks of the cluster.
     pub(crate) networks: Vec<reply::ApiNetwork>,
-    pub(crate) secrets: Vec<reply::ApiPayload>,
-    pub(crate) configs: Vec<reply::ApiPayload>,
+    pub(crate) secrets: Vec<reply::ApiSecretOrConfig>,
+    pub(crate) configs: Vec<reply::ApiSecretOrConfig>,
     /// The IDs of the secrets and configs whose content equals that of their files.
     pub(crate) current: BTreeSet<String>,
     /// The IDs of outdated versions of secrets and configs that the daemon reports as still in use, inside or outside the
@@ -139,7 +139,7 @@ fn networks(stack: &Stack, present: &CurrentState) -> Vec<PlanStep> {
             changes: Vec::new(),
             notes,
             present: known.map(|known| (known.id.clone(), 0)),
-            wanted: DesiredObject::Body(body),
+            wanted: DesiredStackObject::Body(body),
             scaling: None,
         }
     });
@@ -152,7 +152,7 @@ fn networks(stack: &Stack, present: &CurrentState) -> Vec<PlanStep> {
 fn payloads(
     kind: ObjectKind,
     wanted: &BTreeMap<String, Option<StackSecretOrConfig>>,
-    there: &[reply::ApiPayload],
+    there: &[reply::ApiSecretOrConfig],
     present: &CurrentState,
 ) -> (Vec<PlanStep>, BTreeMap<String, String>) {
     let mut names = BTreeMap::new();
@@ -193,7 +193,7 @@ fn payloads(
             changes: Vec::new(),
             notes: is_new.then(note).into_iter().collect(),
             present: current.map(|it| (it.id.clone(), it.version.index)),
-            wanted: DesiredObject::Body(body),
+            wanted: DesiredStackObject::Body(body),
             scaling: None,
         });
         names.insert(name.clone(), version);
@@ -203,8 +203,10 @@ fn payloads(
 
 /// Indexes secrets or configs by the names that files may use for them: their own name, and the name of their first
 /// version.
-pub(super) fn versions(there: &[reply::ApiPayload]) -> BTreeMap<&str, Vec<&reply::ApiPayload>> {
-    let mut versions: BTreeMap<&str, Vec<&reply::ApiPayload>> = BTreeMap::new();
+pub(super) fn versions(
+    there: &[reply::ApiSecretOrConfig],
+) -> BTreeMap<&str, Vec<&reply::ApiSecretOrConfig>> {
+    let mut versions: BTreeMap<&str, Vec<&reply::ApiSecretOrConfig>> = BTreeMap::new();
     for payload in there {
         let first = payload.spec.labels.get(LABEL_VERSION_OF);
         for name in first.into_iter().chain([&payload.spec.name]) {
@@ -214,15 +216,15 @@ pub(super) fn versions(there: &[reply::ApiPayload]) -> BTreeMap<&str, Vec<&reply
     versions
 }
 
-fn next_version(name: &str, there: &[reply::ApiPayload]) -> String {
-    let number = |it: &reply::ApiPayload| -> Option<u64> {
+fn next_version(name: &str, there: &[reply::ApiSecretOrConfig]) -> String {
+    let number = |it: &reply::ApiSecretOrConfig| -> Option<u64> {
         it.spec.name.strip_prefix(name)?.strip_prefix('-')?.parse().ok()
     };
     let last = there.iter().filter_map(number).max().unwrap_or(1);
     format!("{name}-{}", last.saturating_add(1))
 }
 
-fn ids(payloads: &[reply::ApiPayload]) -> BTreeMap<&str, &str> {
+fn ids(payloads: &[reply::ApiSecretOrConfig]) -> BTreeMap<&str, &str> {
     payloads.iter().map(|it| (it.spec.name.as_str(), it.id.as_str())).collect()
 }
 
@@ -295,7 +297,7 @@ impl ExistingObjectIndex<'_> {
             changes,
             notes,
             present: present.map(|it| (it.id.clone(), it.version.index)),
-            wanted: DesiredObject::Service(Box::new(spec)),
+            wanted: DesiredStackObject::Service(Box::new(spec)),
             scaling,
         }
     }
@@ -368,7 +370,7 @@ fn orphaned_service_steps(
 
 /// Returns the ID of the secret or config that a reference points to.
 fn referenced(reference: SecretOrConfigReference, present: &CurrentState) -> Option<String> {
-    let named = |all: &[reply::ApiPayload], name: &String| {
+    let named = |all: &[reply::ApiSecretOrConfig], name: &String| {
         all.iter().find(|it| it.spec.name == *name).map(|it| it.id.clone())
     };
     match reference {
@@ -426,10 +428,10 @@ fn outdated_version_steps(steps: &[PlanStep], present: &CurrentState) -> Vec<Pla
 
 fn labels_of(step: &PlanStep) -> Labels {
     match &step.wanted {
-        DesiredObject::Body(body) => {
+        DesiredStackObject::Body(body) => {
             serde_json::from_value(body["Labels"].clone()).unwrap_or_default()
         }
-        DesiredObject::Nothing | DesiredObject::Service(_) => Labels::new(),
+        DesiredStackObject::Nothing | DesiredStackObject::Service(_) => Labels::new(),
     }
 }
 
@@ -442,6 +444,6 @@ fn removal(
 ) -> PlanStep {
     let present = Some((id.to_owned(), 0));
     let (name, changes) = (name.to_owned(), Vec::new());
-    let wanted = DesiredObject::Nothing;
+    let wanted = DesiredStackObject::Nothing;
     PlanStep { kind, name, action, changes, notes, present, wanted, scaling: None }
 }

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The order in which the services of a stack are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RemovalOrder {
+pub(crate) enum ServiceRemovalOrder {
     /// A service is removed after the services that depend on it have stopped.
     DependentsFirst,
     AllAtOnce,
@@ -37,7 +37,7 @@ pub(crate) enum RemovalOrder {
 pub(crate) async fn remove_stack(
     session: &mut Session<'_>,
     stack: &str,
-    removal: RemovalOrder,
+    removal: ServiceRemovalOrder,
 ) -> anyhow::Result<Option<Vec<String>>> {
     let mut failures = Vec::new();
     let mut is_there = remove_services(session, stack, removal, &mut failures).await?;
@@ -59,13 +59,13 @@ pub(crate) async fn remove_stack(
 async fn remove_services(
     session: &mut Session<'_>,
     stack: &str,
-    removal: RemovalOrder,
+    removal: ServiceRemovalOrder,
     failures: &mut Vec<String>,
 ) -> anyhow::Result<bool> {
     let mut left = list_with_canaries(session.client, stack).await?;
     let is_there = !left.is_empty();
     while !left.is_empty() {
-        let next = if removal == RemovalOrder::AllAtOnce {
+        let next = if removal == ServiceRemovalOrder::AllAtOnce {
             names(&left)
         } else {
             without_dependents(&left)

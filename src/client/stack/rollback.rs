@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::bail;
 
 use super::plan::{
-    DesiredObject, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep,
+    DesiredStackObject, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep,
     StackPlan,
 };
 use super::scaling::AutoscalePolicyChange;
@@ -107,7 +107,7 @@ fn step(
         }
     };
     let present = Some((service.id.clone(), service.version.index));
-    let (kind, wanted) = (ObjectKind::Service, DesiredObject::Nothing);
+    let (kind, wanted) = (ObjectKind::Service, DesiredStackObject::Nothing);
     Ok(PlanStep { kind, name, action, changes, notes, present, wanted, scaling })
 }
 

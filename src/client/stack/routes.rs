@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::plan::{DesiredObject, ObjectKind, StackPlan};
+use super::plan::{DesiredStackObject, ObjectKind, StackPlan};
 use crate::client::reply::ApiService;
 use crate::client::{ApiPath, Client};
 use crate::domain::ServiceSpec;
@@ -13,11 +13,11 @@ use crate::domain::service::Protocol;
 /// read, since the routing labels of one service can refer to definitions, such as middlewares, in the labels of another.
 pub(super) async fn add_route_notes(client: &Client, plan: &mut StackPlan) -> anyhow::Result<()> {
     let is_concerned = plan.steps.iter().any(|step| match &step.wanted {
-        DesiredObject::Service(spec) => {
+        DesiredStackObject::Service(spec) => {
             has_routing_labels(&spec.labels)
                 || has_routing_labels(&spec.task_template.container_spec.labels)
         }
-        DesiredObject::Body(_) | DesiredObject::Nothing => false,
+        DesiredStackObject::Body(_) | DesiredStackObject::Nothing => false,
     });
     if is_concerned {
         let services: Vec<ApiService> = client.get(&ApiPath::new(["services"])).await?;
@@ -32,15 +32,15 @@ pub(super) fn add_route_notes_with_services(present: &[ApiService], plan: &mut S
         present.iter().map(|service| (&*service.spec.name, &service.spec)).collect();
     for step in plan.steps.iter().filter(|step| step.kind == ObjectKind::Service) {
         match &step.wanted {
-            DesiredObject::Service(spec) => specs.insert(&step.name, spec),
-            DesiredObject::Body(_) | DesiredObject::Nothing => specs.remove(&*step.name),
+            DesiredStackObject::Service(spec) => specs.insert(&step.name, spec),
+            DesiredStackObject::Body(_) | DesiredStackObject::Nothing => specs.remove(&*step.name),
         };
     }
     let has_traefik = specs.values().any(|it| TraefikLabelOwner::runs_traefik(it, it.replicas()));
     let services = specs.iter().map(|(name, spec)| (*name, &spec.labels, tcp_ports(spec)));
     let notes = RouteTable::of(services, !has_traefik).notes;
     for step in plan.steps.iter_mut().filter(|_| !has_traefik) {
-        let DesiredObject::Service(spec) = &step.wanted else { continue };
+        let DesiredStackObject::Service(spec) = &step.wanted else { continue };
         if has_routing_labels(&spec.task_template.container_spec.labels)
             && !has_routing_labels(&spec.labels)
         {

@@ -7,14 +7,14 @@ use serde_json::json;
 
 use super::checks::check_policy;
 use super::plan::{
-    CurrentState, DesiredObject, OrphanedServicePolicy, PlanAction, StackPlan, plan, versions,
+    CurrentState, DesiredStackObject, OrphanedServicePolicy, PlanAction, StackPlan, plan, versions,
 };
 use super::scaling::AutoscalePolicyChange;
 use super::{routes, show};
 use crate::client::reply;
 use crate::domain::SpecPolicy;
 use crate::domain::text::base64;
-use crate::manifest::{self, ClientEnvironment, Diagnostics, Stack, StackRequest};
+use crate::manifest::{self, ClientEnvironment, Diagnostics, Stack, StackLoadOptions};
 
 fn stack(text: &str) -> Stack {
     let read = |path: &Path, _: usize| -> io::Result<Vec<u8>> {
@@ -23,7 +23,7 @@ fn stack(text: &str) -> Stack {
     };
     let outside = ClientEnvironment { read: &read, variable: &|_| None, dir: Path::new("/app") };
     let log = Diagnostics::default();
-    let request = StackRequest { files: vec!["-".into()], ..StackRequest::default() };
+    let request = StackLoadOptions { files: vec!["-".into()], ..StackLoadOptions::default() };
     let stack = manifest::load(&request, &outside, &log).stack("t", &outside, &log);
     log.finish().unwrap();
     stack
@@ -47,21 +47,21 @@ fn state_after(plan: &StackPlan, before: &CurrentState) -> CurrentState {
             + present.configs.len()
             + present.services.len());
         match &step.wanted {
-            DesiredObject::Nothing => {
+            DesiredStackObject::Nothing => {
                 present.services.retain(|it| it.spec.name != step.name);
                 present.configs.retain(|it| it.spec.name != step.name);
             }
-            DesiredObject::Body(body) if body.get("Data").is_some() => {
-                let payload: reply::ApiPayload =
+            DesiredStackObject::Body(body) if body.get("Data").is_some() => {
+                let payload: reply::ApiSecretOrConfig =
                     serde_json::from_value(json!({"ID": new, "Spec": body})).unwrap();
                 present.configs.push(payload);
             }
-            DesiredObject::Body(body) => {
+            DesiredStackObject::Body(body) => {
                 let mut network: reply::ApiNetwork = serde_json::from_value(body.clone()).unwrap();
                 (network.id, network.scope) = (new, "swarm".to_owned());
                 present.networks.push(network);
             }
-            DesiredObject::Service(spec) => {
+            DesiredStackObject::Service(spec) => {
                 let mut spec = (**spec).clone();
                 for network in &mut spec.task_template.networks {
                     let known = present.networks.iter().find(|it| it.name == network.target);
@@ -415,7 +415,7 @@ volumes: {data: {labels: {swarm.backup.schedule: '0 3 * * *', swarm.backup.to: '
     present.services.push(reply::ApiService { spec, ..Default::default() });
     assert!(!removes(&present), "a rollback needs it");
     let plan = plan_for(&files, &present);
-    let DesiredObject::Service(spec) = &plan.steps.last().unwrap().wanted else { panic!() };
+    let DesiredStackObject::Service(spec) = &plan.steps.last().unwrap().wanted else { panic!() };
     assert!(serde_json::to_string(spec).unwrap().contains(r#"credentials":"t_keys-2""#));
 }
 

@@ -80,12 +80,12 @@ impl AuditBacklog {
 
 /// The files in which the backlog survives a restart. All methods block.
 #[derive(Clone, Debug)]
-pub(super) struct BacklogFiles {
+pub(super) struct AuditBacklogFiles {
     pub(super) storage: AuditStorage,
     pub(super) env: Env,
 }
 
-impl BacklogFiles {
+impl AuditBacklogFiles {
     fn content(&self) -> PathBuf {
         self.storage.dir.join("backlog")
     }
@@ -159,7 +159,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let storage =
             AuditStorage { dir: dir.path().join("audit"), key: EncryptionKey::new(&[7; 32]) };
-        let files = BacklogFiles { storage, env: Env::system() };
+        let files = AuditBacklogFiles { storage, env: Env::system() };
         assert!(files.load().is_empty());
         let mut backlog = AuditBacklog::default();
         backlog.push(AuditEvent::default(), Timestamp(0));

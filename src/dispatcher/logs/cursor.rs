@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::LogSelection;
+use super::TaskLogSelection;
 use crate::domain::TaskId;
 use crate::env::{Env, ExponentialBackoff, Instant};
 use crate::wire::node::{LogMessage, LogOptions};
@@ -48,16 +48,16 @@ struct TaskLogReadProgress {
 }
 
 impl LogCursor {
-    pub(super) fn new(selection: LogSelection, env: &Env) -> Self {
-        let LogSelection { tasks, options } = selection;
+    pub(super) fn new(selection: TaskLogSelection, env: &Env) -> Self {
+        let TaskLogSelection { tasks, options } = selection;
         let from = if options.tail_set { env.clock.now().0 } else { options.since };
         let open = tasks.into_iter().map(|task| (task, TaskLogReadProgress::default())).collect();
         Self { options, open, from, is_interrupted: false, due: None, planned: 0 }
     }
 
     /// The tasks and lines to request now.
-    pub(super) fn selection(&self) -> LogSelection {
-        LogSelection { tasks: self.missing().collect(), options: self.options }
+    pub(super) fn selection(&self) -> TaskLogSelection {
+        TaskLogSelection { tasks: self.missing().collect(), options: self.options }
     }
 
     /// The tasks whose output has not ended yet.
@@ -153,7 +153,7 @@ mod tests {
     /// A reader that follows two tasks and has just requested them.
     fn reading(env: &Env, options: LogOptions) -> LogCursor {
         let options = LogOptions { follow: true, ..options };
-        let mut reading = LogCursor::new(LogSelection { tasks: vec![ONE, TWO], options }, env);
+        let mut reading = LogCursor::new(TaskLogSelection { tasks: vec![ONE, TWO], options }, env);
         reading.schedule_check(env.clock.instant());
         reading
     }

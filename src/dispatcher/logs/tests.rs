@@ -24,8 +24,8 @@ async fn broker(env: &Env, scope: &Scope) -> LogBroker {
     alone(env, &store, scope).logs()
 }
 
-fn selection() -> LogSelection {
-    LogSelection { tasks: vec![task_id(1)], options: LogOptions::default() }
+fn selection() -> TaskLogSelection {
+    TaskLogSelection { tasks: vec![task_id(1)], options: LogOptions::default() }
 }
 
 /// All messages until the stream ends.
@@ -86,7 +86,7 @@ async fn follower_finds_an_agent_that_connects_later() {
     let (env, scope) = (Env::system(), Scope::root("test"));
     let broker = broker(&env, &scope).await;
     let options = LogOptions { follow: true, ..LogOptions::default() };
-    let mut items = broker.subscribe(LogSelection { options, ..selection() });
+    let mut items = broker.subscribe(TaskLogSelection { options, ..selection() });
     // The paused clock only advances when all async tasks wait: by now the reader has asked and found
     // no agent.
     env.clock.sleep(Duration::from_millis(500)).await;

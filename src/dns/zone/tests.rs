@@ -368,14 +368,14 @@ fn standalone_container_resolves_all_its_networks_from_each_address() {
         set.insert(AssignmentItem::Task(Arc::new(task)));
         let joins = crate::domain::network::NetworkAttachmentSpec::default();
         let spec = Arc::new(crate::domain::ServiceSpec::attachment(service, ME, container, joins));
-        let (number, mount_scope) = (1, crate::domain::admission::MountScope::default());
+        let (number, mount_scope) = (1, crate::domain::admission::AllowedMountPaths::default());
         let version = crate::domain::SpecVersion {
             service,
             number,
             spec,
             mount_scope,
             volume_limits: crate::domain::admission::VolumeLimits::new(),
-            route_claims: crate::domain::route::RouteClaims::default(),
+            route_claims: crate::domain::route::RouteHostOwnership::default(),
         };
         set.insert(AssignmentItem::SpecVersion(Arc::new(version)));
     }

@@ -57,7 +57,7 @@ impl MountAccess {
 
 /// The host paths that a service's mounts may resolve to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum MountScope {
+pub enum AllowedMountPaths {
     /// Only the paths that the policy checked: symbolic links and templates must not resolve to anything more sensitive.
     #[default]
     AsJudged,
@@ -67,7 +67,7 @@ pub enum MountScope {
 
 /// The most sensitive part of the host that a mount of a path reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PathSensitivity {
+pub enum HostPathSensitivity {
     /// A socket of a container engine or of this daemon.
     Socket,
     /// A parent directory of a container engine's or this daemon's socket, or of the daemon's own directories.
@@ -80,7 +80,7 @@ pub enum PathSensitivity {
     Other,
 }
 
-impl PathSensitivity {
+impl HostPathSensitivity {
     /// Classifies a path in normal form (see [`normalise`]).
     #[must_use]
     pub fn of(path: &str) -> Self {

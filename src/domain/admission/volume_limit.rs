@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MountAccess, MountScope, SpecPolicy, mounted_path};
-use crate::domain::access::Author;
+use super::{AllowedMountPaths, MountAccess, SpecPolicy, mounted_path};
+use crate::domain::access::AuthorRole;
 use crate::domain::container::{Mount, MountKind};
 use crate::domain::{ServiceSpec, SpecVersion};
 
 /// The host paths that each named volume of a service may expose, keyed by the volume's name in the spec. Volumes that
 /// are not listed have no limit.
-pub type VolumeLimits = BTreeMap<String, VolumeLimit>;
+pub type VolumeLimits = BTreeMap<String, VolumeHostPathLimit>;
 
 /// The host paths that an existing volume may expose to a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all_fields = "PascalCase")]
-pub enum VolumeLimit {
+pub enum VolumeHostPathLimit {
     /// A deployer or operator added the mount, so the volume may expose no host path.
     NoHostPaths,
     /// An admin added the mount under a restricted policy, so the volume may expose what that policy permitted.
@@ -32,7 +32,7 @@ pub enum VolumeLimit {
     },
 }
 
-impl VolumeLimit {
+impl VolumeHostPathLimit {
     /// Checks that a volume may expose a host path.
     ///
     /// # Errors
@@ -61,7 +61,7 @@ impl VolumeLimit {
     /// The host paths that a volume may expose under the cluster's service policy, plus those of the volume's earlier
     /// limit. `None` if every path is permitted.
     fn of_policy(policy: &SpecPolicy, earlier: Option<&Self>) -> Option<Self> {
-        if policy.leads() == MountScope::Anywhere {
+        if policy.leads() == AllowedMountPaths::Anywhere {
             return None;
         }
         let (mut paths, mut has_socket) = (policy.bind_mounts.clone(), policy.docker_socket);
@@ -84,7 +84,7 @@ impl VolumeLimit {
 pub fn volume_limits(
     new: &SpecVersion,
     before: Option<&SpecVersion>,
-    author: Author,
+    author: AuthorRole,
     policy: &SpecPolicy,
 ) -> VolumeLimits {
     let mut limits = VolumeLimits::new();
@@ -95,15 +95,19 @@ pub fn volume_limits(
         let earlier = known.unwrap_or(new).volume_limits.get(&mount.source);
         let declares_host_path = mounted_path(mount).is_some();
         let limit = match (author, known, earlier) {
-            (Author::Deployer, None, _) => Some(VolumeLimit::NoHostPaths),
-            (Author::Deployer, Some(_), _) | (Author::Admin, Some(_), None) => earlier.cloned(),
-            (Author::Admin, _, Some(VolumeLimit::NoHostPaths)) if !declares_host_path => {
+            (AuthorRole::Deployer, None, _) => Some(VolumeHostPathLimit::NoHostPaths),
+            (AuthorRole::Deployer, Some(_), _) | (AuthorRole::Admin, Some(_), None) => {
                 earlier.cloned()
             }
-            (Author::Admin, _, _) => VolumeLimit::of_policy(policy, earlier),
+            (AuthorRole::Admin, _, Some(VolumeHostPathLimit::NoHostPaths))
+                if !declares_host_path =>
+            {
+                earlier.cloned()
+            }
+            (AuthorRole::Admin, _, _) => VolumeHostPathLimit::of_policy(policy, earlier),
         };
         // Of several mounts of one volume, the one that a deployer added decides.
-        if limits.get(&mount.source) != Some(&VolumeLimit::NoHostPaths) {
+        if limits.get(&mount.source) != Some(&VolumeHostPathLimit::NoHostPaths) {
             limits.extend(limit.map(|limit| (mount.source.clone(), limit)));
         }
     }

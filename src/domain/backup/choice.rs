@@ -2,7 +2,7 @@
 //! different data than the user intends.
 
 use super::name::{BackupKind, BackupName};
-use crate::domain::volume::data_set::{DataOrigin, DataSet};
+use crate::domain::volume::data_set::{DataSet, VolumeDataOrigin};
 
 /// The error when no backup can be selected automatically, with the candidates that the user can choose from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,9 +62,9 @@ fn ambiguity(
         return Some(BackupAmbiguity::Concurrent);
     }
     match newest.data_set.map(|it| it.origin) {
-        Some(DataOrigin::Empty) if !others.is_empty() => Some(BackupAmbiguity::BeganEmpty),
+        Some(VolumeDataOrigin::Empty) if !others.is_empty() => Some(BackupAmbiguity::BeganEmpty),
         // Backups that name no node were made before an upgrade. An upgrade keeps the data, so they cause no ambiguity.
-        Some(DataOrigin::Existing) | None if others.iter().any(|it| it.node.is_some()) => {
+        Some(VolumeDataOrigin::Existing) | None if others.iter().any(|it| it.node.is_some()) => {
             Some(BackupAmbiguity::Unrelated)
         }
         _ if newest.kind == BackupKind::Files && own.iter().any(|it| it.time > newest.time) => {

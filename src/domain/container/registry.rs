@@ -210,7 +210,7 @@ impl DockerConfig {
 
 /// The exit status and output of a Docker credential helper.
 #[derive(Clone, Copy, Debug)]
-pub struct HelperOutput<'a> {
+pub struct CredentialHelperOutput<'a> {
     /// Whether the helper exited with status 0.
     pub is_success: bool,
     /// The helper's standard output.
@@ -219,7 +219,7 @@ pub struct HelperOutput<'a> {
     pub stderr: &'a [u8],
 }
 
-impl HelperOutput<'_> {
+impl CredentialHelperOutput<'_> {
     /// Parses the credentials in the output; `None` if the helper has none for the registry.
     ///
     /// # Errors

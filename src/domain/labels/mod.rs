@@ -9,7 +9,7 @@ mod rules;
 mod table;
 mod warnings;
 
-pub use rules::{FormatRequirement, LabelPermission, LabelTarget, TaskReplacementRule};
+pub use rules::{DataFormatRequirement, LabelPermission, LabelTarget, TaskReplacementRule};
 pub use table::*;
 pub use warnings::suggestion;
 
@@ -64,7 +64,7 @@ pub fn deployer_may_set(key: &str, target: LabelTarget) -> bool {
 
 impl ServiceSpec {
     /// The data format versions that the cluster must have reached before it can store the service's labels.
-    pub fn label_format_requirements(&self) -> impl Iterator<Item = FormatRequirement> {
+    pub fn label_format_requirements(&self) -> impl Iterator<Item = DataFormatRequirement> {
         // `swarm.api=engine` needs no feature that older managers lack.
         let is_active =
             |family: &LabelFamily| *family != LabelFamily::Api || self.api_role().is_some();
@@ -72,7 +72,7 @@ impl ServiceSpec {
             LabelFamily::used_by(self).filter(is_active).filter_map(LabelFamily::minimum_format);
         let mut durations = LabelFamily::all().flat_map(|family| family.durations(self));
         let of_durations = durations.any(|text| is_unreadable_before_format_5(&text)).then_some(
-            FormatRequirement {
+            DataFormatRequirement {
                 format: Format::EXTENDED_DURATIONS,
                 feature: "durations such as 1d in labels (24h works now)",
             },

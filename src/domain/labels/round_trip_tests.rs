@@ -23,7 +23,8 @@ use crate::domain::network::rule::{
 use crate::domain::node::NodeSpec;
 use crate::domain::route::canary::Canary;
 use crate::domain::route::writer::{
-    RequestRate, RouteSettings, RouteValue, append_route, edit_routes, has_route, write_route_port,
+    RequestRate, RouteSettingValue, RouteSettings, append_route, edit_routes, has_route,
+    write_route_port,
 };
 use crate::domain::route::{BackendScheme, Middleware, RouteAddress, RouteTable};
 use crate::domain::service::Protocol;
@@ -159,8 +160,8 @@ proptest! {
         let settings = RouteSettings {
             allow: Some(ranges.clone()),
             limit: Some(RequestRate::per_minute(&rate.to_string())),
-            scheme: Some(RouteValue::Typed(scheme)),
-            sticky: Some(RouteValue::Typed(sticky)),
+            scheme: Some(RouteSettingValue::Typed(scheme)),
+            sticky: Some(RouteSettingValue::Typed(sticky)),
             strip,
             ..RouteSettings::default()
         };

@@ -80,7 +80,7 @@ pub enum TaskReplacementRule {
 
 /// A data format version that the cluster must have reached before it can store a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FormatRequirement {
+pub struct DataFormatRequirement {
     /// The oldest data format version whose managers support the label.
     pub format: Format,
     /// The feature's name for the error message, in the plural.
@@ -287,7 +287,7 @@ impl LabelFamily {
 
     /// The data format version that the cluster must have reached before a service can use the labels of this group.
     #[must_use]
-    pub const fn minimum_format(self) -> Option<FormatRequirement> {
+    pub const fn minimum_format(self) -> Option<DataFormatRequirement> {
         let (format, feature) = match self {
             Self::Api => (Format::ACCESS, "containers with access to the swarm API"),
             Self::NetworkRules => (Format::NETWORK_RULES, "network policies"),
@@ -321,7 +321,7 @@ impl LabelFamily {
             | Self::Tolerate
             | Self::Writable => return None,
         };
-        Some(FormatRequirement { format, feature })
+        Some(DataFormatRequirement { format, feature })
     }
 
     /// The duration values among the labels of this group, on a service and its volumes.

@@ -106,7 +106,7 @@ pub fn select_relay<'a>(node: NodeId, nodes: impl Iterator<Item = &'a Node>) -> 
 
 /// The tunnel's current endpoint and receive counter for a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerStats {
+pub struct WireGuardPeerStats {
     /// The endpoint to which packets for the peer are sent.
     pub at: Option<SocketAddr>,
     /// The tunnel's receive counter for the peer, which increases with every packet.
@@ -132,7 +132,7 @@ impl PeerEndpointSelector {
     pub fn next(
         &mut self,
         candidates: &[SocketAddr],
-        stats: PeerStats,
+        stats: WireGuardPeerStats,
         now: Duration,
     ) -> Option<SocketAddr> {
         self.at = stats.at;
@@ -198,7 +198,7 @@ impl PeerEndpointSelector {
         self.works() && self.candidates.len() > 1 && self.candidates.last().copied() == self.at
     }
 
-    fn endpoint_change(&self, stats: PeerStats) -> Option<SocketAddr> {
+    fn endpoint_change(&self, stats: WireGuardPeerStats) -> Option<SocketAddr> {
         self.candidates.get(self.index).copied().filter(|candidate| stats.at != Some(*candidate))
     }
 }
@@ -214,7 +214,7 @@ mod tests {
     /// A path selector and the tunnel that it controls. One packet per second arrives over each working path.
     struct Search {
         search: PeerEndpointSelector,
-        stats: PeerStats,
+        stats: WireGuardPeerStats,
         now: u64,
     }
 
@@ -232,7 +232,11 @@ mod tests {
     }
 
     fn search() -> Search {
-        Search { search: PeerEndpointSelector::default(), stats: PeerStats::default(), now: 0 }
+        Search {
+            search: PeerEndpointSelector::default(),
+            stats: WireGuardPeerStats::default(),
+            now: 0,
+        }
     }
 
     #[test]
@@ -257,7 +261,7 @@ mod tests {
         // No endpoint is known yet, and the peer initiates the connection.
         let mut it = search();
         it.run(3, &[], &[]);
-        it.stats = PeerStats { at: Some(at(9)), received: 1 };
+        it.stats = WireGuardPeerStats { at: Some(at(9)), received: 1 };
         it.run(1, &[], &[at(9)]);
         it.run(9, &[hole, relay], &[at(9)]);
         assert_eq!(it.stats.at, Some(at(9)), "its own way is the best one");
@@ -288,7 +292,7 @@ mod tests {
         let (hole, relay) = (at(1), at(2));
         let mut it = search();
         it.run(20, &[hole, relay], &[hole]);
-        it.stats = PeerStats::default();
+        it.stats = WireGuardPeerStats::default();
         it.run(1, &[hole, relay], &[]);
         assert_eq!(it.stats.at, Some(hole));
         it.run(9, &[hole, relay], &[relay]);

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::claims::RouteOrigin;
+use super::claims::RouteOwnershipMetadata;
 use super::host_owners::{
-    ANY_HOST, HostOwners, claimed_hosts, owned_host_message, parent_wildcard,
+    ANY_HOST, HostNameOwners, claimed_hosts, owned_host_message, parent_wildcard,
 };
 use super::services::{RoutedService, RoutedServices};
 use super::traefik::{TraefikNames, TraefikObjectKind};
@@ -63,7 +63,7 @@ impl DeployerRouteChange<'_> {
         new: &RoutedService<'_>,
         present: &RoutedServices<'_>,
     ) -> Result<(), String> {
-        let owners = HostOwners::of(present);
+        let owners = HostNameOwners::of(present);
         let had = present.get(self.service).map(|it| claimed_hosts(it.name, it.labels));
         for host in &claimed_hosts(self.service, self.labels) - &had.unwrap_or_default() {
             if host == ANY_HOST || owners.is_claimed_by_namespace(new, &host) {
@@ -87,7 +87,7 @@ impl DeployerRouteChange<'_> {
         after: &RouteTable,
     ) -> Result<(), String> {
         let Some(mut unchanged) = self.present.get(self.service).cloned() else { return Ok(()) };
-        let mut origin = RouteOrigin::from_labels(&unchanged);
+        let mut origin = RouteOwnershipMetadata::from_labels(&unchanged);
         if !origin.claims.author.is_admin() {
             return Ok(());
         }

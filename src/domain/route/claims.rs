@@ -63,7 +63,7 @@ impl RouteAuthor {
 /// name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RouteClaims {
+pub struct RouteHostOwnership {
     /// The role that last changed the routing labels.
     pub author: RouteAuthor,
     /// The service's rank for each host name that it requests; the stack with the lowest rank owns the name. A name that
@@ -75,12 +75,12 @@ pub struct RouteClaims {
 /// add it to the service's routing labels, so that every node computes the same route table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RouteOrigin {
+pub struct RouteOwnershipMetadata {
     /// The service's stack; empty if it has none.
     pub stack: String,
     /// The author of the routing labels in the service's current spec, and the service's precedence for owning each host
     /// name.
-    pub claims: RouteClaims,
+    pub claims: RouteHostOwnership,
     /// The domains to which an admin has limited the stack; empty if there is no limit.
     pub domains: Vec<String>,
     /// Whether all stacks may use the service's middlewares, and the service itself for forward authentication.
@@ -89,7 +89,7 @@ pub struct RouteOrigin {
     pub is_removing: bool,
 }
 
-impl RouteOrigin {
+impl RouteOwnershipMetadata {
     /// Reads the ownership metadata that a manager added to routing labels. Labels taken directly from a service spec
     /// have none, so only the stack is filled in.
     pub(super) fn from_labels(labels: &Labels) -> Self {

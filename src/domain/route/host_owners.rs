@@ -46,7 +46,7 @@ pub fn host_ranks(
 ) -> BTreeMap<String, u64> {
     let new = RoutedService::new(service, labels);
     let present = RoutedServices::new(present.iter().map(|(name, it)| (name.as_str(), it)));
-    let owners = HostOwners::of(&present);
+    let owners = HostNameOwners::of(&present);
     let is_own = |it: &RoutedService<'_>| {
         it.namespace() == new.namespace()
             || it.name == service && it.origin.stack == new.origin.stack
@@ -62,29 +62,29 @@ pub fn host_ranks(
 
 /// A service's request to use a host name in its routes.
 #[derive(Clone, Copy, Debug)]
-struct HostClaim<'a> {
+struct HostNameClaim<'a> {
     rank: u64,
     service: &'a RoutedService<'a>,
 }
 
 /// An index of the services that request each host name for their routes, which determines the name's owner.
 #[derive(Debug)]
-pub(super) struct HostOwners<'a> {
+pub(super) struct HostNameOwners<'a> {
     services: &'a RoutedServices<'a>,
     /// The services that request each host name or wildcard, starting with its owner.
-    claims: BTreeMap<String, Vec<HostClaim<'a>>>,
+    claims: BTreeMap<String, Vec<HostNameClaim<'a>>>,
 }
 
-impl<'a> HostOwners<'a> {
+impl<'a> HostNameOwners<'a> {
     /// Collects the host names that each service requests. If a stack is limited to certain domains, its other names are
     /// ignored.
     pub(super) fn of(services: &'a RoutedServices<'a>) -> Self {
-        let mut claims: BTreeMap<String, Vec<HostClaim<'a>>> = BTreeMap::new();
+        let mut claims: BTreeMap<String, Vec<HostNameClaim<'a>>> = BTreeMap::new();
         for service in services.iter() {
             let hosts = claimed_hosts(service.name, service.labels).into_iter();
             for host in hosts.filter(|host| service.origin.permits_host(host)) {
                 let rank = service.origin.rank(&host);
-                claims.entry(host).or_default().push(HostClaim { rank, service });
+                claims.entry(host).or_default().push(HostNameClaim { rank, service });
             }
         }
         for claims in claims.values_mut() {
@@ -113,11 +113,11 @@ impl<'a> HostOwners<'a> {
     ) -> Option<&'a RoutedService<'a>> {
         let claims = self.claims.get(host)?;
         let first = claims.first()?;
-        let is_owner = |it: &&HostClaim<'_>| {
+        let is_owner = |it: &&HostNameClaim<'_>| {
             it.rank == 0 || it.service.namespace() == first.service.namespace()
         };
-        let is_own = |it: &&HostClaim<'_>| it.service.namespace() == service.namespace();
-        let admits = |owner: &HostClaim<'_>| {
+        let is_own = |it: &&HostNameClaim<'_>| it.service.namespace() == service.namespace();
+        let admits = |owner: &HostNameClaim<'_>| {
             let mut own = claims.iter().filter(is_own).map(|it| it.service);
             is_own(&owner)
                 || owner.service.shares_with(service)

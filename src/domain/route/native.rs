@@ -25,14 +25,14 @@ const KNOWN_SETTINGS: &str = "use port, strip, redirect, password, auth, auth.he
 
 /// Tracks which service of a stack has each route address. On a conflict, the first service by name wins.
 #[derive(Debug)]
-pub(super) struct RouteOwners<'a> {
+pub(super) struct RouteAddressOwners<'a> {
     /// All services with routing labels.
     pub(super) all: &'a RoutedServices<'a>,
     /// The owning service, keyed by its namespace and the address.
     pub(super) taken: BTreeMap<(Option<RouteNamespace<'a>>, String), &'a str>,
 }
 
-impl<'a> RouteOwners<'a> {
+impl<'a> RouteAddressOwners<'a> {
     /// Assigns addresses to a service, except those that another service owns.
     fn assign<'t>(
         &mut self,
@@ -81,7 +81,7 @@ pub(super) fn rules(labels: &Labels) -> Vec<RouteRule> {
 /// Adds the routes that a service's `swarm.route` labels define.
 pub(super) fn add<'a>(
     table: &mut RouteTable,
-    owners: &mut RouteOwners<'a>,
+    owners: &mut RouteAddressOwners<'a>,
     service: &'a str,
     labels: &Labels,
     port: Option<u16>,

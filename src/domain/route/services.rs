@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::claims::{RouteAuthor, RouteOrigin};
+use super::claims::{RouteAuthor, RouteOwnershipMetadata};
 use super::native::addresses;
 use super::short_names::resolve_service_name;
 use crate::domain::Labels;
@@ -34,16 +34,16 @@ impl fmt::Display for RouteNamespace<'_> {
 pub(super) struct RoutedService<'a> {
     pub(super) name: &'a str,
     pub(super) labels: &'a Labels,
-    pub(super) origin: RouteOrigin,
+    pub(super) origin: RouteOwnershipMetadata,
 }
 
 impl<'a> RoutedService<'a> {
     pub(super) fn new(name: &'a str, labels: &'a Labels) -> Self {
-        Self { name, labels, origin: RouteOrigin::from_labels(labels) }
+        Self { name, labels, origin: RouteOwnershipMetadata::from_labels(labels) }
     }
 
     pub(super) fn namespace(&self) -> RouteNamespace<'_> {
-        let RouteOrigin { stack, claims, .. } = &self.origin;
+        let RouteOwnershipMetadata { stack, claims, .. } = &self.origin;
         if stack.is_empty() && claims.author == RouteAuthor::LabelScopedDeployer {
             RouteNamespace::Service(self.name)
         } else {

@@ -156,14 +156,14 @@ pub(crate) fn names_only_versions_and_ciphers(name: &str) -> bool {
 
 /// A Traefik entry point that the reverse proxy has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum EntryPoint {
+pub(crate) enum TraefikEntryPoint {
     /// Port 80.
     Http,
     /// Port 443.
     Https,
 }
 
-impl EntryPoint {
+impl TraefikEntryPoint {
     /// Recognizes the usual names of both entry points. Other names may stand for ports that only a private network
     /// reaches, so their ports are not guessed.
     pub(crate) fn named(name: &str) -> Option<Self> {
@@ -190,9 +190,9 @@ pub(super) fn entry_points(
     }
     let (mut http, mut https, mut unknown) = (false, false, Vec::new());
     for name in names {
-        match EntryPoint::named(&name) {
-            Some(EntryPoint::Http) => http = true,
-            Some(EntryPoint::Https) => https = true,
+        match TraefikEntryPoint::named(&name) {
+            Some(TraefikEntryPoint::Http) => http = true,
+            Some(TraefikEntryPoint::Https) => https = true,
             None => unknown.push(name),
         }
     }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::canary::{self, CANARY};
-use super::host_owners::HostOwners;
+use super::host_owners::HostNameOwners;
 use super::services::RoutedServices;
 use super::traefik::{self, TraefikDefinitions};
 use super::{RouteDiagnostic, RouteRule, RouteTable, forward_auth, native, response_timeout};
@@ -35,7 +35,7 @@ impl RouteTable {
             .filter_map(|(name, labels, _)| Some((*name, response_timeout::of(labels)?)));
         let timeouts = timeouts.collect();
         let mut table = Self::default();
-        let mut owners = native::RouteOwners { all: &all, taken: BTreeMap::new() };
+        let mut owners = native::RouteAddressOwners { all: &all, taken: BTreeMap::new() };
         let mut traefik_definitions = TraefikDefinitions::new(&all);
         let (mut canaries, mut pages) = (Vec::new(), BTreeMap::new());
         for (name, labels, mut ports) in services {
@@ -53,7 +53,7 @@ impl RouteTable {
             }
         }
         traefik_definitions.add_to(&mut table);
-        HostOwners::of(&all).enforce(&mut table);
+        HostNameOwners::of(&all).enforce(&mut table);
         for route in &mut table.routes {
             route.page = pages.get(route.service.as_str()).cloned();
         }

@@ -7,7 +7,7 @@ mod names;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::defaults::{fill_defaults, is_redirect, to_https};
-use self::definitions::{Definition, Definitions};
+use self::definitions::{Definitions, TraefikObjectDefinition};
 pub(super) use self::names::{TraefikNames, TraefikObjectKind, rule_label, rules};
 use super::health_check::health_check;
 use super::labels::{Diagnostics, RoutingLabelGroup, is_on};
@@ -150,7 +150,7 @@ impl<'a> TraefikDefinitions<'a> {
     fn route(
         &mut self,
         name: String,
-        router: &Definition<'a>,
+        router: &TraefikObjectDefinition<'a>,
         notes: &mut Diagnostics<'_>,
     ) -> Option<Route> {
         let (service, settings) = (router.service, &mut router.settings.clone());
@@ -222,10 +222,10 @@ impl<'a> TraefikDefinitions<'a> {
 
     fn pool(
         &self,
-        definition: &Definition<'a>,
+        definition: &TraefikObjectDefinition<'a>,
         all: &mut Vec<RouteDiagnostic>,
     ) -> RouteBackendPool {
-        let Definition { name, service, .. } = definition;
+        let TraefikObjectDefinition { name, service, .. } = definition;
         let label = format!("traefik.http.services.{name}");
         let mut notes = Diagnostics { all, service: service.name, label: &label };
         let settings = &mut definition.settings.clone();
@@ -420,7 +420,11 @@ impl ServiceTraefikDefinitions {
     }
 }
 
-fn report_conflict(definition: &Definition<'_>, label: &str, all: &mut Vec<RouteDiagnostic>) {
+fn report_conflict(
+    definition: &TraefikObjectDefinition<'_>,
+    label: &str,
+    all: &mut Vec<RouteDiagnostic>,
+) {
     for service in &definition.services {
         Diagnostics { all, service: service.name, label }.reject("", definition.conflict_message());
     }

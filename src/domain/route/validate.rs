@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::native::{self, ROUTE, ROUTE_AUTH, RouteOwners};
+use super::native::{self, ROUTE, ROUTE_AUTH, RouteAddressOwners};
 use super::services::RoutedServices;
 use super::{RouteDiagnostic, RouteTable, forward_auth};
 use crate::domain::Labels;
@@ -29,7 +29,7 @@ fn label_errors(labels: &Labels) -> BTreeSet<RouteDiagnostic> {
     let mut table = RouteTable::default();
     native::add(
         &mut table,
-        &mut RouteOwners { all: &all, taken: BTreeMap::new() },
+        &mut RouteAddressOwners { all: &all, taken: BTreeMap::new() },
         "",
         labels,
         None,

@@ -10,12 +10,12 @@ use crate::domain::labels::ROUTE_PREFIX;
 
 /// The value of a route setting: a typed value, or the user's own text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RouteValue<T> {
+pub(crate) enum RouteSettingValue<T> {
     Typed(T),
     Verbatim(String),
 }
 
-impl RouteValue<BackendScheme> {
+impl RouteSettingValue<BackendScheme> {
     /// The scheme's text in a label.
     pub(crate) fn text(&self) -> &str {
         match self {
@@ -68,9 +68,9 @@ pub(crate) struct RouteSettings {
     /// The headers that are set in requests, by name.
     pub(crate) request_headers: BTreeMap<String, String>,
     /// The protocol to the tasks.
-    pub(crate) scheme: Option<RouteValue<BackendScheme>>,
+    pub(crate) scheme: Option<RouteSettingValue<BackendScheme>>,
     /// Whether sessions are sticky.
-    pub(crate) sticky: Option<RouteValue<bool>>,
+    pub(crate) sticky: Option<RouteSettingValue<bool>>,
     /// Whether the route's path prefix is removed from requests.
     pub(crate) strip: bool,
 }
@@ -78,8 +78,8 @@ pub(crate) struct RouteSettings {
 impl RouteSettings {
     fn to_labels(&self) -> Labels {
         let sticky = self.sticky.as_ref().map(|it| match it {
-            RouteValue::Typed(is_sticky) => is_sticky.to_string(),
-            RouteValue::Verbatim(text) => text.clone(),
+            RouteSettingValue::Typed(is_sticky) => is_sticky.to_string(),
+            RouteSettingValue::Verbatim(text) => text.clone(),
         });
         let settings = [
             ("allow", self.allow.as_ref().map(|ranges| ranges.join(" "))),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::mode::Mode;
-use super::versions::VersionHealth;
+use super::versions::ServiceVersionHealth;
 use crate::domain::container::{Healthcheck, null_default};
 use crate::domain::network::NetworkAttachmentSpec;
 use crate::domain::validate::InvalidField;
@@ -312,7 +312,7 @@ impl Service {
         spec.task_template.networks = networks.collect();
         IMAGE.clone_into(&mut spec.task_template.container_spec.image);
         let (service, version) = Self::create(id, spec, format);
-        (Self { instances: vec![first], trial: VersionHealth::Passed, ..service }, version)
+        (Self { instances: vec![first], trial: ServiceVersionHealth::Passed, ..service }, version)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::domain::{Node, ServiceSpec, TaskState, Timestamp};
 
 /// The number of a service's replicas (task slots) that are running, desired, completed and stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SlotCounts {
+pub struct ReplicaCounts {
     /// Slots whose task is running and ready.
     pub running: u64,
     /// Slots that should have a running task now.
@@ -31,7 +31,7 @@ pub struct SlotCounts {
 
 /// The replicas (task slots) that a service should have: a fixed number, or one on each of certain nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DesiredSlots<P> {
+pub enum DesiredReplicas<P> {
     /// Numbered slots, for replicated services and jobs.
     Numbered {
         /// The number of slots.
@@ -45,7 +45,7 @@ pub enum DesiredSlots<P> {
 
 /// The fields of a task that determine the state of the replica (task slot) to which it belongs.
 #[derive(Clone, Copy, Debug)]
-pub struct SlotTaskSummary<'a, P> {
+pub struct ReplicaTaskSummary<'a, P> {
     /// The slot that the task fills.
     pub slot: P,
     /// When the task was created.
@@ -62,7 +62,7 @@ pub struct SlotTaskSummary<'a, P> {
 
 /// The state of one replica (task slot) of a service, derived from its current and earlier tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlotState<'a> {
+pub enum ReplicaState<'a> {
     /// A task is running and ready.
     Running,
     /// A task is starting, or is running but not ready.
@@ -77,24 +77,24 @@ pub enum SlotState<'a> {
     GivenUp(&'a str),
 }
 
-impl SlotCounts {
+impl ReplicaCounts {
     /// Counts the slots by state.
     #[must_use]
     pub fn new<P: Ord>(
         mode: &Mode,
-        slots: &DesiredSlots<P>,
-        states: &BTreeMap<P, SlotState<'_>>,
+        slots: &DesiredReplicas<P>,
+        states: &BTreeMap<P, ReplicaState<'_>>,
     ) -> Self {
         let (total, at_once) = match slots {
-            DesiredSlots::Numbered { total, at_once } => (*total, *at_once),
-            DesiredSlots::OnNodes(nodes) => (number(nodes.len()), u64::MAX),
+            DesiredReplicas::Numbered { total, at_once } => (*total, *at_once),
+            DesiredReplicas::OnNodes(nodes) => (number(nodes.len()), u64::MAX),
         };
         let count =
-            |state: SlotState<'_>| number(states.values().filter(|it| **it == state).count());
-        let completed = count(SlotState::Completed).min(total);
-        let stopped = count(SlotState::Stopped).min(total - completed);
+            |state: ReplicaState<'_>| number(states.values().filter(|it| **it == state).count());
+        let completed = count(ReplicaState::Completed).min(total);
+        let stopped = count(ReplicaState::Stopped).min(total - completed);
         let wanted = (total - completed - stopped).min(at_once);
-        let running = count(SlotState::Running).min(wanted);
+        let running = count(ReplicaState::Running).min(wanted);
         Self { running, wanted, completed, stopped, total, is_job: mode.is_job() }
     }
 
@@ -107,7 +107,7 @@ impl SlotCounts {
 }
 
 /// Formats as `2/3`, or as `2/3 (5/20 completed, 1 stopped)` if slots have completed or were stopped.
-impl fmt::Display for SlotCounts {
+impl fmt::Display for ReplicaCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { running, wanted, completed, stopped, total, is_job } = self;
         write!(f, "{running}/{wanted}")?;
@@ -120,13 +120,13 @@ impl fmt::Display for SlotCounts {
     }
 }
 
-impl<P: Ord + Copy> DesiredSlots<P> {
+impl<P: Ord + Copy> DesiredReplicas<P> {
     /// The slots of a service: its current replica count, or one on each eligible node. A task that is running or has
     /// completed on another node keeps its slot.
     pub fn of(
         mode: &Mode,
         replicas: Option<u64>,
-        states: &BTreeMap<P, SlotState<'_>>,
+        states: &BTreeMap<P, ReplicaState<'_>>,
         nodes: impl FnOnce() -> BTreeSet<P>,
     ) -> Self {
         let extent = mode.extent().map(|it| (it.total, it.at_once));
@@ -148,7 +148,7 @@ impl<P: Ord + Copy> DesiredSlots<P> {
     }
 }
 
-impl SlotState<'_> {
+impl ReplicaState<'_> {
     const fn is_filled(self) -> bool {
         match self {
             Self::Running | Self::Starting | Self::Completed | Self::Stopped => true,
@@ -172,44 +172,47 @@ pub fn has_slot_on(node: &Node, spec: &ServiceSpec, began: Option<Timestamp>) ->
 pub fn slot_states<'a, P: Ord + Copy>(
     policy: &RestartPolicy,
     stopped: impl Iterator<Item = P>,
-    mut tasks: Vec<SlotTaskSummary<'a, P>>,
-) -> BTreeMap<P, SlotState<'a>> {
+    mut tasks: Vec<ReplicaTaskSummary<'a, P>>,
+) -> BTreeMap<P, ReplicaState<'a>> {
     tasks.retain(|task| task.desired < TaskState::Remove);
     tasks.sort_by_key(|task| (task.slot, task.created_at));
     let slots = tasks.chunk_by(|a, b| a.slot == b.slot);
     let slots = slots.filter_map(|of| Some((of.first()?.slot, state_of(policy, of))));
-    let mut states: BTreeMap<P, SlotState<'a>> = slots.collect();
-    states.extend(stopped.map(|slot| (slot, SlotState::Stopped)));
+    let mut states: BTreeMap<P, ReplicaState<'a>> = slots.collect();
+    states.extend(stopped.map(|slot| (slot, ReplicaState::Stopped)));
     states
 }
 
 /// The state of a slot, given its tasks from oldest to newest.
-fn state_of<'a, P>(policy: &RestartPolicy, tasks: &[SlotTaskSummary<'a, P>]) -> SlotState<'a> {
-    let is_live = |it: &&SlotTaskSummary<'a, P>| {
+fn state_of<'a, P>(
+    policy: &RestartPolicy,
+    tasks: &[ReplicaTaskSummary<'a, P>],
+) -> ReplicaState<'a> {
+    let is_live = |it: &&ReplicaTaskSummary<'a, P>| {
         it.desired <= TaskState::Running && it.state <= TaskState::Running
     };
     // A task listing may prefix the error with additional text.
-    let reached = |task: &SlotTaskSummary<'a, P>| match task.state {
+    let reached = |task: &ReplicaTaskSummary<'a, P>| match task.state {
         TaskState::Running if is_listed_as_not_ready(task.error) => TaskState::Starting,
         state => state,
     };
     match tasks.iter().filter(is_live).map(reached).max() {
-        Some(TaskState::Running) => return SlotState::Running,
-        Some(_) => return SlotState::Starting,
+        Some(TaskState::Running) => return ReplicaState::Running,
+        Some(_) => return ReplicaState::Starting,
         None => {}
     }
-    let has_ended = |task: &&SlotTaskSummary<'a, P>| {
+    let has_ended = |task: &&ReplicaTaskSummary<'a, P>| {
         matches!(task.state, TaskState::Complete | TaskState::Failed | TaskState::Rejected)
     };
     let last = tasks.split_last().filter(|(last, _)| has_ended(last));
-    let Some((last, earlier)) = last else { return SlotState::Vacant };
+    let Some((last, earlier)) = last else { return ReplicaState::Vacant };
     let earlier = earlier.iter().filter(has_ended).map(|task| task.ended_at);
     if policy.replaces(last.state, last.ended_at, earlier) {
-        SlotState::Vacant
+        ReplicaState::Vacant
     } else if last.state == TaskState::Complete {
-        SlotState::Completed
+        ReplicaState::Completed
     } else {
-        SlotState::GivenUp(last.error)
+        ReplicaState::GivenUp(last.error)
     }
 }
 
@@ -231,17 +234,24 @@ mod tests {
         mode: &Mode,
         condition: RestartCondition,
         tasks: &[(u32, TaskState, TaskState)],
-    ) -> SlotCounts {
+    ) -> ReplicaCounts {
         let policy = RestartPolicy { condition: Some(condition), ..RestartPolicy::default() };
         let task = |(age, (slot, desired, state)): (u64, &(u32, TaskState, TaskState))| {
             let at = Timestamp(age);
             let (slot, desired, state) = (*slot, *desired, *state);
-            SlotTaskSummary { slot, created_at: at, ended_at: at, desired, state, error: "exit 1" }
+            ReplicaTaskSummary {
+                slot,
+                created_at: at,
+                ended_at: at,
+                desired,
+                state,
+                error: "exit 1",
+            }
         };
         let tasks = (0..).zip(tasks).map(task).collect();
         let states = slot_states(&policy, std::iter::empty(), tasks);
-        let slots = DesiredSlots::of(mode, mode.replicas(), &states, || [1, 2].into());
-        SlotCounts::new(mode, &slots, &states)
+        let slots = DesiredReplicas::of(mode, mode.replicas(), &states, || [1, 2].into());
+        ReplicaCounts::new(mode, &slots, &states)
     }
 
     fn text(
@@ -281,8 +291,8 @@ mod tests {
     fn a_stopped_slot_is_not_missing() {
         let mode = Mode::Replicated { replicas: Some(3) };
         let states = slot_states(&RestartPolicy::default(), [2].into_iter(), Vec::new());
-        let slots = DesiredSlots::of(&mode, mode.replicas(), &states, BTreeSet::new);
-        let progress = SlotCounts::new(&mode, &slots, &states);
+        let slots = DesiredReplicas::of(&mode, mode.replicas(), &states, BTreeSet::new);
+        let progress = ReplicaCounts::new(&mode, &slots, &states);
         assert_eq!((progress.to_string(), progress.converged()), ("0/2 (1 stopped)".to_owned(), 1));
     }
 

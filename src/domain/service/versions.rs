@@ -9,9 +9,9 @@
 use std::sync::Arc;
 
 use super::{JobRun, UpdateState, UpdateStatus, VersionNumber};
-use crate::domain::admission::{MountScope, VolumeLimits};
+use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
 use crate::domain::labels::{LabelFamily, TaskReplacementRule};
-use crate::domain::route::RouteClaims;
+use crate::domain::route::RouteHostOwnership;
 use crate::domain::{
     Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState, Timestamp,
 };
@@ -22,7 +22,7 @@ pub const MANUAL_ROLLBACK_MESSAGE: &str = "manually requested rollback";
 /// Whether the current version of a service has proved to work, judged by how its tasks ran. A rollback never restores a
 /// version that has not proved to work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum VersionHealth {
+pub enum ServiceVersionHealth {
     /// The version works, or was not monitored. Below data format version 3, every service version has this value.
     #[default]
     Passed,
@@ -152,13 +152,13 @@ impl Service {
         };
         let job = self.job.map(|run| if runs_again { run.next(self.next_version()) } else { run });
         let previous = match (self.effective_health(format), is_one) {
-            (VersionHealth::Passed, false) => Some(self.current),
+            (ServiceVersionHealth::Passed, false) => Some(self.current),
             // If there is no earlier version, a rollback changes nothing and succeeds. Clients expect this after a
             // service has only been scaled.
-            (VersionHealth::Passed | VersionHealth::Open, _) => {
+            (ServiceVersionHealth::Passed | ServiceVersionHealth::Open, _) => {
                 self.previous.or(Some(self.current))
             }
-            (VersionHealth::Failed, _) => self.previous,
+            (ServiceVersionHealth::Failed, _) => self.previous,
         };
         let next = Self { trial, previous, job, update: None, ..self.clone() };
         next.with_version(self.next_version(), Arc::new(spec))
@@ -183,8 +183,8 @@ impl Service {
             message,
         };
         let next = Self {
-            trial: VersionHealth::Passed,
-            previous: (self.effective_health(Format::FIRST) != VersionHealth::Failed)
+            trial: ServiceVersionHealth::Passed,
+            previous: (self.effective_health(Format::FIRST) != ServiceVersionHealth::Failed)
                 .then_some(self.current),
             // A job has no running tasks to update, so it runs again instead, unless it is a cron job.
             update: self.job.is_none().then_some(status),
@@ -220,9 +220,9 @@ impl Service {
             service: self.id,
             number,
             spec,
-            mount_scope: MountScope::default(),
+            mount_scope: AllowedMountPaths::default(),
             volume_limits: VolumeLimits::new(),
-            route_claims: RouteClaims::default(),
+            route_claims: RouteHostOwnership::default(),
         };
         (Self { current: number, ..self }, version)
     }
@@ -235,15 +235,19 @@ impl Service {
 
     /// The health of the current version at the time a user changes the service. A version without known failures counts
     /// as working, so that a rollback does not skip a version that was only scaled or just created.
-    fn effective_health(&self, format: Format) -> VersionHealth {
-        if self.trial == VersionHealth::Passed && format.has(Format::LASTING_UPDATES) {
-            return VersionHealth::Passed;
+    fn effective_health(&self, format: Format) -> ServiceVersionHealth {
+        if self.trial == ServiceVersionHealth::Passed && format.has(Format::LASTING_UPDATES) {
+            return ServiceVersionHealth::Passed;
         }
         let update = self.update.as_ref().filter(|it| it.target == self.current);
         match (self.trial, update.map(|it| it.state)) {
-            (VersionHealth::Failed, _) | (_, Some(UpdateState::Paused)) => VersionHealth::Failed,
-            (_, Some(UpdateState::Updating)) => VersionHealth::Open,
-            (VersionHealth::Passed | VersionHealth::Open, _) => VersionHealth::Passed,
+            (ServiceVersionHealth::Failed, _) | (_, Some(UpdateState::Paused)) => {
+                ServiceVersionHealth::Failed
+            }
+            (_, Some(UpdateState::Updating)) => ServiceVersionHealth::Open,
+            (ServiceVersionHealth::Passed | ServiceVersionHealth::Open, _) => {
+                ServiceVersionHealth::Passed
+            }
         }
     }
 }
@@ -288,8 +292,12 @@ fn with_replicas_of(spec: &Arc<ServiceSpec>, other: &ServiceSpec) -> Arc<Service
     }
 }
 
-fn initial_health(format: Format) -> VersionHealth {
-    if format.has(Format::LASTING_UPDATES) { VersionHealth::Open } else { VersionHealth::Passed }
+fn initial_health(format: Format) -> ServiceVersionHealth {
+    if format.has(Format::LASTING_UPDATES) {
+        ServiceVersionHealth::Open
+    } else {
+        ServiceVersionHealth::Passed
+    }
 }
 
 #[cfg(test)]
@@ -309,23 +317,23 @@ mod tests {
     fn a_rollback_returns_to_the_last_version_that_worked() {
         let (mut service, first) =
             Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
-        assert_eq!(service.trial, VersionHealth::Open);
-        service.trial = VersionHealth::Passed;
+        assert_eq!(service.trial, ServiceVersionHealth::Open);
+        service.trial = ServiceVersionHealth::Passed;
         let (mut service, broken) = service.with_spec(spec("broken"), &first.spec, FORMAT);
-        service.trial = VersionHealth::Failed;
+        service.trial = ServiceVersionHealth::Failed;
         // A new label does not change the tasks, so the version counts as failed like the one before.
         let mut labelled = spec("broken");
         labelled.labels.insert("a".to_owned(), "b".to_owned());
         let (service, labelled) = service.with_spec(labelled, &broken.spec, FORMAT);
-        assert_eq!((service.trial, service.previous), (VersionHealth::Failed, Some(1)));
+        assert_eq!((service.trial, service.previous), (ServiceVersionHealth::Failed, Some(1)));
         let (mut service, _) = service.with_spec(spec("c"), &labelled.spec, FORMAT);
         assert_eq!((service.current, service.previous), (4, Some(1)));
-        service.trial = VersionHealth::Passed;
+        service.trial = ServiceVersionHealth::Passed;
         let back = (&first.spec, &*first.spec);
         let (back, version) = service.rolled_back(back, Timestamp(9), String::new());
         assert_eq!((version.number, &version.spec), (5, &first.spec));
         // A second rollback returns to version 4, which worked before the first rollback.
-        assert_eq!((back.trial, back.previous), (VersionHealth::Passed, Some(4)));
+        assert_eq!((back.trial, back.previous), (ServiceVersionHealth::Passed, Some(4)));
     }
 
     #[test]
@@ -333,7 +341,7 @@ mod tests {
         let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
         let (next, _) = service.with_spec(spec("b"), &first.spec, FORMAT);
         assert_eq!(next.previous, Some(1));
-        let failed = Service { trial: VersionHealth::Failed, ..service };
+        let failed = Service { trial: ServiceVersionHealth::Failed, ..service };
         let (next, _) = failed.with_spec(spec("b"), &first.spec, FORMAT);
         assert_eq!(next.previous, None);
         let back = (&first.spec, &*first.spec);
@@ -390,9 +398,9 @@ mod tests {
     fn older_formats_infer_version_health_from_the_update_status() {
         let (service, first) =
             Service::create(ServiceId::from_bytes([1; 16]), spec("a"), Format(2));
-        assert_eq!(service.trial, VersionHealth::Passed);
+        assert_eq!(service.trial, ServiceVersionHealth::Passed);
         let (mut next, second) = service.with_spec(spec("b"), &first.spec, Format(2));
-        assert_eq!((next.trial, next.previous), (VersionHealth::Passed, Some(1)));
+        assert_eq!((next.trial, next.previous), (ServiceVersionHealth::Passed, Some(1)));
         let status = UpdateStatus {
             state: UpdateState::Paused,
             target: 2,

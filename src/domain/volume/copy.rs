@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::data_set::{DataOrigin, DataSet};
+use super::data_set::{DataSet, VolumeDataOrigin};
 use crate::domain::Timestamp;
 
 /// The content of the marker file that flags a copy of a volume as standby, incomplete or outdated, so that no container
@@ -121,7 +121,7 @@ impl ExistingVolumeCopy {
             CopyKind::Incomplete => true,
             // Standby copies made by earlier releases have no data set ID. Those releases always updated them in place.
             CopyKind::Standby if marker.data_set.is_none() => {
-                incoming.is_none_or(|it| it.origin == DataOrigin::Existing)
+                incoming.is_none_or(|it| it.origin == VolumeDataOrigin::Existing)
             }
             // Two copies without a data set need not have anything in common.
             CopyKind::Superseded if incoming.is_none() => false,
@@ -140,8 +140,8 @@ impl ExistingVolumeCopy {
 mod tests {
     use super::*;
 
-    const FIRST: DataSet = DataSet { origin: DataOrigin::Existing, id: 1 };
-    const SECOND: DataSet = DataSet { origin: DataOrigin::Empty, id: 2 };
+    const FIRST: DataSet = DataSet { origin: VolumeDataOrigin::Existing, id: 1 };
+    const SECOND: DataSet = DataSet { origin: VolumeDataOrigin::Empty, id: 2 };
 
     #[test]
     fn a_marker_is_read_as_it_was_written_also_by_an_earlier_release() {

@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 #[serde(into = "String", try_from = "String")]
 pub struct DataSet {
     /// The initial content of the volume when this history of writes began.
-    pub origin: DataOrigin,
+    pub origin: VolumeDataOrigin,
     /// A random number that distinguishes the write histories of volumes with the same name.
     pub id: u32,
 }
 
 /// The initial content of a volume when its current history of writes began, such as empty or restored from a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DataOrigin {
+pub enum VolumeDataOrigin {
     /// The volume started empty: on the service's first start, or after `volume detach`.
     Empty,
     /// Data that existed before the cluster tracked volume data, or that was put into the volume by other means.
@@ -33,7 +33,7 @@ pub enum DataOrigin {
     Restore,
 }
 
-impl DataOrigin {
+impl VolumeDataOrigin {
     const ALL: [Self; 4] = [Self::Empty, Self::Existing, Self::Copy, Self::Restore];
 
     /// The prefix that stands for this origin in the text form of a volume data ID, such as `new` in `new-1a2b3c4d`.
@@ -51,7 +51,7 @@ impl DataOrigin {
 impl DataSet {
     /// Creates a volume data ID from the data's origin and the first four of the `random` bytes.
     #[must_use]
-    pub const fn new(origin: DataOrigin, random: [u8; 16]) -> Self {
+    pub const fn new(origin: VolumeDataOrigin, random: [u8; 16]) -> Self {
         Self { origin, id: u32::from_be_bytes([random[0], random[1], random[2], random[3]]) }
     }
 }
@@ -69,7 +69,7 @@ impl FromStr for DataSet {
     fn from_str(text: &str) -> Result<Self, String> {
         let read = || {
             let (word, digits) = text.split_once('-')?;
-            let origin = DataOrigin::ALL.into_iter().find(|it| it.as_str() == word)?;
+            let origin = VolumeDataOrigin::ALL.into_iter().find(|it| it.as_str() == word)?;
             let data_set = Self { origin, id: u32::from_str_radix(digits, 16).ok()? };
             (data_set.to_string() == text).then_some(data_set)
         };
@@ -108,11 +108,11 @@ mod tests {
 
     #[test]
     fn a_data_set_has_exactly_one_text() {
-        for origin in DataOrigin::ALL {
+        for origin in VolumeDataOrigin::ALL {
             let data_set = DataSet { origin, id: 0x0a2b_3c4d };
             assert_eq!(data_set.to_string().parse(), Ok(data_set));
         }
-        assert_eq!(DataSet::new(DataOrigin::Empty, [0x1a; 16]).to_string(), "new-1a1a1a1a");
+        assert_eq!(DataSet::new(VolumeDataOrigin::Empty, [0x1a; 16]).to_string(), "new-1a1a1a1a");
         for text in ["", "new", "new-1a", "new-1A2B3C4D", "old-1a2b3c4d", "new-+a2b3c4d"] {
             assert!(text.parse::<DataSet>().is_err(), "{text}");
         }

@@ -3,11 +3,11 @@
 use super::super::disk::tests::open_with_retries;
 use super::*;
 
-fn record(index: u64) -> LogRecord {
-    LogRecord { index, part: 0, bytes: index.to_string().repeat(300).into_bytes() }
+fn record(index: u64) -> RaftLogRecord {
+    RaftLogRecord { index, part: 0, bytes: index.to_string().repeat(300).into_bytes() }
 }
 
-fn indexes(disk: &dyn LogDisk) -> Vec<u64> {
+fn indexes(disk: &dyn RaftLogStorageBackend) -> Vec<u64> {
     let mut found = Vec::new();
     disk.scan(0..=u64::MAX, &mut |it| {
         assert_eq!(it, record(it.index));
@@ -18,11 +18,11 @@ fn indexes(disk: &dyn LogDisk) -> Vec<u64> {
     found
 }
 
-fn opened(dir: &Path, is_complete: LogCompletenessCheck<'_>) -> Arc<dyn LogDisk> {
+fn opened(dir: &Path, is_complete: LogCompletenessCheck<'_>) -> Arc<dyn RaftLogStorageBackend> {
     open_with_retries(|| open(dir, is_complete)).unwrap()
 }
 
-fn write(disk: &dyn LogDisk, indexes: std::ops::Range<u64>) {
+fn write(disk: &dyn RaftLogStorageBackend, indexes: std::ops::Range<u64>) {
     disk.append(indexes.map(record).collect()).unwrap();
     disk.barrier().unwrap();
 }
@@ -41,9 +41,9 @@ fn filled(dir: &Path) {
 
 /// Both copies, one after the other, with the expected content.
 fn both_hold(dir: &Path, expected: &[u64]) {
-    let journal = SegmentDisk::open(&dir.join(JOURNAL)).unwrap();
+    let journal = SegmentedLogStorage::open(&dir.join(JOURNAL)).unwrap();
     let database = open_with_retries(|| open_probed(dir)).unwrap();
-    for copy in [&journal as &dyn LogDisk, &database] {
+    for copy in [&journal as &dyn RaftLogStorageBackend, &database] {
         assert_eq!(indexes(copy), expected, "{copy:?}");
         assert_eq!(copy.meta("vote").unwrap(), Some(vec![7]), "{copy:?}");
     }
@@ -63,7 +63,7 @@ fn damaged_copy_is_rebuilt_from_the_other() {
     let damages: [Damage; 5] = [
         ("nothing", |_| {}),
         ("a damaged database", |dir| noise(&dir.join("db"))),
-        ("no database", |dir| SledDisk::remove(dir).unwrap()),
+        ("no database", |dir| SledLogStorage::remove(dir).unwrap()),
         ("a damaged journal", |dir| {
             noise(&files::list(&dir.join(JOURNAL), "seg-").unwrap()[0]);
         }),
@@ -85,7 +85,8 @@ fn damaged_copy_is_rebuilt_from_the_other() {
 fn log_survives_downgrade_and_upgrade() {
     let dir = tempfile::tempdir().unwrap();
     let earlier = || open_with_retries(|| open_probed(dir.path())).unwrap();
-    let reaches = |end: u64| move |copy: &dyn LogDisk| indexes(copy).last() == Some(&(end - 1));
+    let reaches =
+        |end: u64| move |copy: &dyn RaftLogStorageBackend| indexes(copy).last() == Some(&(end - 1));
     earlier().put_meta("vote", vec![7]).unwrap();
     write(&earlier(), 0..100);
     let disk = opened(dir.path(), &reaches(100));

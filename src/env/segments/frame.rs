@@ -10,7 +10,7 @@
 //! is the highest sequence number that was durable when the frame was written: it distinguishes an
 //! incomplete end, which no later frame calls durable, from damage.
 
-use super::super::disk::LogRecord;
+use super::super::disk::RaftLogRecord;
 
 /// Size of a segment's header in bytes.
 pub(super) const SEGMENT_HEADER_LEN: usize = 64;
@@ -154,7 +154,7 @@ pub(super) struct UnwrittenFrame {
 }
 
 impl UnwrittenFrame {
-    pub(super) fn records(records: &[LogRecord]) -> Self {
+    pub(super) fn records(records: &[RaftLogRecord]) -> Self {
         let size = records.iter().map(|record| record.bytes.len() + RECORD_HEADER_LEN).sum();
         let mut payload = Vec::with_capacity(size);
         for record in records {

@@ -9,7 +9,7 @@ use super::frame::{RaftLogFileChange, RecordLocation, UnwrittenFrame};
 
 /// The location of a record: its segment, offset and length.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct IndexEntry {
+pub(super) struct SegmentIndexEntry {
     pub(super) segment: u64,
     pub(super) at: u64,
     pub(super) length: u32,
@@ -27,7 +27,7 @@ pub(super) struct OpenSegment {
 /// open files.
 #[derive(Debug, Default)]
 pub(super) struct SegmentIndex {
-    pub(super) records: BTreeMap<(u64, u16), IndexEntry>,
+    pub(super) records: BTreeMap<(u64, u16), SegmentIndexEntry>,
     pub(super) meta: BTreeMap<String, Vec<u8>>,
     pub(super) segments: BTreeMap<u64, OpenSegment>,
     /// The highest purged index, and the oldest segment that was needed after that purge.
@@ -44,7 +44,8 @@ impl SegmentIndex {
         match change {
             RaftLogFileChange::Records(pieces) => {
                 for RecordLocation { key, at, length } in pieces {
-                    let replaced = self.records.insert(key, IndexEntry { segment, at, length });
+                    let replaced =
+                        self.records.insert(key, SegmentIndexEntry { segment, at, length });
                     self.forget(replaced);
                     self.count(segment, 1);
                 }
@@ -94,7 +95,7 @@ impl SegmentIndex {
         purge.into_iter().chain(meta).collect()
     }
 
-    fn forget(&mut self, gone: impl IntoIterator<Item = IndexEntry>) {
+    fn forget(&mut self, gone: impl IntoIterator<Item = SegmentIndexEntry>) {
         for entry in gone {
             self.count(entry.segment, -1);
         }

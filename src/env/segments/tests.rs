@@ -2,12 +2,12 @@
 
 use super::*;
 
-fn record(index: u64, part: u16, size: usize) -> LogRecord {
+fn record(index: u64, part: u16, size: usize) -> RaftLogRecord {
     let bytes = format!("{index}.{part}.").into_bytes().into_iter().cycle().take(size).collect();
-    LogRecord { index, part, bytes }
+    RaftLogRecord { index, part, bytes }
 }
 
-fn indexes(disk: &SegmentDisk) -> Vec<u64> {
+fn indexes(disk: &SegmentedLogStorage) -> Vec<u64> {
     let mut found = Vec::new();
     disk.scan(0..=u64::MAX, &mut |it| {
         assert_eq!(it, record(it.index, it.part, it.bytes.len()));
@@ -23,8 +23,8 @@ fn segments(dir: &Path) -> Vec<u64> {
 }
 
 /// Some records of 4 KiB, one per index, in about three segments.
-fn filled(dir: &Path) -> SegmentDisk {
-    let disk = SegmentDisk::open(dir).unwrap();
+fn filled(dir: &Path) -> SegmentedLogStorage {
+    let disk = SegmentedLogStorage::open(dir).unwrap();
     disk.put_meta("vote", vec![7]).unwrap();
     for first in (0..2_500).step_by(20) {
         disk.append((first..first + 20).map(|index| record(index, 0, 4_096)).collect()).unwrap();
@@ -34,14 +34,14 @@ fn filled(dir: &Path) -> SegmentDisk {
 }
 
 fn refusal(dir: &Path) -> String {
-    match SegmentDisk::open(dir) {
+    match SegmentedLogStorage::open(dir) {
         Err(OpenError::Damaged(what)) => what,
         other => panic!("{other:?}"),
     }
 }
 
 /// Where the content of the newest segment ends.
-fn end(disk: &SegmentDisk) -> (PathBuf, u64) {
+fn end(disk: &SegmentedLogStorage) -> (PathBuf, u64) {
     let writer = disk.writer();
     (recover::path(&disk.dir, writer.number), writer.at)
 }
@@ -58,14 +58,14 @@ fn log_spans_segments_and_removes_purged_ones() {
     assert_eq!(segments(dir.path()), [1, 2, 3]);
     assert!(disk.size() >= 3 * SEGMENT_SIZE);
     drop(disk);
-    let disk = SegmentDisk::open(dir.path()).unwrap();
+    let disk = SegmentedLogStorage::open(dir.path()).unwrap();
     assert_eq!(indexes(&disk), (0..2_500).collect::<Vec<_>>());
     disk.purge_to(2_300).unwrap();
     assert_eq!(segments(dir.path()), [1, 2, 3], "not before the purge is durable");
     disk.barrier().unwrap();
     assert_eq!(segments(dir.path()), [3]);
     drop(disk);
-    let disk = SegmentDisk::open(dir.path()).unwrap();
+    let disk = SegmentedLogStorage::open(dir.path()).unwrap();
     assert_eq!(indexes(&disk), (2_301..2_500).collect::<Vec<_>>());
     assert_eq!(disk.meta("vote").unwrap(), Some(vec![7]), "segments begin with what is named");
 }
@@ -78,12 +78,12 @@ fn truncated_records_never_reappear() {
     disk.append(vec![record(11, 0, 10)]).unwrap();
     disk.barrier().unwrap();
     drop(disk);
-    let disk = SegmentDisk::open(dir.path()).unwrap();
+    let disk = SegmentedLogStorage::open(dir.path()).unwrap();
     assert_eq!(indexes(&disk), (0..=11).collect::<Vec<_>>());
     disk.truncate_after(None).unwrap();
     disk.barrier().unwrap();
     drop(disk);
-    assert!(indexes(&SegmentDisk::open(dir.path()).unwrap()).is_empty());
+    assert!(indexes(&SegmentedLogStorage::open(dir.path()).unwrap()).is_empty());
 }
 
 #[test]
@@ -97,14 +97,14 @@ fn a_torn_end_is_dropped_and_cleared_before_anything_is_written() {
     drop(disk);
     // After a crash, the device has all pages of the new frames except the first.
     overwrite(&path, at, &[0; 4_096]);
-    let disk = SegmentDisk::open(dir.path()).unwrap();
+    let disk = SegmentedLogStorage::open(dir.path()).unwrap();
     assert_eq!(indexes(&disk).len(), 2_500);
     assert_ne!(std::fs::read(&path).unwrap()[usize::try_from(at).unwrap() + 5_000], 0);
     // A new record that ends where an old frame begins must not make the old frame part of the log.
     disk.append(vec![record(2_500, 0, 4_096)]).unwrap();
     disk.barrier().unwrap();
     drop(disk);
-    assert_eq!(indexes(&SegmentDisk::open(dir.path()).unwrap()).len(), 2_501);
+    assert_eq!(indexes(&SegmentedLogStorage::open(dir.path()).unwrap()).len(), 2_501);
 }
 
 #[test]
@@ -149,14 +149,14 @@ fn a_crash_while_a_segment_is_begun_loses_nothing() {
     // The next segment exists, and the seal of the current one is not written.
     create(dir.path(), log, (4, sequence + 1), &checkpoint).unwrap();
     drop(disk);
-    let disk = SegmentDisk::open(dir.path()).unwrap();
+    let disk = SegmentedLogStorage::open(dir.path()).unwrap();
     assert_eq!(segments(dir.path()), [1, 2, 3, 4], "opening changes nothing");
     disk.append(vec![record(2_500, 0, 10)]).unwrap();
     assert_eq!(segments(dir.path()), [1, 2, 3]);
     disk.barrier().unwrap();
     drop(disk);
     std::fs::write(dir.path().join("seg-00000000000000000004.tmp"), "half").unwrap();
-    let disk = SegmentDisk::open(dir.path()).unwrap();
+    let disk = SegmentedLogStorage::open(dir.path()).unwrap();
     assert_eq!(indexes(&disk).len(), 2_501);
     assert_eq!(segments(dir.path()), [1, 2, 3]);
 }
@@ -170,7 +170,7 @@ fn a_crash_while_segments_are_removed_loses_nothing() {
     disk.barrier().unwrap();
     drop(disk);
     std::fs::write(recover::path(dir.path(), 2), first).unwrap();
-    let disk = SegmentDisk::open(dir.path()).unwrap();
+    let disk = SegmentedLogStorage::open(dir.path()).unwrap();
     assert_eq!(indexes(&disk), (2_301..2_500).collect::<Vec<_>>());
     disk.barrier().unwrap();
     assert_eq!(segments(dir.path()), [3]);
@@ -179,10 +179,10 @@ fn a_crash_while_segments_are_removed_loses_nothing() {
 #[test]
 fn log_is_locked_by_one_process() {
     let dir = tempfile::tempdir().unwrap();
-    let disk = SegmentDisk::open(dir.path()).unwrap();
-    assert!(matches!(SegmentDisk::open(dir.path()), Err(OpenError::Locked)));
+    let disk = SegmentedLogStorage::open(dir.path()).unwrap();
+    assert!(matches!(SegmentedLogStorage::open(dir.path()), Err(OpenError::Locked)));
     drop(disk);
-    assert!(SegmentDisk::open(dir.path()).is_ok());
+    assert!(SegmentedLogStorage::open(dir.path()).is_ok());
 }
 
 /// The on-disk format must never change: a release that cannot read it would refuse every manager's log.

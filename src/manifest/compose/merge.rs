@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::manifest::diagnostics::Diagnostics;
-use crate::manifest::tree::{Map, MappingEntry, MergeMode, TreeNode, Value};
+use crate::manifest::tree::{Map, MappingEntry, TreeNode, Value, YamlMergeMode};
 
 /// Top-level sections whose objects have labels.
 const LABELLED_SECTIONS: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
@@ -106,7 +106,7 @@ pub(super) fn merge(base: &mut TreeNode, overlay: TreeNode) {
 
 /// Merges the node `overlay` into `base`; `name` is the key of both nodes.
 fn merge_node(base: &mut TreeNode, overlay: TreeNode, name: &str) {
-    if overlay.merge_mode == MergeMode::Override {
+    if overlay.merge_mode == YamlMergeMode::Override {
         *base = overlay;
         return;
     }
@@ -132,7 +132,7 @@ fn merge_node(base: &mut TreeNode, overlay: TreeNode, name: &str) {
 }
 
 fn merge_entry(base: &mut Map, key: String, overlay: MappingEntry, parent: &str) {
-    if overlay.node.merge_mode == MergeMode::Reset {
+    if overlay.node.merge_mode == YamlMergeMode::Reset {
         base.remove(&key);
         return;
     }

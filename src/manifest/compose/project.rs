@@ -8,8 +8,8 @@ use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
 use super::{dotenv, merge, portable, ports};
 use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
 use crate::manifest::fields::Fields;
-use crate::manifest::tree::{Map, MergeMode, TreeNode, Value};
-use crate::manifest::{ClientEnvironment, StackRequest, decode, network_policy, yaml};
+use crate::manifest::tree::{Map, TreeNode, Value, YamlMergeMode};
+use crate::manifest::{ClientEnvironment, StackLoadOptions, decode, network_policy, yaml};
 
 /// The maximum number of files that `include` and `extends` may add.
 const MAX_FILES: usize = 200;
@@ -20,12 +20,12 @@ const MAX_INTERPOLATED_BYTES: usize = 32 << 20;
 
 /// The base directory for a file's relative paths, and the variables available to the file.
 #[derive(Clone)]
-struct FileScope {
+struct ComposeFileContext {
     dir: PathBuf,
     variables: BTreeMap<String, String>,
 }
 
-struct ProjectReader<'a> {
+struct ComposeProjectReader<'a> {
     outside: &'a ClientEnvironment<'a>,
     log: &'a Diagnostics,
     /// A cache of the Compose files that services refer to with `extends`, so that each is read only once.
@@ -36,11 +36,11 @@ struct ProjectReader<'a> {
 
 /// Reads all Compose files of a stack and merges them.
 pub(in crate::manifest) fn load(
-    request: &StackRequest,
+    request: &StackLoadOptions,
     outside: &ClientEnvironment<'_>,
     log: &Diagnostics,
 ) -> TreeNode {
-    let reader = ProjectReader {
+    let reader = ComposeProjectReader {
         outside,
         log,
         extended: RefCell::default(),
@@ -50,7 +50,7 @@ pub(in crate::manifest) fn load(
     let first = request.files.first().map(PathBuf::as_path).unwrap_or_else(|| Path::new("-"));
     let dir = normalize_path(outside.dir, parent_dir(first));
     let variables = reader.variables(&dir, &request.env_files, &BTreeMap::new());
-    let scope = FileScope { dir, variables };
+    let scope = ComposeFileContext { dir, variables };
     let mut root = TreeNode { value: Value::Map(Map::new()), ..TreeNode::default() };
     for path in &request.files {
         merge::merge(&mut root, reader.load_file(path, &scope, 0));
@@ -120,8 +120,8 @@ fn normalize_path(dir: &Path, path: &Path) -> PathBuf {
     cleaned
 }
 
-impl ProjectReader<'_> {
-    fn variable(&self, scope: &FileScope, name: &str) -> Option<String> {
+impl ComposeProjectReader<'_> {
+    fn variable(&self, scope: &ComposeFileContext, name: &str) -> Option<String> {
         (self.outside.variable)(name).or_else(|| scope.variables.get(name).cloned())
     }
 
@@ -166,7 +166,7 @@ impl ProjectReader<'_> {
     }
 
     /// Reads a file with all files that it includes or extends.
-    fn load_file(&self, path: &Path, scope: &FileScope, depth: usize) -> TreeNode {
+    fn load_file(&self, path: &Path, scope: &ComposeFileContext, depth: usize) -> TreeNode {
         let mut file = self.load_unresolved(path, scope);
         let included = file.map_mut().and_then(|map| map.remove("include"));
         let names: Vec<String> = file
@@ -202,7 +202,13 @@ impl ProjectReader<'_> {
     }
 
     /// Reads the files of an `include` item, which have their own base directory and variables.
-    fn include(&self, base: &mut TreeNode, item: &TreeNode, scope: &FileScope, depth: usize) {
+    fn include(
+        &self,
+        base: &mut TreeNode,
+        item: &TreeNode,
+        scope: &ComposeFileContext,
+        depth: usize,
+    ) {
         let list = |node: Option<&TreeNode>| -> Vec<PathBuf> {
             let texts = match node {
                 Some(TreeNode { value: Value::List(list), .. }) => {
@@ -225,7 +231,7 @@ impl ProjectReader<'_> {
             .pop()
             .unwrap_or_else(|| parent_dir(first).to_owned());
         let variables = self.variables(&dir, &list(item.get("env_file")), &scope.variables);
-        let inner = FileScope { dir, variables };
+        let inner = ComposeFileContext { dir, variables };
         for path in &paths {
             merge::merge(base, self.load_file(path, &inner, depth + 1));
         }
@@ -236,7 +242,7 @@ impl ProjectReader<'_> {
         &self,
         file: &TreeNode,
         name: &str,
-        (path, scope): (&Path, &FileScope),
+        (path, scope): (&Path, &ComposeFileContext),
         chain: &mut Vec<(PathBuf, String)>,
     ) -> Option<TreeNode> {
         let mut service = file.get("services")?.get(name)?.clone();
@@ -267,7 +273,8 @@ impl ProjectReader<'_> {
             None => self.extend(file, &base_name, (path, scope), chain),
             Some(other) => {
                 let path = normalize_path(&scope.dir, Path::new(other));
-                let scope = FileScope { dir: parent_dir(&path).to_owned(), ..scope.clone() };
+                let scope =
+                    ComposeFileContext { dir: parent_dir(&path).to_owned(), ..scope.clone() };
                 let known = self.extended.borrow().get(&path).cloned();
                 let file = known.unwrap_or_else(|| self.load_unresolved(&path, &scope));
                 self.extended.borrow_mut().insert(path.clone(), file.clone());
@@ -288,7 +295,7 @@ impl ProjectReader<'_> {
 
     /// Reads a file and merges its YAML documents, with variables interpolated and paths made absolute. Does not resolve
     /// `include` or `extends`.
-    fn load_unresolved(&self, path: &Path, scope: &FileScope) -> TreeNode {
+    fn load_unresolved(&self, path: &Path, scope: &ComposeFileContext) -> TreeNode {
         let mut whole = TreeNode { value: Value::Map(Map::new()), ..TreeNode::default() };
         let shown = if path == Path::new("-") {
             "standard input".into()
@@ -340,7 +347,7 @@ impl ProjectReader<'_> {
     }
 
     /// Interpolates variables in all strings below a node. `path` is the node's key path, for error messages.
-    fn interpolate_tree(&self, node: &mut TreeNode, path: &mut String, scope: &FileScope) {
+    fn interpolate_tree(&self, node: &mut TreeNode, path: &mut String, scope: &ComposeFileContext) {
         let length = path.len();
         match &mut node.value {
             Value::Null => {}
@@ -379,7 +386,7 @@ impl ProjectReader<'_> {
         &self,
         text: &str,
         position: SourcePosition,
-        scope: &FileScope,
+        scope: &ComposeFileContext,
     ) -> Result<String, InterpolationError> {
         let too_much = || {
             let message = "the files exceed 32 MiB after variable interpolation".to_owned();
@@ -461,7 +468,7 @@ fn items<'a>(node: &'a mut TreeNode, name: &str) -> &'a mut [TreeNode] {
     match node.get_mut(name) {
         Some(TreeNode {
             value: Value::List(list),
-            merge_mode: MergeMode::Merge | MergeMode::Override,
+            merge_mode: YamlMergeMode::Merge | YamlMergeMode::Override,
             ..
         }) => list,
         _ => &mut [],

@@ -10,7 +10,7 @@ use std::path::Path;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
-use crate::manifest::{ClientEnvironment, Diagnostics, Stack, StackRequest, load, order};
+use crate::manifest::{ClientEnvironment, Diagnostics, Stack, StackLoadOptions, load, order};
 
 /// The files and variables of a test.
 struct World {
@@ -37,10 +37,10 @@ impl World {
     /// The stack `t` of the given files, and the warnings about them.
     fn stack(&self, files: &[&str]) -> anyhow::Result<(Stack, Vec<String>)> {
         let files = files.iter().map(Into::into).collect();
-        self.convert(&StackRequest { files, ..StackRequest::default() })
+        self.convert(&StackLoadOptions { files, ..StackLoadOptions::default() })
     }
 
-    fn convert(&self, request: &StackRequest) -> anyhow::Result<(Stack, Vec<String>)> {
+    fn convert(&self, request: &StackLoadOptions) -> anyhow::Result<(Stack, Vec<String>)> {
         self.with(|outside| {
             let log = Diagnostics::default();
             let stack = load(request, outside, &log).stack("t", outside, &log);
@@ -287,8 +287,9 @@ services:
     );
     let profiles = vec!["debug".to_owned()];
     let files = vec!["stack.yml".into()];
-    let (stack, _) =
-        world.convert(&StackRequest { files, profiles, ..StackRequest::default() }).unwrap();
+    let (stack, _) = world
+        .convert(&StackLoadOptions { files, profiles, ..StackLoadOptions::default() })
+        .unwrap();
     assert!(stack.services.contains_key("tool"));
 }
 
@@ -485,7 +486,7 @@ proptest! {
         let first = world([("/app/stack.yml", &text)]);
         let written = first.with(|outside| {
             let log = Diagnostics::default();
-            load(&StackRequest { files: vec!["stack.yml".into()], ..StackRequest::default() }, outside, &log).to_yaml(outside)
+            load(&StackLoadOptions { files: vec!["stack.yml".into()], ..StackLoadOptions::default() }, outside, &log).to_yaml(outside)
         });
         let stack = first.stack(&["stack.yml"]).unwrap().0;
         let again = world([("/app/stack.yml", &written)]).stack(&["stack.yml"]).unwrap().0;

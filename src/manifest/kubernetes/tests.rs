@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
-use crate::manifest::{ClientEnvironment, Diagnostics, Stack, StackRequest, load};
+use crate::manifest::{ClientEnvironment, Diagnostics, Stack, StackLoadOptions, load};
 
 /// The stack `t` of a manifest, and the warnings about it.
 pub(super) fn convert(text: &str) -> anyhow::Result<(Stack, Vec<String>)> {
@@ -15,7 +15,7 @@ pub(super) fn convert(text: &str) -> anyhow::Result<(Stack, Vec<String>)> {
     };
     let outside = ClientEnvironment { read: &read, variable: &|_| None, dir: Path::new("/app") };
     let log = Diagnostics::default();
-    let request = StackRequest { files: vec!["-".into()], ..StackRequest::default() };
+    let request = StackLoadOptions { files: vec!["-".into()], ..StackLoadOptions::default() };
     let stack = load(&request, &outside, &log).stack("t", &outside, &log);
     let notes = log.finish()?;
     for service in stack.services.values() {

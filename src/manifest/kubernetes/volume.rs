@@ -168,8 +168,13 @@ fn files(fields: &Fields<'_>, pod: &PodContext<'_>, outer: Option<u32>) -> Optio
         } else {
             pod.store.config_map(pod.namespace, &name)
         };
-        let found =
-            FileSource { name: &name, is_secret, is_optional, position: source.position, mode };
+        let found = VolumeFileSource {
+            name: &name,
+            is_secret,
+            is_optional,
+            position: source.position,
+            mode,
+        };
         return Some(found.files(entries, items, pod));
     }
     let downward_api = fields.nested("downwardAPI")?;
@@ -178,7 +183,7 @@ fn files(fields: &Fields<'_>, pod: &PodContext<'_>, outer: Option<u32>) -> Optio
 }
 
 /// A ConfigMap or Secret whose entries are files.
-struct FileSource<'a> {
+struct VolumeFileSource<'a> {
     name: &'a str,
     is_secret: bool,
     is_optional: bool,
@@ -186,7 +191,7 @@ struct FileSource<'a> {
     mode: u32,
 }
 
-impl FileSource<'_> {
+impl VolumeFileSource<'_> {
     fn files(
         &self,
         entries: Option<&DataEntries>,

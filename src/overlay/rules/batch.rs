@@ -81,7 +81,7 @@ impl RulesetTransaction<'_> {
 
 /// The anonymous map that belongs to one rule and is deleted with it.
 #[derive(Clone, Copy)]
-struct RuleMap<'n> {
+struct AnonymousRuleMap<'n> {
     name: &'n str,
     /// The id by which the messages of a batch refer to the map.
     id: u32,
@@ -120,7 +120,7 @@ impl RulesetBatch {
             // The kernel could choose the name, but would compare all others for that.
             let id = u32::try_from(self.0.len()).unwrap_or(u32::MAX);
             let protocol = rule.protocol.map_or("all", Protocol::as_str);
-            let map = RuleMap { name: &format!("{chain}_{protocol}"), id };
+            let map = AnonymousRuleMap { name: &format!("{chain}_{protocol}"), id };
             self.map(map, rule);
             let rule = [chain_name.clone(), nested(4, &expressions(rule, map))].concat();
             self.0.push(((ADD_RULE, CREATE | APPEND), rule));
@@ -128,7 +128,7 @@ impl RulesetBatch {
     }
 
     /// Appends the netlink messages that create a load balancing rule's anonymous nftables map from indexes to backends.
-    fn map(&mut self, map: RuleMap<'_>, rule: &LoadBalancingRule) {
+    fn map(&mut self, map: AnonymousRuleMap<'_>, rule: &LoadBalancingRule) {
         let (kind, length) = if rule.is_ipv6() { (ADDRESS6, 16) } else { (ADDRESS, 4) };
         let (kind, length) =
             if has_ports(rule) { (kind << 6 | PORT, length + 4) } else { (kind, length) };
@@ -178,7 +178,7 @@ impl RulesetBatch {
 
 /// Returns the netlink expressions of a load balancing rule, the same that `nft` would compile from
 /// [`LoadBalancingRule::text`].
-fn expressions(rule: &LoadBalancingRule, map: RuleMap<'_>) -> Vec<Vec<u8>> {
+fn expressions(rule: &LoadBalancingRule, map: AnonymousRuleMap<'_>) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     if let Some(protocol) = rule.protocol {
         let protocol = match protocol {

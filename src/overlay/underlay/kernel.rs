@@ -22,7 +22,7 @@ use rtnetlink::sys::{self, Socket, protocols::NETLINK_GENERIC};
 use super::super::netlink::{RouteSocket, code, failed as refused};
 use super::super::plan::{LINK_GROUP, WIREGUARD_INTERFACE};
 use super::{Error, PeerConfig, PeerStatsByKey, TunnelConfig, failed};
-use crate::domain::network::nat::{KEEPALIVE_SECONDS, PeerStats};
+use crate::domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
 use crate::domain::network::tunnel::TunnelKey;
 
 const EOPNOTSUPP: i32 = 95;
@@ -53,7 +53,7 @@ struct KernelPeer {
     /// The source addresses that the peer may use (its allowed IPs).
     addrs: Vec<IpAddr>,
     keepalive: u16,
-    stats: PeerStats,
+    stats: WireGuardPeerStats,
 }
 
 /// The changes from a tunnel's current configuration to the desired one.

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use super::netlink::RouteSocket;
 use super::plan::{DesiredWireGuardPeer, DesiredWireGuardTunnel, WIREGUARD_INTERFACE};
-use crate::domain::network::nat::{PeerEndpointSelector, PeerStats};
+use crate::domain::network::nat::{PeerEndpointSelector, WireGuardPeerStats};
 use crate::domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, WireGuardBackend};
 use crate::env::{Env, Scope, files};
 pub use device::run;
@@ -53,7 +53,7 @@ const KEY_ROTATION_POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The netlink socket, the environment and the async task scope that an operation on the WireGuard tunnel needs.
 type TunnelDeps<'a> = (&'a RouteSocket, &'a Env, &'a Scope);
 /// The endpoint and the received traffic of each WireGuard peer, by public key.
-type PeerStatsByKey = BTreeMap<TunnelKey, PeerStats>;
+type PeerStatsByKey = BTreeMap<TunnelKey, WireGuardPeerStats>;
 
 /// Manages this node's WireGuard tunnel: its keys, peers and relay.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
 
 use super::{PeerStatsByKey, TunnelConfig};
-use crate::domain::network::nat::{KEEPALIVE_SECONDS, PeerStats};
+use crate::domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
 use crate::domain::network::tunnel::TunnelKey;
 
 /// The number of low bits of a 32-bit WireGuard index that identify the session; the others identify the peer.
@@ -212,7 +212,7 @@ impl TunnelPeers {
     pub(super) fn peer_stats(&self) -> PeerStatsByKey {
         let sign = |peer: &TunnelPeer| {
             let link = peer.lock();
-            PeerStats { at: link.at, received: link.received }
+            WireGuardPeerStats { at: link.at, received: link.received }
         };
         self.by_key.iter().map(|(key, peer)| (*key, sign(peer))).collect()
     }

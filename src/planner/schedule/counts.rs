@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::candidates::{CandidateNodes, ConstraintIndex};
-use super::{FAILURES_WINDOW, PendingTaskGroup, TaskCountScope, kind};
+use super::{FAILURES_WINDOW, PendingTaskGroup, PerNodeTaskCountScope, kind};
 use crate::domain::service::placement::labels::PlacementStrategy;
 use crate::domain::{NetworkId, TaskState};
 use crate::planner::facts::DerivedServiceSpecSettings;
@@ -102,10 +102,15 @@ impl ServiceTaskCounts {
 
     /// Returns the number of the service's tasks on a node that count towards its per-node limit and its spread when a
     /// new task is placed. `kind` is 0 if the new task is up to date, and 1 if it is outdated.
-    pub(super) fn counted_tasks(&self, index: usize, kind: usize, bound: TaskCountScope) -> u32 {
+    pub(super) fn counted_tasks(
+        &self,
+        index: usize,
+        kind: usize,
+        bound: PerNodeTaskCountScope,
+    ) -> u32 {
         match bound {
-            TaskCountScope::All => self.nodes[index].live,
-            TaskCountScope::SameKind => self.nodes[index].kinds[kind],
+            PerNodeTaskCountScope::All => self.nodes[index].live,
+            PerNodeTaskCountScope::SameKind => self.nodes[index].kinds[kind],
         }
     }
 
@@ -115,7 +120,7 @@ impl ServiceTaskCounts {
         pass: &PlanningPass<'_>,
         plan: &mut ServicePlan,
         facts: &DerivedServiceSpecSettings,
-        bound: TaskCountScope,
+        bound: PerNodeTaskCountScope,
     ) -> TopologySpread {
         if facts.demand.labels.skew.is_none() {
             return TopologySpread::default();

@@ -18,7 +18,7 @@ use crate::planner::facts::DerivedServiceSpecSettings;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
 use crate::planner::task_usage::ResourceNeedsCache;
-use crate::state::filter::UnfitCause;
+use crate::state::filter::NodeRejectionCategory;
 use crate::state::fit::ResourceRequests;
 
 /// A running task that could be evicted.
@@ -192,8 +192,8 @@ fn select_victims(
 }
 
 /// Whether evicting other tasks can remove this reason for rejecting a node.
-const fn is_resolvable_by_eviction(cause: UnfitCause) -> bool {
-    use UnfitCause::{Engine, Network, Ports, Resources};
+const fn is_resolvable_by_eviction(cause: NodeRejectionCategory) -> bool {
+    use NodeRejectionCategory::{Engine, Network, Ports, Resources};
     matches!(cause, Resources | Ports | Network | Engine)
 }
 

@@ -9,7 +9,7 @@ use crate::planner::facts::DerivedServiceSpecSettings;
 use crate::planner::gateways;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
-use crate::state::filter::{CandidateNode, UnfitCause};
+use crate::state::filter::{CandidateNode, NodeRejectionCategory};
 
 /// Builds the description of a candidate node that the scheduler's filters check for one task. The last argument holds
 /// the number of the service's tasks on the node, and the node's topology spread skew.
@@ -34,12 +34,12 @@ pub(super) fn filter_input<'a>(
 
 /// The number of nodes that were rejected for a task, by reason.
 #[derive(Debug, Default)]
-pub(super) struct RejectionCounts {
-    counts: BTreeMap<UnfitCause, u32>,
+pub(super) struct NodeRejectionCounts {
+    counts: BTreeMap<NodeRejectionCategory, u32>,
 }
 
-impl RejectionCounts {
-    pub(super) fn add(&mut self, refusal: Option<UnfitCause>) {
+impl NodeRejectionCounts {
+    pub(super) fn add(&mut self, refusal: Option<NodeRejectionCategory>) {
         if let Some(refusal) = refusal {
             *self.counts.entry(refusal).or_default() += 1;
         }
@@ -47,7 +47,7 @@ impl RejectionCounts {
 
     /// Formats Docker's "no suitable node" message, the most frequent reason first.
     pub(super) fn explain(&self) -> String {
-        let mut reasons: Vec<(u32, UnfitCause)> =
+        let mut reasons: Vec<(u32, NodeRejectionCategory)> =
             self.counts.iter().map(|(cause, count)| (*count, *cause)).collect();
         reasons.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
         let texts: Vec<String> = reasons.iter().map(|(count, it)| it.text(*count)).collect();
@@ -66,15 +66,15 @@ pub(super) fn rejection(
     group: &PendingTaskGroup,
     (facts, usage, counts): (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
     (index, found): (usize, &NodeReservations),
-) -> Option<UnfitCause> {
+) -> Option<NodeRejectionCategory> {
     let own = counts.counted_tasks(index, kind(pass, plan, facts, index), group.bound);
     let node = pass.nodes.at(index);
     let apart = usage.affinity_rules.anti_affine_to(plan.service.id);
     let refusal =
         facts.demand.refusal(&filter_input(node, found, apart, (own, counts.zones.skew_of(node))));
     let lacks_gateway = || !gateways::has_gateways_in(pass, &counts.exhausted, node.id);
-    let refusal = refusal.or_else(|| lacks_gateway().then_some(UnfitCause::Gateway));
-    refusal.or_else(|| counts.barred.contains(&index).then_some(UnfitCause::Data))
+    let refusal = refusal.or_else(|| lacks_gateway().then_some(NodeRejectionCategory::Gateway));
+    refusal.or_else(|| counts.barred.contains(&index).then_some(NodeRejectionCategory::Data))
 }
 
 /// Writes the reason why no node fits to the status of a group's tasks, if the reason has changed.
@@ -85,7 +85,7 @@ pub(super) fn explain(
     (usage, counts): (&ReservedResources, &mut ServiceTaskCounts),
 ) {
     let facts = counts.prepare(pass, plan, group);
-    let (mut refusals, mut last) = (RejectionCounts::default(), None);
+    let (mut refusals, mut last) = (NodeRejectionCounts::default(), None);
     for index in node_range(pass, group) {
         let found = usage.at(index).without_reservations();
         last = rejection(pass, plan, group, (&facts, usage, counts), (index, &found));

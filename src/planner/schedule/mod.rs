@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use counts::ServiceTaskCounts;
 use filter::filter_input;
-use score::{SCORES_BEFORE_ROOM, ScoringInput, scores};
+use score::{NodeScoringInput, SCORES_BEFORE_ROOM, scores};
 use spread::{NodeRank, SpreadTree};
 pub(super) use usage::ReservedResources;
 use volume_affinity::TaskVolumeAffinity;
@@ -35,7 +35,7 @@ use crate::domain::service::VersionNumber;
 use crate::domain::service::placement::labels::PlacementStrategy;
 use crate::domain::task::Slot;
 use crate::domain::{NodeId, TaskState};
-use crate::state::filter::{CandidateNode, NodeRequirements, UnfitCause};
+use crate::state::filter::{CandidateNode, NodeRejectionCategory, NodeRequirements};
 
 /// The number of recent failures of a service's tasks on a node at which the node is avoided (Docker: `maxFailures`).
 const MAX_RECENT_FAILURES: u32 = 5;
@@ -51,13 +51,13 @@ struct PendingTaskGroup {
     pinned: Option<NodeId>,
     /// The nodes that the tasks' volumes allow.
     affinity: TaskVolumeAffinity,
-    bound: TaskCountScope,
+    bound: PerNodeTaskCountScope,
     members: Vec<usize>,
 }
 
 /// Which of a service's tasks on a node count toward the limit of replicas per node and toward an even spread.
 #[derive(Clone, Copy, PartialEq)]
-enum TaskCountScope {
+enum PerNodeTaskCountScope {
     /// All tasks of the service.
     All,
     /// Only the tasks that match the new task in being up to date or outdated. This applies when the new task replaces
@@ -189,8 +189,11 @@ fn groups(
         if is_free && is_new_slot {
             of_new_slots = Some((version, affinity.clone()));
         }
-        let bound =
-            if starts_first && !is_added { TaskCountScope::SameKind } else { TaskCountScope::All };
+        let bound = if starts_first && !is_added {
+            PerNodeTaskCountScope::SameKind
+        } else {
+            PerNodeTaskCountScope::All
+        };
         let alike = |it: &&mut PendingTaskGroup| {
             let is_alike = it.version == version && it.bound == bound;
             is_alike && it.pinned.is_none() && it.affinity == affinity
@@ -213,7 +216,10 @@ fn groups(
     // Resources that an update frees are for the task that replaces the stopped one, so outdated
     // and added tasks come last.
     groups.sort_by_key(|group| {
-        (group.version != plan.service.current, starts_first && group.bound == TaskCountScope::All)
+        (
+            group.version != plan.service.current,
+            starts_first && group.bound == PerNodeTaskCountScope::All,
+        )
     });
     for group in &mut groups {
         group.members.sort_by_key(|index| plan.members[*index].summary.is_added);
@@ -381,7 +387,7 @@ fn rank_node(
     plan: &mut ServicePlan,
     of: (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
     index: usize,
-    bound: TaskCountScope,
+    bound: PerNodeTaskCountScope,
 ) -> Option<NodeRank> {
     rank_node_with(pass, plan, of, (index, bound), NodeRequirements::refusal)
 }
@@ -391,8 +397,8 @@ fn rank_node_with(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     (facts, usage, counts): (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
-    (index, bound): (usize, TaskCountScope),
-    refusal: fn(&NodeRequirements, &CandidateNode<'_>) -> Option<UnfitCause>,
+    (index, bound): (usize, PerNodeTaskCountScope),
+    refusal: fn(&NodeRequirements, &CandidateNode<'_>) -> Option<NodeRejectionCategory>,
 ) -> Option<NodeRank> {
     let kind = kind(pass, plan, facts, index);
     let bounded = counts.counted_tasks(index, kind, bound);
@@ -401,7 +407,7 @@ fn rank_node_with(
     let spot = filter_input(node, found, apart, (bounded, counts.zones.skew_of(node)));
     let fits = refusal(&facts.demand, &spot).is_none() && counts.is_open(pass, index);
     fits.then(|| {
-        let candidate = ScoringInput {
+        let candidate = NodeScoringInput {
             fails: counts.nodes[index].failures >= MAX_RECENT_FAILURES,
             unmet: facts.demand.unmet_preferences(&spot),
             of_service: bounded,
@@ -447,7 +453,7 @@ fn search(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     (facts, usage, counts): (&DerivedServiceSpecSettings, &ReservedResources, &ServiceTaskCounts),
-    bound: TaskCountScope,
+    bound: PerNodeTaskCountScope,
 ) -> Option<usize> {
     let mut best: Option<NodeRank> = None;
     for index in usage.by_room() {

@@ -11,7 +11,7 @@ const LOAD_BUCKET_PERCENT: u32 = 20;
 
 /// The properties by which a candidate node is scored for a task.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ScoringInput {
+pub(super) struct NodeScoringInput {
     /// Whether the service's tasks have recently failed too often on the node. The exact number is not used, because all
     /// tasks would then go to the node with slightly fewer failures.
     pub(super) fails: bool,
@@ -28,7 +28,7 @@ pub(super) struct ScoringInput {
 /// The scheduler's scores of a node for one task, the most significant first. Lower is better.
 pub(super) type Scores = [u32; 5];
 
-type Score = fn(&ScoringInput) -> u32;
+type Score = fn(&NodeScoringInput) -> u32;
 
 /// The spread strategy: a service's tasks go to as many nodes as possible, preferring the least loaded.
 const SPREAD: [Score; 5] = [fails, unmet, of_service, load, tasks];
@@ -39,40 +39,40 @@ pub(super) const SCORES_BEFORE_ROOM: usize = 3;
 /// The pack strategy: tasks fill one node after the other.
 const PACK: [Score; 5] = [fails, unmet, is_full, inverse_load, inverse_task_count];
 
-fn fails(it: &ScoringInput) -> u32 {
+fn fails(it: &NodeScoringInput) -> u32 {
     it.fails.into()
 }
 
-fn unmet(it: &ScoringInput) -> u32 {
+fn unmet(it: &NodeScoringInput) -> u32 {
     it.unmet
 }
 
-fn of_service(it: &ScoringInput) -> u32 {
+fn of_service(it: &NodeScoringInput) -> u32 {
     it.of_service
 }
 
-fn load(it: &ScoringInput) -> u32 {
+fn load(it: &NodeScoringInput) -> u32 {
     it.load / LOAD_BUCKET_PERCENT
 }
 
-fn tasks(it: &ScoringInput) -> u32 {
+fn tasks(it: &NodeScoringInput) -> u32 {
     it.tasks
 }
 
-fn is_full(it: &ScoringInput) -> u32 {
+fn is_full(it: &NodeScoringInput) -> u32 {
     (it.load >= FULL_LOAD_PERCENT).into()
 }
 
-fn inverse_load(it: &ScoringInput) -> u32 {
+fn inverse_load(it: &NodeScoringInput) -> u32 {
     u32::MAX - it.load / LOAD_BUCKET_PERCENT
 }
 
-fn inverse_task_count(it: &ScoringInput) -> u32 {
+fn inverse_task_count(it: &NodeScoringInput) -> u32 {
     u32::MAX - it.tasks
 }
 
 /// Computes the scheduler's scores of a node under a placement strategy (spread or pack).
-pub(super) fn scores(filling: PlacementStrategy, it: &ScoringInput) -> Scores {
+pub(super) fn scores(filling: PlacementStrategy, it: &NodeScoringInput) -> Scores {
     // The calls are written out because the compiler inlines them, which it does not do with `map`.
     let by = |[a, b, c, d, e]: [Score; 5]| [a(it), b(it), c(it), d(it), e(it)];
     match filling {
@@ -93,19 +93,19 @@ mod tests {
 
     #[test]
     fn spread_prefers_idle_nodes_and_pack_prefers_busy_ones() {
-        let node = |of_service, load, tasks| ScoringInput {
+        let node = |of_service, load, tasks| NodeScoringInput {
             of_service,
             load,
             tasks,
-            ..ScoringInput::default()
+            ..NodeScoringInput::default()
         };
-        let best = |filling, nodes: &[ScoringInput]| {
+        let best = |filling, nodes: &[NodeScoringInput]| {
             (0..nodes.len()).min_by_key(|index| scores(filling, &nodes[*index])).unwrap()
         };
         let nodes = [node(1, 0, 1), node(0, 70, 3), node(0, 30, 9), node(0, 35, 5), node(2, 95, 9)];
         assert_eq!(best(PlacementStrategy::Spread, &nodes), 3, "30 and 35 percent are alike");
         assert_eq!(best(PlacementStrategy::Pack, &nodes), 1, "a full node comes last");
-        let requested = ScoringInput { unmet: 1, ..node(0, 0, 0) };
+        let requested = NodeScoringInput { unmet: 1, ..node(0, 0, 0) };
         assert_eq!(best(PlacementStrategy::Spread, &[requested, node(5, 90, 50)]), 1);
     }
 }

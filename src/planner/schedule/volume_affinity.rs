@@ -13,7 +13,7 @@ use crate::planner::fence;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
 use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement};
-use crate::state::filter::UnfitCause;
+use crate::state::filter::NodeRejectionCategory;
 
 /// How long the scheduler waits after a change to a stack before it chooses nodes for the stack's new volumes. Clients
 /// create and update one service after the other, and the node must suit all services that share the volume.
@@ -89,7 +89,7 @@ impl TaskVolumeAffinity {
     pub(super) fn explain(
         &self,
         pass: &PlanningPass<'_>,
-        cause: Option<UnfitCause>,
+        cause: Option<NodeRejectionCategory>,
     ) -> Option<String> {
         if self.delay.is_some() {
             return self.delay.clone();
@@ -112,11 +112,13 @@ impl TaskVolumeAffinity {
                 ))
             }
             (_, None, Some(host)) => Some(match cause.filter(|_| self.only().is_some()) {
-                Some(UnfitCause::Resources) => format!("no room on {host}, where its data is"),
-                Some(UnfitCause::Constraints) => {
+                Some(NodeRejectionCategory::Resources) => {
+                    format!("no room on {host}, where its data is")
+                }
+                Some(NodeRejectionCategory::Constraints) => {
                     format!("data on {host}, which its constraints exclude")
                 }
-                Some(UnfitCause::Data) | None => format!("data on {host}"),
+                Some(NodeRejectionCategory::Data) | None => format!("data on {host}"),
                 Some(cause) => format!("data on {host}: {}", cause.text(1)),
             }),
         }

@@ -10,7 +10,7 @@ use crate::domain::TaskId;
 use crate::raft::tests::node_change;
 
 fn id(term: u64, leader: u64, index: u64) -> LogId {
-    EntryId { term, leader, index }.into()
+    RaftLogEntryId { term, leader, index }.into()
 }
 
 fn hex(bytes: &[u8]) -> String {

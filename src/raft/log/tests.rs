@@ -49,7 +49,7 @@ fn open_with(
 }
 
 /// Opens the disk of a log that is closed.
-fn disk(kind: LogStorageFormat, dir: &Path) -> Arc<dyn LogDisk> {
+fn disk(kind: LogStorageFormat, dir: &Path) -> Arc<dyn RaftLogStorageBackend> {
     open_with_retries(|| SystemDevice::new(kind).open_log(&dir.join("log"), &|_| true)).unwrap()
 }
 
@@ -206,7 +206,7 @@ async fn torn_tail_above_the_floor_is_dropped(kind: LogStorageFormat) {
     filled(kind, dir.path(), 10).await;
     {
         let disk = disk(kind, dir.path());
-        let torn = crate::env::disk::LogRecord { index: 10, part: 0, bytes: vec![1; 100] };
+        let torn = crate::env::disk::RaftLogRecord { index: 10, part: 0, bytes: vec![1; 100] };
         disk.append(vec![torn]).unwrap();
         disk.barrier().unwrap();
     }
@@ -321,7 +321,7 @@ async fn record_in_a_newer_format_is_refused_and_kept(kind: LogStorageFormat) {
     filled(kind, dir.path(), 5).await;
     let entry = |index: u64| {
         let mut found = Vec::new();
-        let take = &mut |record: crate::env::disk::LogRecord| {
+        let take = &mut |record: crate::env::disk::RaftLogRecord| {
             found.push(record);
             Ok(())
         };

@@ -40,7 +40,7 @@ const ACCEPT_ERROR_DELAY: Duration = Duration::from_millis(100);
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The sources of a worker thread's connections, and the TLS acceptor for them.
-pub(super) struct Acceptor {
+pub(super) struct ClientConnectionAcceptor {
     /// The listeners for HTTP and for HTTPS, which all threads share.
     pub(super) listeners: [std::net::TcpListener; 2],
     pub(super) tls: TlsAcceptor,
@@ -49,8 +49,11 @@ pub(super) struct Acceptor {
 }
 
 /// Accepts connections until the process shuts down and the backlog is empty.
-pub(super) async fn listen(worker: &Arc<Worker>, acceptor: Acceptor) -> io::Result<()> {
-    let Acceptor { listeners, tls, balancer, mut handoff_receiver } = acceptor;
+pub(super) async fn listen(
+    worker: &Arc<Worker>,
+    acceptor: ClientConnectionAcceptor,
+) -> io::Result<()> {
+    let ClientConnectionAcceptor { listeners, tls, balancer, mut handoff_receiver } = acceptor;
     let [http, https] =
         listeners.map(|it| it.set_nonblocking(true).and_then(|()| TcpListener::from_std(it)));
     let admit = |(accepted, slot): (AcceptedConnection, ConnectionSlot)| {

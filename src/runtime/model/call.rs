@@ -5,7 +5,7 @@ use crate::runtime::PauseState;
 
 /// A call that the fake engine has recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RecordedCall {
+pub enum RecordedEngineCall {
     /// An image was pulled.
     Pull(String),
     /// A container was created.

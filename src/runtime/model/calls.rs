@@ -7,7 +7,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
-use super::{EngineAvailability, FakeRuntime, HINT_QUEUE_CAPACITY, RecordedCall, scripted_exit};
+use super::{
+    EngineAvailability, FakeRuntime, HINT_QUEUE_CAPACITY, RecordedEngineCall, scripted_exit,
+};
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::resources::Resources;
 use crate::domain::node::{Description, Platform};
@@ -80,7 +82,7 @@ impl Runtime for FakeRuntime {
         Box::pin(async move {
             self.check_available()?;
             let mut inner = self.lock();
-            inner.calls.push(RecordedCall::Pull(image.to_owned()));
+            inner.calls.push(RecordedEngineCall::Pull(image.to_owned()));
             if inner.images.contains(image) {
                 return Ok(());
             }
@@ -154,7 +156,7 @@ impl Runtime for FakeRuntime {
                 bodies.push(spec::create_body(part)?);
             }
             let mut inner = self.lock();
-            inner.calls.push(RecordedCall::Create(plan.task.id));
+            inner.calls.push(RecordedEngineCall::Create(plan.task.id));
             if let Some(entry) = inner.containers.get(&plan.task.id) {
                 return Ok(entry.container.id.clone());
             }
@@ -183,7 +185,7 @@ impl Runtime for FakeRuntime {
             let mut inner = self.lock();
             for network in networks.iter().skip(1) {
                 inner.find_network(network)?;
-                inner.calls.push(RecordedCall::Join(task.id, network.name.clone()));
+                inner.calls.push(RecordedEngineCall::Join(task.id, network.name.clone()));
             }
             Ok(())
         })
@@ -193,7 +195,7 @@ impl Runtime for FakeRuntime {
         Box::pin(async move {
             self.check_available()?;
             let mut inner = self.lock();
-            inner.calls.push(RecordedCall::Start(task));
+            inner.calls.push(RecordedEngineCall::Start(task));
             let entry = inner.containers.get(&task).ok_or(Error::Missing)?;
             if let ContainerPhase::Running(_) = entry.container.phase {
                 return Ok(());
@@ -236,7 +238,7 @@ impl Runtime for FakeRuntime {
         Box::pin(async move {
             self.check_available()?;
             let mut inner = self.lock();
-            inner.calls.push(RecordedCall::StartAuxiliary(task, name.to_owned()));
+            inner.calls.push(RecordedEngineCall::StartAuxiliary(task, name.to_owned()));
             let entry = inner.containers.get_mut(&task).ok_or(Error::Missing)?;
             let parts = entry.plan.parts();
             let exit = parts.iter().find(|part| part.part == name).and_then(scripted_exit);
@@ -254,7 +256,7 @@ impl Runtime for FakeRuntime {
     fn stop(&self, task: TaskId, _grace: Option<Duration>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.check_available()?;
-            self.lock().calls.push(RecordedCall::Stop(task));
+            self.lock().calls.push(RecordedEngineCall::Stop(task));
             // `wait_for` fails only without a sender, and the engine itself holds the sender.
             self.stops
                 .subscribe()
@@ -277,7 +279,7 @@ impl Runtime for FakeRuntime {
             self.check_available()?;
             let mut inner = self.lock();
             inner.containers.get(&task).ok_or(Error::Missing)?;
-            inner.calls.push(RecordedCall::SetPaused(task, pause_state));
+            inner.calls.push(RecordedEngineCall::SetPaused(task, pause_state));
             Ok(())
         })
     }
@@ -286,7 +288,7 @@ impl Runtime for FakeRuntime {
         Box::pin(async move {
             self.check_available()?;
             let mut inner = self.lock();
-            inner.calls.push(RecordedCall::Remove(task));
+            inner.calls.push(RecordedEngineCall::Remove(task));
             inner.containers.remove(&task);
             inner.hint(Some(task));
             Ok(())

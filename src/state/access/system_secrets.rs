@@ -10,13 +10,13 @@ use crate::domain::{Secret, SecretId, ServiceSpec};
 
 /// The purpose for which the cluster itself uses a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SystemUse {
+enum SystemSecretPurpose {
     Certificate,
     Acme,
     Backups,
 }
 
-impl fmt::Display for SystemUse {
+impl fmt::Display for SystemSecretPurpose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Certificate => "a certificate of the reverse proxy",
@@ -53,8 +53,9 @@ impl Authorizer<'_> {
     ) -> AuthorizationResult {
         let had: Vec<SecretId> = before.into_iter().flat_map(mounted_secrets).collect();
         mounted_secrets(spec).filter_map(|id| self.state.secrets.get(&id)).try_for_each(|secret| {
-            let is_kept =
-                |used: &SystemUse| *used == SystemUse::Backups && had.contains(&secret.id);
+            let is_kept = |used: &SystemSecretPurpose| {
+                *used == SystemSecretPurpose::Backups && had.contains(&secret.id)
+            };
             refuse(
                 "deploy a service with",
                 secret,
@@ -63,23 +64,23 @@ impl Authorizer<'_> {
         })
     }
 
-    fn system_use(&self, secret: &Secret) -> Option<SystemUse> {
+    fn system_use(&self, secret: &Secret) -> Option<SystemSecretPurpose> {
         let (state, labels) = (self.state, &secret.spec.labels);
         let is_named = |name: &str| name.eq_ignore_ascii_case(&secret.spec.name);
         if labels.contains_key(CERTIFICATE) {
-            return Some(SystemUse::Certificate);
+            return Some(SystemSecretPurpose::Certificate);
         }
         let acme = state.cluster.iter().filter_map(|cluster| cluster.spec.acme.as_ref());
         if labels.contains_key(ACME) || acme.flat_map(|it| it.secrets()).any(|(it, _)| is_named(it))
         {
-            return Some(SystemUse::Acme);
+            return Some(SystemSecretPurpose::Acme);
         }
         let services = state.services.values().filter(|service| !service.removing);
         let specs = services.filter_map(|service| state.current_spec(service));
         let is_for_backups = specs.flat_map(|spec| spec.payload_references()).any(|it| {
             matches!(it, SecretOrConfigReference::BackupCredentials { secret, .. } if is_named(&secret))
         });
-        is_for_backups.then_some(SystemUse::Backups)
+        is_for_backups.then_some(SystemSecretPurpose::Backups)
     }
 }
 
@@ -87,7 +88,11 @@ fn mounted_secrets(spec: &ServiceSpec) -> impl Iterator<Item = SecretId> {
     spec.task_template.containers().flat_map(|it| &it.secrets).map(|it| it.secret_id)
 }
 
-fn refuse(action: &str, secret: &Secret, system_use: Option<SystemUse>) -> AuthorizationResult {
+fn refuse(
+    action: &str,
+    secret: &Secret,
+    system_use: Option<SystemSecretPurpose>,
+) -> AuthorizationResult {
     system_use.map_or(Ok(()), |system_use| {
         Err(format!(
             "only an admin may {action} the secret {}, because it is for {system_use}: use \

@@ -14,7 +14,7 @@ use crate::domain::task::Slot;
 use crate::domain::{AssignmentSet, Service, ServiceSpec, Timestamp};
 use crate::state::assignment::{self, Assignments};
 use crate::state::fixtures::*;
-use crate::state::{AddressOwner, Table, View, endpoints};
+use crate::state::{IpAddressOwner, Table, View, endpoints};
 
 fn spec(kind: u8) -> ServiceSpec {
     let mut spec = ServiceSpec::default();
@@ -115,13 +115,13 @@ fn assert_sound(state: &State) {
     let mut owners = BTreeMap::new();
     for part in state.network_nodes.values() {
         let key = (part.network, std::net::IpAddr::V4(part.gateway));
-        assert_eq!(owners.insert(key, AddressOwner::Gateway(part.node)), None);
+        assert_eq!(owners.insert(key, IpAddressOwner::Gateway(part.node)), None);
     }
     let mut ports = BTreeMap::new();
     for task in state.tasks.values().filter(|task| !task.status.state.is_terminal()) {
         for it in &task.addresses {
             let key = (it.network, it.addr);
-            assert_eq!(owners.insert(key, AddressOwner::Task(task.id)), None, "one owner each");
+            assert_eq!(owners.insert(key, IpAddressOwner::Task(task.id)), None, "one owner each");
         }
         for port in state.ports_wanted(task) {
             assert_eq!(ports.insert(port, task.id), None, "one task each");

@@ -388,7 +388,7 @@ fn addresses_have_one_owner_until_the_task_ends() {
     let ended = report(1, 1, TaskState::Failed);
     done(&mut state, vec![ended, create(rival())]);
     let owner = state.address_owner(network_id(1), address(1).addr);
-    assert_eq!(owner, Some(crate::state::AddressOwner::Task(task_id(2))));
+    assert_eq!(owner, Some(crate::state::IpAddressOwner::Task(task_id(2))));
     // The record of the ended task is deleted; the address stays with its new owner.
     done(&mut state, vec![delete(ObjectKey::Task(task_id(1)))]);
     assert_eq!(state.address_owner(network_id(1), address(1).addr), owner);

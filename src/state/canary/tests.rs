@@ -212,7 +212,7 @@ fn a_managed_canary_inherits_autoscaling_unless_it_was_scaled_to_zero() {
     assert_eq!(state.autoscaling_policy(canary), Some(Autoscale { min: 2, ..policy }));
     let mode = Mode::Replicated { replicas: Some(0) };
     let stopped = ServiceSpec { mode, ..ServiceSpec::clone(state.current_spec(canary).unwrap()) };
-    assert_eq!(state.replica_source(canary, &stopped), ReplicaSource::Spec);
+    assert_eq!(state.replica_source(canary, &stopped), ReplicaCountSource::Spec);
 }
 
 #[test]

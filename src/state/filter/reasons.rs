@@ -12,7 +12,7 @@ use crate::state::fit::{NETWORKED_TASKS_MAX, ResourceShortfall, TASKS_MAX};
 /// A category of reasons why nodes cannot take a task. Most come from the scheduler's filters; the planner itself detects
 /// `Gateway` and `Data`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum UnfitCause {
+pub enum NodeRejectionCategory {
     /// The node takes no tasks now.
     NotReady,
     /// CPUs, memory or generic resources are missing.
@@ -43,7 +43,7 @@ pub enum UnfitCause {
 
 /// A specific reason why a node cannot take a task.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum UnfitReason<'a> {
+pub enum NodeRejectionReason<'a> {
     /// The node has never connected.
     Unknown,
     /// The node is unreachable.
@@ -84,7 +84,7 @@ pub enum UnfitReason<'a> {
     Release,
 }
 
-impl UnfitCause {
+impl NodeRejectionCategory {
     /// Returns Docker's message for `count` nodes that the scheduler rejected for a reason of this category.
     #[must_use]
     pub fn text(self, count: u32) -> String {
@@ -115,7 +115,7 @@ impl UnfitCause {
     }
 }
 
-impl fmt::Display for UnfitReason<'_> {
+impl fmt::Display for NodeRejectionReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown => f.write_str("has not connected yet"),

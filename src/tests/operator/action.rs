@@ -2,7 +2,7 @@
 
 use super::commands::Command;
 use super::hosts::host_name;
-use crate::app::volumes::transfers::TransferMode;
+use crate::app::volumes::transfers::VolumeTransferMode;
 
 /// A command with the objects that it means.
 #[derive(Clone, Debug)]
@@ -12,7 +12,7 @@ pub(super) enum Action {
         host: usize,
         volume: String,
         to: usize,
-        purpose: TransferMode,
+        purpose: VolumeTransferMode,
         every: Option<&'static str>,
     },
     Use(Vec<String>),
@@ -31,7 +31,7 @@ impl Action {
             Self::Plain(Command::Prune) => "prune",
             Self::Plain(Command::Canary(_)) => "canary",
             Self::Plain(_) | Self::RemoveConstraint(..) | Self::RemoveMount(..) => "other",
-            Self::Transfer { purpose: TransferMode::Move, .. } => "move",
+            Self::Transfer { purpose: VolumeTransferMode::Move, .. } => "move",
             Self::Transfer { .. } => "copy",
             Self::Use(_) => "use",
             Self::Detach(..) => "detach",

@@ -7,7 +7,7 @@ use super::action::Action;
 use super::commands::{Command, ServiceChange};
 use super::hosts::{HOSTS, host_name};
 use super::stack::SERVICES;
-use crate::app::volumes::transfers::TransferMode;
+use crate::app::volumes::transfers::VolumeTransferMode;
 use crate::domain::TaskState;
 
 /// More alarms than a stack of the test can have, one after the other.
@@ -35,7 +35,7 @@ fn parse(line: &str) -> Option<Action> {
                 host: from,
                 volume,
                 to,
-                purpose: TransferMode::Move,
+                purpose: VolumeTransferMode::Move,
                 every: None,
             })
         }
@@ -45,7 +45,7 @@ fn parse(line: &str) -> Option<Action> {
                 host,
                 volume,
                 to,
-                purpose: TransferMode::Copy,
+                purpose: VolumeTransferMode::Copy,
                 every: Some("0"),
             })
         }

@@ -11,7 +11,7 @@ use super::oracle::{HistoryId, Standing};
 use super::rules::Before;
 use super::stack::ServiceFile;
 use crate::app::Error;
-use crate::app::volumes::transfers::TransferMode;
+use crate::app::volumes::transfers::VolumeTransferMode;
 use crate::domain::volume::claim::VolumePresence;
 use crate::health::volumes::volumes;
 
@@ -64,9 +64,9 @@ impl Operator {
         };
         let on = |action: fn(usize, String) -> Action, (host, volume)| action(host, volume);
         match command {
-            Command::Move(row, to) => transfer(row, to, TransferMode::Move, None),
-            Command::Copy(row, to) => transfer(row, to, TransferMode::Copy, None),
-            Command::Standby(row, to) => transfer(row, to, TransferMode::Copy, Some("60")),
+            Command::Move(row, to) => transfer(row, to, VolumeTransferMode::Move, None),
+            Command::Copy(row, to) => transfer(row, to, VolumeTransferMode::Copy, None),
+            Command::Standby(row, to) => transfer(row, to, VolumeTransferMode::Copy, Some("60")),
             Command::Use(row) => {
                 let (host, volume) = pick(row, false);
                 Action::Use(vec![format!("{}/{volume}", host_name(host))])

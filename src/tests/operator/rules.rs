@@ -7,7 +7,7 @@ use super::Operator;
 use super::action::Action;
 use super::hosts::{Host, host_name};
 use crate::app::Error;
-use crate::app::volumes::transfers::TransferMode;
+use crate::app::volumes::transfers::VolumeTransferMode;
 use crate::domain::{ServiceSpec, TaskId};
 use crate::health::{self, HealthInputs, LocalNodeStatus, NodePhase, RaisedAlarm};
 use crate::state::View;
@@ -134,7 +134,7 @@ impl Operator {
             (_, None) => {}
         }
         let target = match action {
-            Action::Transfer { purpose: TransferMode::Move, volume, to, .. } => {
+            Action::Transfer { purpose: VolumeTransferMode::Move, volume, to, .. } => {
                 (host_name(*to), volume.as_str())
             }
             Action::Use(copies) => {

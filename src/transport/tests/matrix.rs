@@ -55,14 +55,14 @@ const CALLERS: [Caller; 9] = [
 ];
 
 /// The status that a call must end with; `None` if authorization lets the call through.
-fn expected(caller: Caller, requirement: Option<CallerRequirement>) -> Option<Code> {
+fn expected(caller: Caller, requirement: Option<RpcCallerRequirement>) -> Option<Code> {
     let is_manager_call =
-        matches!(requirement, Some(CallerRequirement::Manager | CallerRequirement::Peer));
+        matches!(requirement, Some(RpcCallerRequirement::Manager | RpcCallerRequirement::Peer));
     match (caller, requirement) {
         // The handshake fails, so every call does.
         (Caller::OtherRoot | Caller::Expired, _) => Some(Code::Unavailable),
         (Caller::OtherClustersName, _) | (_, None) => Some(Code::PermissionDenied),
-        (_, Some(CallerRequirement::Anyone)) => None,
+        (_, Some(RpcCallerRequirement::Anyone)) => None,
         (Caller::Nobody, _) => Some(Code::Unauthenticated),
         (Caller::Worker | Caller::RemovedWorker, _) if is_manager_call => {
             Some(Code::PermissionDenied)

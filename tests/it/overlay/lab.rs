@@ -118,14 +118,14 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         { "Protocol": "tcp", "TargetPort": 80, "PublishedPort": port, "PublishMode": "host" },
     ]}});
     let spec = Arc::new(serde_json::from_value(spec).unwrap());
-    let mount_scope = swarm::domain::admission::MountScope::default();
+    let mount_scope = swarm::domain::admission::AllowedMountPaths::default();
     set.insert(AssignmentItem::SpecVersion(Arc::new(SpecVersion {
         service,
         number: 1,
         spec,
         mount_scope,
         volume_limits: swarm::domain::admission::VolumeLimits::new(),
-        route_claims: swarm::domain::route::RouteClaims::default(),
+        route_claims: swarm::domain::route::RouteHostOwnership::default(),
     })));
     set.insert(AssignmentItem::Task(Arc::new(Task {
         id: TaskId::from_bytes([9; 16]),

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use prost::Message as _;
-use swarm::domain::admission::{MountScope, VolumeLimits};
+use swarm::domain::admission::{AllowedMountPaths, VolumeLimits};
 use swarm::domain::network::endpoint::EndpointsChange;
 use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem};
 use swarm::domain::{NetworkId, Service, ServiceId, SpecVersion, TaskId};
@@ -139,30 +139,30 @@ fn locked_cluster_encoding_is_stable() {
     assert_eq!(decode_object(&bytes), Ok::<Object, _>(object));
 }
 
-/// The health check of a new version (`VersionHealth`) came with format 3: a field at the end of services.
+/// The health check of a new version (`ServiceVersionHealth`) came with format 3: a field at the end of services.
 #[test]
 fn version_health_check_encoding_is_stable() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
-    let trial = swarm::domain::service::versions::VersionHealth::Failed;
+    let trial = swarm::domain::service::versions::ServiceVersionHealth::Failed;
     let object = Object::Service(std::sync::Arc::new(Service { trial, ..(*service).clone() }));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(&[0x50, 2]), "{bytes:02x?}");
     assert_eq!(decode_object(&bytes), Ok::<Object, _>(object));
 }
 
-/// The reach of mounts (`MountScope`) came with format 3: a field at the end of spec versions.
+/// The reach of mounts (`AllowedMountPaths`) came with format 3: a field at the end of spec versions.
 #[test]
 fn unrestricted_mounts_encoding_is_stable() {
     let spec = std::sync::Arc::new(swarm::domain::ServiceSpec::default());
-    let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), MountScope::Anywhere);
+    let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), AllowedMountPaths::Anywhere);
     let version = SpecVersion {
         service,
         number: 1,
         spec,
         mount_scope,
         volume_limits: VolumeLimits::new(),
-        route_claims: swarm::domain::route::RouteClaims::default(),
+        route_claims: swarm::domain::route::RouteHostOwnership::default(),
     };
     let object = Object::SpecVersion(std::sync::Arc::new(version));
     let bytes = encode_object(&object);
@@ -173,12 +173,12 @@ fn unrestricted_mounts_encoding_is_stable() {
 /// Authorship came with format 5: a field at the end of spec versions, and one at the end of services.
 #[test]
 fn authorship_encoding_is_stable() {
-    use swarm::domain::admission::VolumeLimit;
+    use swarm::domain::admission::VolumeHostPathLimit;
     let id = ServiceId::from_bytes([2; 16]);
     let spec = swarm::domain::ServiceSpec::default();
     let (mut service, mut version) =
         swarm::domain::Service::create(id, spec, swarm::domain::Format::NEWEST);
-    version.volume_limits.insert("a".to_owned(), VolumeLimit::NoHostPaths);
+    version.volume_limits.insert("a".to_owned(), VolumeHostPathLimit::NoHostPaths);
     service.deployer_rules.push("deny a --to b".parse().unwrap());
     for (object, end) in [
         (Object::SpecVersion(version.into()), &b"\x2a\x13{\"a\":\"NoHostPaths\"}"[..]),
@@ -193,11 +193,11 @@ fn authorship_encoding_is_stable() {
 /// Route claims came with format 5: a field at the end of spec versions.
 #[test]
 fn route_claims_encoding_is_stable() {
-    use swarm::domain::route::{RouteAuthor, RouteClaims};
+    use swarm::domain::route::{RouteAuthor, RouteHostOwnership};
     let spec = std::sync::Arc::new(swarm::domain::ServiceSpec::default());
-    let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), MountScope::default());
+    let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), AllowedMountPaths::default());
     let ranks = [("a.test".to_owned(), 2)].into();
-    let route_claims = RouteClaims { author: RouteAuthor::Deployer, ranks };
+    let route_claims = RouteHostOwnership { author: RouteAuthor::Deployer, ranks };
     let version = SpecVersion {
         service,
         number: 1,

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use serde_json::json;
-use swarm::domain::admission::{MountScope, VolumeLimits};
+use swarm::domain::admission::{AllowedMountPaths, VolumeLimits};
 use swarm::domain::cluster::{AddressPool, CertificateAuthority};
 use swarm::domain::network::Subnet;
 use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
@@ -12,7 +12,7 @@ use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem, OverlayPee
 use swarm::domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Role};
 use swarm::domain::secret::Sensitive;
 use swarm::domain::service::job::CronJobHistory;
-use swarm::domain::service::versions::VersionHealth;
+use swarm::domain::service::versions::ServiceVersionHealth;
 use swarm::domain::service::{
     EndpointMode, PortConfig, Protocol, PublishMode, UpdateState, UpdateStatus,
 };
@@ -151,7 +151,7 @@ fn service() -> Service {
         removing: true,
         virtual_ips: Vec::new(),
         ports: Vec::new(),
-        trial: VersionHealth::Passed,
+        trial: ServiceVersionHealth::Passed,
         job: None,
         autoscale: None,
         scaled: None,
@@ -169,9 +169,9 @@ fn version() -> SpecVersion {
         service: service_id(),
         number: 4,
         spec: Arc::new(spec),
-        mount_scope: MountScope::AsJudged,
+        mount_scope: AllowedMountPaths::AsJudged,
         volume_limits: VolumeLimits::new(),
-        route_claims: swarm::domain::route::RouteClaims::default(),
+        route_claims: swarm::domain::route::RouteHostOwnership::default(),
     }
 }
 

@@ -10,8 +10,8 @@ use swarm::ca::StateBackedNodeDirectory;
 use swarm::domain::node::Role;
 use swarm::domain::{ClusterId, NodeId, RaftId};
 use swarm::env::{Env, Scope};
-use swarm::identity::{CallerRequirement, NodeIdentity};
-use swarm::leader::{LeaseError, LeaseRpc, LeaseTransport};
+use swarm::identity::{NodeIdentity, RpcCallerRequirement};
+use swarm::leader::{LeaseError, LeaseRenewalGrpcService, LeaseTransport};
 use swarm::node::manager_services::ManagerServices;
 use swarm::raft::{PeerError, RaftPeer, Store};
 use swarm::transport::{
@@ -147,7 +147,7 @@ pub(crate) struct ManagerEndpoints {
 impl ManagerEndpoints {
     /// Receives the leases that another manager sends.
     pub(crate) fn leases(&self, batch: &LeaseBatch) -> Result<Response, PeerError> {
-        let rpc = LeaseRpc::new(self.env.clone(), self.services.leases.clone());
+        let rpc = LeaseRenewalGrpcService::new(self.env.clone(), self.services.leases.clone());
         let taken = rpc.receive(batch);
         let taken = taken.map(|reply| Response::Index(reply.settled));
         taken.map_err(|status| PeerError::Other(status.to_string()))
@@ -162,7 +162,7 @@ impl ManagerEndpoints {
     ) -> Result<Response, PeerError> {
         let identity = NodeIdentity { cluster: CLUSTER, node, role };
         let roster = StateBackedNodeDirectory::new(self.store.clone());
-        match roster.membership_status(identity, CallerRequirement::Member).await {
+        match roster.membership_status(identity, RpcCallerRequirement::Member).await {
             MembershipStatus::Authorized | MembershipStatus::Demoted => {}
             MembershipStatus::Removed => return Err(PeerError::Refused("removed".to_owned())),
             MembershipStatus::Unknown => return Err(PeerError::Other("unknown here".to_owned())),

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use swarm::ca::{CertificateIssuer, MembershipService, StateBackedNodeDirectory};
 use swarm::domain::Format;
-use swarm::identity::{CallerRequirement, NodeIdentity};
+use swarm::identity::{NodeIdentity, RpcCallerRequirement};
 use swarm::transport::{
     AuthenticatedPeer as Caller, ClusterDirectory as _, MembershipStatus, PeerIdentity,
 };
@@ -122,7 +122,7 @@ impl links::ManagerEndpoints {
     pub(super) async fn join(self, node: NodeId, addr: SocketAddr) -> Result<Response, PeerError> {
         let identity = NodeIdentity { cluster: links::CLUSTER, node, role: Role::Manager };
         let roster = StateBackedNodeDirectory::new(self.store.clone());
-        if roster.membership_status(identity, CallerRequirement::Manager).await
+        if roster.membership_status(identity, RpcCallerRequirement::Manager).await
             != MembershipStatus::Authorized
         {
             return Err(PeerError::Other("only managers may".to_owned()));

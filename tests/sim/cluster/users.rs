@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use swarm::api::{
     ApiControl, ApiDeps, ClientCertificate, ControlError, InitRequest, JoinRequest, JoinTokens,
-    LeaveMode, LocalApi, LocalNodeState, LocalState, LogError, LogItem, LogSource, NodeControl,
+    LeaveMode, LocalApi, LocalNodeInfo, LocalNodeState, LogError, LogItem, LogSource, NodeControl,
     NodeDiagnostics, RecoverRequest, Recovery, RestoreRequest, ServiceLogOptions, UsageSource,
 };
 use swarm::domain::cluster::{CertificateAuthority, RootRotation};
@@ -57,7 +57,7 @@ impl RequestStats {
 /// The control interface of a daemon that belongs to the cluster and refuses to leave or join.
 #[derive(Debug)]
 struct Control {
-    state: LocalState,
+    state: LocalNodeInfo,
     /// Keeps the store's channel open.
     _store: watch::Sender<Option<Store>>,
 }
@@ -67,7 +67,7 @@ fn unsupported<T>() -> Result<T, ControlError> {
 }
 
 impl NodeControl for Control {
-    fn state(&self) -> LocalState {
+    fn state(&self) -> LocalNodeInfo {
         self.state.clone()
     }
 
@@ -181,12 +181,12 @@ impl UsageSource for NoLogs {
 
 /// The API of a manager, without a socket.
 pub(crate) fn api(env: &Env, store: Store, me: (NodeId, SocketAddr), scope: &Scope) -> LocalApi {
-    let state = LocalState {
+    let state = LocalNodeInfo {
         participation: LocalNodeState::Active,
         node: Some(me.0),
         addr: Some(me.1.ip()),
         is_manager: true,
-        ..LocalState::default()
+        ..LocalNodeInfo::default()
     };
     let (_store, store) = watch::channel(Some(store));
     let deps = ApiDeps {

@@ -72,14 +72,14 @@ pub(crate) struct PlanStep {
     pub(crate) notes: Vec<String>,
     /// The ID and version of the existing object.
     pub(crate) present: Option<(String, u64)>,
-    pub(crate) wanted: DesiredObject,
+    pub(crate) wanted: DesiredStackObject,
     /// The change of a service's autoscaling policy.
     pub(crate) scaling: Option<AutoscalePolicyChange>,
 }
 
 /// The desired state of a network, secret, config or service after a step of a deployment plan.
 #[derive(Clone, Debug)]
-pub(crate) enum DesiredObject {
+pub(crate) enum DesiredStackObject {
     Nothing,
     /// The body of the request that creates or updates the object.
     Body(Value),

@@ -11,7 +11,7 @@ use crate::domain::route::{BackendScheme, PoolMember};
 
 /// The definition of a named router, pool or middleware by the services of one namespace.
 #[derive(Clone, Debug)]
-pub(super) struct Definition<'a> {
+pub(super) struct TraefikObjectDefinition<'a> {
     pub(super) name: String,
     pub(super) settings: RoutingLabelGroup,
     /// The first service that has this Traefik definition. References in the definition are resolved relative to this
@@ -24,7 +24,7 @@ pub(super) struct Definition<'a> {
     pub(super) members: Vec<(PoolMember, BackendScheme)>,
 }
 
-impl Definition<'_> {
+impl TraefikObjectDefinition<'_> {
     fn is_by_admins(&self) -> bool {
         self.services.iter().all(|it| it.is_by_admin())
     }
@@ -56,7 +56,7 @@ impl Definition<'_> {
 /// All Traefik routers, all pools or all middlewares, by name. Each name has at most one definition per namespace
 /// (usually a stack).
 #[derive(Debug, Default)]
-pub(super) struct Definitions<'a>(BTreeMap<String, Vec<Definition<'a>>>);
+pub(super) struct Definitions<'a>(BTreeMap<String, Vec<TraefikObjectDefinition<'a>>>);
 
 impl<'a> Definitions<'a> {
     /// Adds a service's definition of a Traefik router, pool or middleware to the service's namespace (usually its
@@ -66,12 +66,19 @@ impl<'a> Definitions<'a> {
         service: &'a RoutedService<'a>,
         name: String,
         settings: &RoutingLabelGroup,
-    ) -> &mut Definition<'a> {
+    ) -> &mut TraefikObjectDefinition<'a> {
         let all = self.0.entry(name.clone()).or_default();
         let known = all.iter().position(|it| it.service.namespace() == service.namespace());
         let index = known.unwrap_or_else(|| {
             let (settings, services, members) = (settings.clone(), Vec::new(), Vec::new());
-            all.push(Definition { name, settings, service, services, conflicts: false, members });
+            all.push(TraefikObjectDefinition {
+                name,
+                settings,
+                service,
+                services,
+                conflicts: false,
+                members,
+            });
             all.len() - 1
         });
         let definition = &mut all[index];
@@ -80,20 +87,20 @@ impl<'a> Definitions<'a> {
         definition
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Definition<'a>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &TraefikObjectDefinition<'a>> {
         self.0.values().flatten()
     }
 
     /// The Traefik routers, pools or middlewares with the given name, from all namespaces.
-    pub(super) fn named(&self, name: &str) -> &[Definition<'a>] {
+    pub(super) fn named(&self, name: &str) -> &[TraefikObjectDefinition<'a>] {
         self.0.get(name).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// The definition itself and those of other stacks that are merged with it.
     pub(super) fn merged<'d>(
         &'d self,
-        definition: &'d Definition<'a>,
-    ) -> impl Iterator<Item = &'d Definition<'a>> {
+        definition: &'d TraefikObjectDefinition<'a>,
+    ) -> impl Iterator<Item = &'d TraefikObjectDefinition<'a>> {
         let all = self.named(&definition.name).iter();
         all.filter(move |it| {
             it.service.name == definition.service.name || it.is_merged_with(definition)
@@ -102,8 +109,8 @@ impl<'a> Definitions<'a> {
 
     /// The unique name of a Traefik router or pool in the route table. The name ends with the namespace, except for one
     /// definition per name that an admin wrote. This keeps a deployer from changing the name of another stack's route.
-    pub(super) fn table_name(&self, definition: &Definition<'a>) -> String {
-        let Definition { name, service, .. } = definition;
+    pub(super) fn table_name(&self, definition: &TraefikObjectDefinition<'a>) -> String {
+        let TraefikObjectDefinition { name, service, .. } = definition;
         let by_admins = self.named(name).iter().filter(|it| it.is_by_admins());
         let first = by_admins.min_by_key(|it| !it.is_unrecorded());
         if first.is_some_and(|it| it.service.name == service.name) {
@@ -118,8 +125,8 @@ impl<'a> Definitions<'a> {
         &self,
         name: &str,
         user: &RoutedService<'_>,
-    ) -> Result<Option<&Definition<'a>>, String> {
-        self.find(name, user, |_| user.is_by_admin(), Definition::is_merged_with)
+    ) -> Result<Option<&TraefikObjectDefinition<'a>>, String> {
+        self.find(name, user, |_| user.is_by_admin(), TraefikObjectDefinition::is_merged_with)
     }
 
     /// Resolves a reference to a middleware.
@@ -127,8 +134,9 @@ impl<'a> Definitions<'a> {
         &self,
         name: &str,
         user: &RoutedService<'_>,
-    ) -> Result<Option<&Definition<'a>>, String> {
-        let is_visible = |it: &Definition<'a>| it.services.iter().any(|it| user.may_use(it));
+    ) -> Result<Option<&TraefikObjectDefinition<'a>>, String> {
+        let is_visible =
+            |it: &TraefikObjectDefinition<'a>| it.services.iter().any(|it| user.may_use(it));
         self.find(name, user, is_visible, |one, other| one.settings == other.settings)
     }
 
@@ -142,11 +150,11 @@ impl<'a> Definitions<'a> {
         &self,
         name: &str,
         user: &RoutedService<'_>,
-        is_visible: impl Fn(&Definition<'a>) -> bool,
-        is_equivalent: impl Fn(&Definition<'a>, &Definition<'a>) -> bool,
-    ) -> Result<Option<&Definition<'a>>, String> {
-        let is_own = |it: &Definition<'a>| it.service.namespace() == user.namespace();
-        let precedence = |it: &Definition<'a>| {
+        is_visible: impl Fn(&TraefikObjectDefinition<'a>) -> bool,
+        is_equivalent: impl Fn(&TraefikObjectDefinition<'a>, &TraefikObjectDefinition<'a>) -> bool,
+    ) -> Result<Option<&TraefikObjectDefinition<'a>>, String> {
+        let is_own = |it: &TraefikObjectDefinition<'a>| it.service.namespace() == user.namespace();
+        let precedence = |it: &TraefikObjectDefinition<'a>| {
             let is_shared = it.services.iter().any(|it| it.origin.is_shared);
             (is_own(it), is_shared, it.is_unrecorded())
         };

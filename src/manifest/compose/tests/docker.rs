@@ -222,10 +222,10 @@ x-name: shop
 
 #[test]
 fn rendered_file_is_accepted_by_dockers_client() {
-    let request = StackRequest {
+    let request = StackLoadOptions {
         files: vec!["stack.yml".into()],
         profiles: vec!["x".to_owned()],
-        ..StackRequest::default()
+        ..StackLoadOptions::default()
     };
     let first = world([("/app/stack.yml", COMPOSE)]);
     let written = first.with(|outside| {

@@ -4,7 +4,7 @@
 use super::super::object::KubeObject;
 use super::RouteContext;
 use super::model::EntryPoints;
-use crate::domain::route::{EntryPoint, names_only_versions_and_ciphers};
+use crate::domain::route::{TraefikEntryPoint, names_only_versions_and_ciphers};
 
 /// The words that mark an ingress class or a load balancer as reachable only from a private network.
 const PRIVATE_NETWORK_WORDS: [&str; 5] = ["internal", "intranet", "private", "tailscale", "vpn"];
@@ -27,7 +27,8 @@ pub(super) fn entry_points<'n>(
     object: &KubeObject<'_>,
 ) -> EntryPoints {
     let names = names.map(str::trim).filter(|name| !name.is_empty());
-    let (known, unknown): (Vec<_>, Vec<_>) = names.partition(|it| EntryPoint::named(it).is_some());
+    let (known, unknown): (Vec<_>, Vec<_>) =
+        names.partition(|it| TraefikEntryPoint::named(it).is_some());
     if !unknown.is_empty() {
         let problem = format!(
             "the entry point {} is unknown: web is port 80 and websecure port 443, and both are public",
@@ -45,7 +46,8 @@ pub(super) fn entry_points<'n>(
             object.fields.log.warn(object.fields.position, message);
         }
     }
-    let https = known.into_iter().any(|it| EntryPoint::named(it) == Some(EntryPoint::Https));
+    let https =
+        known.into_iter().any(|it| TraefikEntryPoint::named(it) == Some(TraefikEntryPoint::Https));
     EntryPoints { http: !https, https }
 }
 

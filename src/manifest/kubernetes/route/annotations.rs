@@ -11,7 +11,7 @@ use super::model::{
 use super::{access, middleware};
 use crate::domain::Labels;
 use crate::domain::route::BackendScheme;
-use crate::domain::route::writer::{RequestRate, RouteSettings, RouteValue};
+use crate::domain::route::writer::{RequestRate, RouteSettingValue, RouteSettings};
 use crate::manifest::tree::Value;
 
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
@@ -126,13 +126,13 @@ impl IngressOptions {
             }
             "backend-protocol" => match value.to_ascii_uppercase().as_str() {
                 "HTTPS" | "GRPCS" => {
-                    self.settings.scheme = Some(RouteValue::Typed(BackendScheme::Https))
+                    self.settings.scheme = Some(RouteSettingValue::Typed(BackendScheme::Https))
                 }
-                "GRPC" => self.settings.scheme = Some(RouteValue::Typed(BackendScheme::H2c)),
+                "GRPC" => self.settings.scheme = Some(RouteSettingValue::Typed(BackendScheme::H2c)),
                 "HTTP" | "AUTO_HTTP" => {}
                 _ => return false,
             },
-            "affinity" => self.settings.sticky = Some(RouteValue::Typed(true)),
+            "affinity" => self.settings.sticky = Some(RouteSettingValue::Typed(true)),
             "whitelist-source-range" | "allowlist-source-range" => {
                 self.settings.allow = Some(value.split(',').map(str::to_owned).collect());
             }
@@ -233,10 +233,10 @@ impl IngressOptions {
                 self.entry_points = Some(EntryPoints { http: false, https: true });
             }
             "service.sticky.cookie" => {
-                self.settings.sticky = Some(RouteValue::Verbatim(value.to_owned()))
+                self.settings.sticky = Some(RouteSettingValue::Verbatim(value.to_owned()))
             }
             "service.serversscheme" => {
-                self.settings.scheme = Some(RouteValue::Verbatim(value.to_owned()))
+                self.settings.scheme = Some(RouteSettingValue::Verbatim(value.to_owned()))
             }
             _ => return name.starts_with("service.sticky.cookie."),
         }

@@ -9,7 +9,7 @@ use crate::manifest::tree::TreeNode;
 
 /// The result of converting the filters of one `HTTPRoute` rule.
 #[derive(Debug, Default)]
-pub(super) struct RuleFilters {
+pub(super) struct HttpRouteRuleFilters {
     pub(super) middlewares: Vec<RouteMiddleware>,
     /// Whether the rule only redirects to HTTPS, which the reverse proxy does by default.
     pub(super) is_https_redirect: bool,
@@ -23,8 +23,8 @@ pub(super) fn read(
     path: &PathMatch,
     object: &KubeObject<'_>,
     (workloads, scope): (&[Workload<'_>], RouteContext<'_>),
-) -> RuleFilters {
-    let mut filtered = RuleFilters::default();
+) -> HttpRouteRuleFilters {
+    let mut filtered = HttpRouteRuleFilters::default();
     for (number, item) in rule.list("filters").iter().enumerate() {
         let filter = Fields::new(item, format!("{}.{number}", rule.path_of("filters")), rule.log);
         let kind = filter.text("type").unwrap_or_default();

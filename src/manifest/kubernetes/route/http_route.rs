@@ -5,7 +5,7 @@ use super::super::unused_fields;
 use super::super::workload::Workload;
 use super::model::{EntryPoints, HttpRoute, PathMatch, RouteBackend, quoted};
 use super::{RouteContext, filters};
-use crate::domain::route::writer::{RouteSettings, RouteValue};
+use crate::domain::route::writer::{RouteSettingValue, RouteSettings};
 use crate::manifest::fields::Fields;
 use crate::manifest::tree::{TreeNode, Value};
 
@@ -29,7 +29,7 @@ pub(super) fn read(
         let rule = Fields::new(item, format!("{}.{number}", spec.path_of("rules")), spec.log);
         let to = backends(&rule, object);
         let is_sticky = rule.get("sessionPersistence").is_some();
-        let sticky = is_sticky.then_some(RouteValue::Typed(true));
+        let sticky = is_sticky.then_some(RouteSettingValue::Typed(true));
         let settings = RouteSettings { sticky, ..RouteSettings::default() };
         for (path, matchers) in matches(&rule) {
             let filtered = filters::read(&rule, &path, object, (workloads, scope));

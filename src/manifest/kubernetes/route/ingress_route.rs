@@ -7,7 +7,7 @@ use super::model::{EntryPoints, HttpRoute, RouteBackend};
 use super::{RouteContext, access, middleware};
 use crate::domain::Labels;
 use crate::domain::route::names_only_versions_and_ciphers;
-use crate::domain::route::writer::{RouteSettings, RouteValue};
+use crate::domain::route::writer::{RouteSettingValue, RouteSettings};
 use crate::manifest::fields::Fields;
 
 /// Reads all routes of an `IngressRoute`.
@@ -108,10 +108,10 @@ fn backend(
     settings: &mut RouteSettings,
 ) -> RouteBackend {
     if let Some(scheme) = service.text("scheme") {
-        settings.scheme = Some(RouteValue::Verbatim(scheme));
+        settings.scheme = Some(RouteSettingValue::Verbatim(scheme));
     }
     if service.get("sticky").is_some() {
-        settings.sticky = Some(RouteValue::Typed(true));
+        settings.sticky = Some(RouteSettingValue::Typed(true));
     }
     if service.text("kind").as_deref() == Some("TraefikService") {
         service.error(

@@ -6,7 +6,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 
-use crate::domain::admission::{MountScope, VolumeLimit};
+use crate::domain::admission::{AllowedMountPaths, VolumeHostPathLimit};
 use crate::domain::cluster::{
     AddressPool, CertificateAuthority, ClusterSpec, RootRotation, TrustBundle,
 };
@@ -27,7 +27,7 @@ use crate::domain::service::job::{CronJobHistory, CronJobRun};
 use crate::domain::service::policy::UpdatePolicy;
 use crate::domain::service::scaling_schedule::ScalingSchedule;
 use crate::domain::service::slot_command::{SlotCommand, SlotCommandKind};
-use crate::domain::service::versions::VersionHealth;
+use crate::domain::service::versions::ServiceVersionHealth;
 use crate::domain::service::{
     EndpointMode, JobRun, Mode, PortConfig, Protocol, PublishMode, UpdateState, UpdateStatus,
 };
@@ -36,7 +36,7 @@ use crate::domain::volume::claim::{
     MaintenanceOperation, StandbyCopy, SupersededCopy, VolumeClaimRole, VolumeCutover,
     VolumeMaintenance, VolumePresence,
 };
-use crate::domain::volume::data_set::{DataOrigin, DataSet, TaskVolume};
+use crate::domain::volume::data_set::{DataSet, TaskVolume, VolumeDataOrigin};
 use crate::domain::{
     ClaimId, Cluster, ClusterId, Config, Extra, Labels, Meta, Nanos, Network, NetworkNode, Node,
     Position, RaftId, Secret, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus,
@@ -143,7 +143,7 @@ fn task() -> impl Strategy<Value = Task> {
         let restarts = RestartStreak { count: u32::MAX, since: Timestamp(since) };
         let (slot, node, addresses) = place;
         let not_before = Timestamp(not_before);
-        let data_set = DataSet::new(DataOrigin::Copy, id.to_bytes());
+        let data_set = DataSet::new(VolumeDataOrigin::Copy, id.to_bytes());
         let volume = TaskVolume { name: "db".to_owned(), data_set, must_exist: spec % 2 == 0 };
         Task {
             id,
@@ -299,7 +299,11 @@ fn service() -> impl Strategy<Value = Service> {
     let found =
         (vec(address(), 0..3), vec(port(), 0..3), vec(instance(), 0..3), vec(order, 0..3), log());
     let ids = (service_id(), meta(), text());
-    let trial = one_of(&[VersionHealth::Passed, VersionHealth::Open, VersionHealth::Failed]);
+    let trial = one_of(&[
+        ServiceVersionHealth::Passed,
+        ServiceVersionHealth::Open,
+        ServiceVersionHealth::Failed,
+    ]);
     let job = option::of(any::<[u64; 3]>().prop_map(|[iteration, since, started_at]| JobRun {
         iteration,
         since,
@@ -413,15 +417,16 @@ fn version() -> impl Strategy<Value = SpecVersion> {
             it
         },
     );
-    let leads = prop_oneof![Just(MountScope::AsJudged), Just(MountScope::Anywhere)];
+    let leads = prop_oneof![Just(AllowedMountPaths::AsJudged), Just(AllowedMountPaths::Anywhere)];
     (service_id(), any::<u64>(), spec, leads).prop_map(|(service, number, spec, mount_scope)| {
-        let limit = (number % 2 == 0).then(|| ("data".to_owned(), VolumeLimit::NoHostPaths));
+        let limit =
+            (number % 2 == 0).then(|| ("data".to_owned(), VolumeHostPathLimit::NoHostPaths));
         SpecVersion {
             service,
             number,
             spec: Arc::new(spec),
             mount_scope,
-            route_claims: crate::domain::route::RouteClaims::default(),
+            route_claims: crate::domain::route::RouteHostOwnership::default(),
             volume_limits: limit.into_iter().collect(),
         }
     })
@@ -525,7 +530,7 @@ fn claim() -> impl Strategy<Value = VolumeClaim> {
     (ids, [text(), text(), text(), text(), text()], rest).prop_map(
         |((id, meta, slot, node), names, ([generation, since], detached, standby, switch))| {
             let ([service, source, volume, host, engine], since) = (names, Timestamp(since));
-            let data_set = detached.then(|| DataSet::new(DataOrigin::Restore, id.to_bytes()));
+            let data_set = detached.then(|| DataSet::new(VolumeDataOrigin::Restore, id.to_bytes()));
             let work =
                 [MaintenanceOperation::Restore, MaintenanceOperation::Move { to: node, rate: 7 }];
             let choice = usize::from(id.to_bytes()[0]);
