@@ -48,16 +48,17 @@ sim() {
 engine() { with_engine cargo test --locked --quiet --test it -- --test-threads=1 engine:: agent::; }
 e2e() {
     install_browser
-    # Scheduled backups take minutes: the full run waits for them, on the latest engine.
+    # Scheduled backups and the tests in modules named `full` take minutes: the full run waits for them, on the latest engine.
     local later='chaos|mixed|libraries'
-    [ -n "${LAB_ENGINE:-}" ] || later="$later|volumes"
+    [ -n "${LAB_ENGINE:-}" ] || later="$later|volumes|.*::full"
     if install_cargo_tool nextest; then
         local which; which=$(listed e2e)
         # The end-to-end tests mostly wait, so that two cores can run three labs side by side.
         # shellcheck disable=SC2086 # Each word of the list is an argument.
         run_tests --test-threads 3 ${which:---test e2e} -E "not test(/^($later)::/)"
     else
-        cargo test --locked --test e2e -- --test-threads=1 --nocapture --skip chaos:: --skip mixed:: --skip libraries:: --skip volumes::
+        cargo test --locked --test e2e -- --test-threads=1 --nocapture --skip chaos:: --skip mixed:: --skip libraries:: \
+            --skip volumes:: --skip ::full::
     fi
 }
 quickstart() {

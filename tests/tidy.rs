@@ -73,7 +73,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
 /// The folders or files that may name each dependency.
 const HOMES: &[(&str, &[&str])] = &[
     ("sled", &["env/disk"]),
-    ("ring", &["env/crypto", "domain/access/audit.rs"]),
+    ("ring", &["env/crypto", "domain/access/audit.rs", "domain/cluster_image/digest.rs"]),
     ("getrandom", &["env/entropy", "cli/os.rs"]),
     ("openraft", &["raft"]),
     ("openraft_rt_tokio", &["raft"]),
@@ -141,8 +141,9 @@ const FOR_OTHERS: &[&str] = &[
 
 /// The only file that may spell a `swarm.*` label.
 const LABEL_TABLE: &str = "domain/labels/table.rs";
-/// Strings that begin like a label: the systemd unit, the socket, and a comment in tar archives.
-const NOT_LABELS: &[&str] = &["swarm.service\"", "swarm.sock\"", "swarm.disk-usage=\""];
+/// Strings that begin like a label: the systemd unit, the registry of cluster images, the socket, and a comment in tar archives.
+const NOT_LABELS: &[&str] =
+    &["swarm.service\"", "swarm.invalid\"", "swarm.sock\"", "swarm.disk-usage=\""];
 
 /// Folders that may not use async, the clock, randomness or I/O.
 const PURE: &[&str] = &["domain", "state", "planner", "health", "api_types", "template"];

@@ -6,6 +6,7 @@
 pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod cluster_backups;
+pub(crate) mod cluster_images;
 pub(crate) mod images;
 pub(crate) mod login;
 pub(crate) mod map;

@@ -9,6 +9,7 @@ pub mod admission;
 pub mod backup;
 pub mod certificate;
 pub mod cluster;
+pub mod cluster_image;
 pub mod container;
 pub mod id;
 pub mod labels;

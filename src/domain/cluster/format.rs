@@ -110,6 +110,14 @@ impl Format {
     pub const SUBPATHS: Self = Self(5);
     /// The first data format version in which a role grant can allow `exec` in containers.
     pub const EXEC_GRANTS: Self = Self(5);
+    /// The first data format version in which the cluster stores images, and whose agents fetch them from other nodes.
+    pub const CLUSTER_IMAGES: Self = Self(5);
+    /// The first data format version whose agents mount the content of a cluster image as a read-only directory or file.
+    pub const IMAGE_MOUNTS: Self = Self(5);
+    /// The first data format version in which a stack is an object of the cluster, with a history of deployments.
+    pub const STACK_HISTORY: Self = Self(5);
+    /// The first data format version in which a stack can follow a git repository.
+    pub const GIT_SOURCES: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 

@@ -1,0 +1,65 @@
+//! The bodies of the routes below `/x/v1/repositories`, by which clients push images to the cluster.
+//!
+//! A push looks up which blobs the repository's stack has, uploads the others, and then commits the image:
+//!
+//! | request | body | response |
+//! |---|---|---|
+//! | `POST …/lookup` | [`BlobLookupRequest`] | [`BlobLookupResponse`] |
+//! | `GET …/uploads/DIGEST?repository=` | | [`BlobUploadStatus`] |
+//! | `PUT …/uploads/DIGEST?repository=&size=&offset=[&diff-id=]` | the bytes from `offset` on | [`BlobUploadStatus`] |
+//! | `POST …/images` | [`CommitImageRequest`] | [`CommitImageResponse`] |
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::cluster_image::{
+    BlobDescriptor, ContentDigest, ImageContent, ImageLayer, ImageRepository,
+};
+
+/// Asks which layers and configs of an image need no upload.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct BlobLookupRequest {
+    pub(crate) repository: ImageRepository,
+    /// The digests of the uncompressed layers.
+    #[serde(rename = "DiffIDs")]
+    pub(crate) diff_ids: Vec<ContentDigest>,
+    /// The digests of the image configs.
+    pub(crate) configs: Vec<ContentDigest>,
+}
+
+/// The layers and configs that the cluster has, and that an image in the repository may use.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct BlobLookupResponse {
+    pub(crate) layers: Vec<ImageLayer>,
+    pub(crate) configs: Vec<BlobDescriptor>,
+}
+
+/// How far the upload of a blob has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct BlobUploadStatus {
+    /// The number of bytes that have arrived; an interrupted upload continues there.
+    pub(crate) offset: u64,
+    /// Whether the whole blob has arrived and matches its digest.
+    pub(crate) complete: bool,
+}
+
+/// Asks the cluster to store an image whose blobs it has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CommitImageRequest {
+    pub(crate) repository: ImageRepository,
+    /// The tag that is to point to the image. Deployments name their images by digest only.
+    pub(crate) tag: Option<String>,
+    pub(crate) content: ImageContent,
+}
+
+/// The image that the cluster has stored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CommitImageResponse {
+    pub(crate) digest: ContentDigest,
+    /// The host names of the nodes that have synced the image to their disks.
+    pub(crate) holders: Vec<String>,
+}

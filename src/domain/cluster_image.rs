@@ -1,0 +1,35 @@
+//! Cluster images: images that the cluster stores itself, so that no registry is needed.
+//!
+//! The replicated state holds one small [`ClusterImage`] for each. The configs and layers are blobs: files on the nodes,
+//! named by their digest, which never enter the Raft log. Specs name such an image `swarm.invalid/REPOSITORY@DIGEST`.
+
+pub mod content;
+pub mod digest;
+pub mod reference;
+
+use std::collections::BTreeSet;
+
+pub use content::{BlobDescriptor, ImageContent, ImageLayer, ImagePlatform, PlatformImage};
+pub use digest::{ContentDigest, ContentHasher};
+pub use reference::{ClusterImageReference, ImageRepository};
+
+use super::{Meta, NodeId, Timestamp};
+
+/// The record of one image that the cluster stores. A repository has at most one record for each digest.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClusterImage {
+    /// The record's revisions and timestamps.
+    pub meta: Meta,
+    /// The repository that the image was pushed to.
+    pub repository: ImageRepository,
+    /// The digest of the image's index, as [`ImageContent::digest`] computed it for the push.
+    pub digest: ContentDigest,
+    /// The tags of the repository that point to this image.
+    pub tags: BTreeSet<String>,
+    /// The image's configs and layers.
+    pub content: ImageContent,
+    /// The nodes that have synced all blobs of the image to their disks.
+    pub holders: BTreeSet<NodeId>,
+    /// The time of the latest push of this image.
+    pub pushed_at: Timestamp,
+}
