@@ -13,7 +13,8 @@ pub use content::{BlobDescriptor, ImageContent, ImageLayer, ImagePlatform, Platf
 pub use digest::{ContentDigest, ContentHasher};
 pub use reference::{ClusterImageReference, ImageRepository};
 
-use super::{Meta, NodeId, Timestamp};
+use super::service::TaskTemplate;
+use super::{ClusterImageId, Meta, NodeId, Timestamp};
 
 /// The record of one image that the cluster stores. A repository has at most one record for each digest.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,4 +33,39 @@ pub struct ClusterImage {
     pub holders: BTreeSet<NodeId>,
     /// The time of the latest push of this image.
     pub pushed_at: Timestamp,
+}
+
+impl ClusterImage {
+    /// Returns the ID of the record for an image in a repository.
+    #[must_use]
+    pub fn id_of(repository: &ImageRepository, digest: ContentDigest) -> ClusterImageId {
+        let mut hasher = ContentHasher::default();
+        hasher.update(&digest.0);
+        hasher.update(repository.as_str().as_bytes());
+        let mut bytes = [0; 16];
+        bytes.copy_from_slice(&hasher.finish().0[..16]);
+        ClusterImageId::from_bytes(bytes)
+    }
+
+    /// Returns the ID of this record.
+    #[must_use]
+    pub fn id(&self) -> ClusterImageId {
+        Self::id_of(&self.repository, self.digest)
+    }
+
+    /// Returns the reference that names this image by its digest.
+    #[must_use]
+    pub fn reference(&self) -> ClusterImageReference {
+        let (repository, digest) = (self.repository.clone(), Some(self.digest));
+        ClusterImageReference { repository, tag: None, digest }
+    }
+}
+
+impl TaskTemplate {
+    /// Returns the cluster images that a task needs. Malformed references, which validation refuses, are left out.
+    #[must_use]
+    pub fn cluster_images(&self) -> Vec<ClusterImageReference> {
+        let images = self.containers().map(|container| container.image.as_str());
+        images.filter_map(|image| ClusterImageReference::parse(image).ok().flatten()).collect()
+    }
 }

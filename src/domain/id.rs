@@ -115,6 +115,8 @@ ids! {
     ClaimId;
     /// The ID of a cluster. It never changes.
     ClusterId;
+    /// The ID of the record of a cluster image. It is derived from the image's repository and digest.
+    ClusterImageId;
     /// The ID of a config.
     ConfigId;
     /// The ID of a cluster network.

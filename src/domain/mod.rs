@@ -31,8 +31,8 @@ pub use cluster::Cluster;
 pub use cluster::format::Format;
 pub use cluster::unlock::{Autolock, UnlockKey};
 pub use id::{
-    ClaimId, ClusterId, ConfigId, NetworkId, NodeId, RaftId, RequestId, SecretId, ServiceId,
-    SessionId, TaskId,
+    ClaimId, ClusterId, ClusterImageId, ConfigId, NetworkId, NodeId, RaftId, RequestId, SecretId,
+    ServiceId, SessionId, TaskId,
 };
 pub use meta::{Extra, Labels, Meta, Nanos, Position, Revision, Timestamp};
 pub use network::{Network, NetworkNode};

@@ -80,7 +80,10 @@ impl ObjectsToReplan {
             }
             // A volume claim's key does not identify its service; `from_events` marks the service instead.
             ObjectKey::Claim(_) => *self = Self::All,
-            ObjectKey::Secret(_) | ObjectKey::Config(_) | ObjectKey::Audit(_) => {}
+            ObjectKey::Secret(_)
+            | ObjectKey::Config(_)
+            | ObjectKey::ClusterImage(_)
+            | ObjectKey::Audit(_) => {}
         }
     }
 

@@ -129,9 +129,11 @@ impl Authorizer<'_> {
                     if role == Some(new.spec.role) { Permission::Run } else { Permission::Admin };
                 self.require(right, None, None)
             }
-            Object::Cluster(_) | Object::NetworkNode(_) | Object::Claim(_) | Object::Audit(_) => {
-                self.require(Permission::Admin, None, None)
-            }
+            Object::Cluster(_)
+            | Object::NetworkNode(_)
+            | Object::Claim(_)
+            | Object::ClusterImage(_)
+            | Object::Audit(_) => self.require(Permission::Admin, None, None),
         }
     }
 
@@ -151,6 +153,7 @@ impl Authorizer<'_> {
             | ObjectKey::Network(_)
             | ObjectKey::NetworkNode(..)
             | ObjectKey::Claim(_)
+            | ObjectKey::ClusterImage(_)
             | ObjectKey::Audit(_) => return self.require(Permission::Admin, None, None),
         };
         self.require(Permission::Deploy, Some(labels.unwrap_or(NO_LABELS)), None)

@@ -10,6 +10,7 @@ use super::{Change, Object, ObjectKey, State};
 use crate::domain::access::audit::AuditEvent;
 use crate::domain::access::{Account, IdentityProvider, stack_of};
 use crate::domain::cluster::ClusterSpec;
+use crate::domain::cluster_image::ClusterImage;
 use crate::domain::container::{Mount, MountKind};
 use crate::domain::service::PortConfig;
 use crate::domain::{Cluster, Service, ServiceId, ServiceSpec, SpecVersion};
@@ -58,6 +59,11 @@ struct AuditEventBuilder<'a> {
 fn event(action: &str, what: &str, name: &str, stack: &str) -> AuditEvent {
     let [action, what, name, stack] = [action, what, name, stack].map(str::to_owned);
     AuditEvent { action, what, name, stack, ..AuditEvent::default() }
+}
+
+fn image_event(action: &str, image: &ClusterImage) -> AuditEvent {
+    let stack = image.repository.namespace().unwrap_or_default();
+    event(action, "image", &image.reference().to_string(), stack)
 }
 
 /// An event for an object that was created, or updated in the given fields.
@@ -114,6 +120,7 @@ impl AuditEventBuilder<'_> {
                 event("update", "task", &name, state.stack_of_service(new.service))
             }
             Object::Claim(new) => event("update", "volume", &new.volume, ""),
+            Object::ClusterImage(new) => image_event("push", new),
             Object::NetworkNode(_) | Object::Audit(_) => return Vec::new(),
         };
         vec![found]
@@ -139,6 +146,7 @@ impl AuditEventBuilder<'_> {
                 event("remove", "network", &network.name, stack_of(&network.labels))
             }
             ObjectKey::Claim(id) => event("remove", "volume", &state.claims.get(id)?.volume, ""),
+            ObjectKey::ClusterImage(id) => image_event("remove", state.cluster_images.get(id)?),
             ObjectKey::Cluster
             | ObjectKey::SpecVersion(..)
             | ObjectKey::Task(_)

@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::domain::access::audit::AuditRecord;
+use crate::domain::cluster_image::ClusterImage;
 use crate::domain::node::Description;
 use crate::domain::service::VersionNumber;
 use crate::domain::{
-    ClaimId, Cluster, Config, ConfigId, Network, NetworkId, NetworkNode, Node, NodeId, RequestId,
-    Revision, Secret, SecretId, Service, ServiceId, SpecVersion, Task, TaskId, TaskStatus,
-    Timestamp, VolumeClaim,
+    ClaimId, Cluster, ClusterImageId, Config, ConfigId, Network, NetworkId, NetworkNode, Node,
+    NodeId, RequestId, Revision, Secret, SecretId, Service, ServiceId, SpecVersion, Task, TaskId,
+    TaskStatus, Timestamp, VolumeClaim,
 };
 
 /// A command in the Raft log: a list of changes that are applied atomically. The leader sets the command's timestamp when
@@ -110,6 +111,8 @@ pub enum Object {
     Config(Arc<Config>),
     /// A volume claim, which records the node that holds a service's volume.
     Claim(Arc<VolumeClaim>),
+    /// The record of an image that the cluster stores.
+    ClusterImage(Arc<ClusterImage>),
     /// A record of the audit log. Only the change [`Change::Note`] creates one.
     Audit(Arc<AuditRecord>),
 }
@@ -137,6 +140,8 @@ pub enum ObjectKey {
     Config(ConfigId),
     /// A volume claim, which records the node that holds a service's volume.
     Claim(ClaimId),
+    /// The key of the record of a cluster image.
+    ClusterImage(ClusterImageId),
     /// A record of the audit log, by its number.
     Audit(u64),
 }
@@ -156,6 +161,7 @@ impl Object {
             Self::Secret(secret) => ObjectKey::Secret(secret.id),
             Self::Config(config) => ObjectKey::Config(config.id),
             Self::Claim(claim) => ObjectKey::Claim(claim.id),
+            Self::ClusterImage(image) => ObjectKey::ClusterImage(image.id()),
             Self::Audit(record) => ObjectKey::Audit(record.number),
         }
     }

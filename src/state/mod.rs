@@ -18,6 +18,7 @@ pub(crate) mod canary;
 mod certificates;
 mod change;
 mod claims;
+mod cluster_images;
 pub mod data;
 mod disruption;
 pub mod endpoints;
@@ -57,10 +58,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::domain::access::audit::AuditRecord;
+use crate::domain::cluster_image::ClusterImage;
 use crate::domain::service::{Protocol, VersionNumber};
 use crate::domain::{
-    ClaimId, Cluster, Config, ConfigId, Network, NetworkId, NetworkNode, Node, NodeId, Position,
-    Secret, SecretId, Service, ServiceId, SpecVersion, Task, TaskId, Timestamp, VolumeClaim,
+    ClaimId, Cluster, ClusterImageId, Config, ConfigId, Network, NetworkId, NetworkNode, Node,
+    NodeId, Position, Secret, SecretId, Service, ServiceId, SpecVersion, Task, TaskId, Timestamp,
+    VolumeClaim,
 };
 
 /// The replicated cluster state: the data that all managers agree on through Raft. Cloning is O(1), because the tables
@@ -92,6 +95,8 @@ pub struct State {
     pub configs: Table<ConfigId, Config>,
     /// The volume claims, which record the nodes that hold the volumes of services.
     pub claims: Table<ClaimId, VolumeClaim>,
+    /// The records of the images that the cluster stores.
+    pub cluster_images: Table<ClusterImageId, ClusterImage>,
     /// The newest records of the audit log, by number, without gaps.
     pub audit: Table<u64, AuditRecord>,
     /// An index of the services by name. Names are in lower case here and in the other name indexes.

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use super::{Object, ObjectKey};
+use crate::domain::cluster_image::ClusterImage;
 use crate::domain::{
     Cluster, Config, Meta, Network, NetworkNode, Node, Secret, Service, Task, VolumeClaim,
 };
@@ -24,6 +25,7 @@ impl ObjectKey {
             Self::Secret(_) => "secret",
             Self::Config(_) => "config",
             Self::Claim(_) => "claim",
+            Self::ClusterImage(_) => "cluster image",
             Self::Audit(_) => "audit record",
         }
     }
@@ -42,6 +44,7 @@ impl ObjectKey {
             Self::Secret(id) => id.to_string(),
             Self::Config(id) => id.to_string(),
             Self::Claim(id) => id.to_string(),
+            Self::ClusterImage(id) => id.to_string(),
             Self::Audit(number) => number.to_string(),
         }
     }
@@ -62,6 +65,7 @@ impl Object {
             Self::Secret(it) => Some(it.meta),
             Self::Config(it) => Some(it.meta),
             Self::Claim(it) => Some(it.meta),
+            Self::ClusterImage(it) => Some(it.meta),
         }
     }
 
@@ -81,6 +85,9 @@ impl Object {
             Self::Secret(it) => Self::Secret(Arc::new(Secret { meta, ..(**it).clone() })),
             Self::Config(it) => Self::Config(Arc::new(Config { meta, ..(**it).clone() })),
             Self::Claim(it) => Self::Claim(Arc::new(VolumeClaim { meta, ..(**it).clone() })),
+            Self::ClusterImage(it) => {
+                Self::ClusterImage(Arc::new(ClusterImage { meta, ..(**it).clone() }))
+            }
         }
     }
 

@@ -46,6 +46,7 @@ impl State {
             .chain(self.secrets.values().cloned().map(Object::Secret))
             .chain(self.configs.values().cloned().map(Object::Config))
             .chain(self.claims.values().cloned().map(Object::Claim))
+            .chain(self.cluster_images.values().cloned().map(Object::ClusterImage))
             .chain(self.audit.values().cloned().map(Object::Audit))
     }
 
@@ -67,6 +68,9 @@ impl State {
             ObjectKey::Secret(id) => self.secrets.get(id).cloned().map(Object::Secret),
             ObjectKey::Config(id) => self.configs.get(id).cloned().map(Object::Config),
             ObjectKey::Claim(id) => self.claims.get(id).cloned().map(Object::Claim),
+            ObjectKey::ClusterImage(id) => {
+                self.cluster_images.get(id).cloned().map(Object::ClusterImage)
+            }
             ObjectKey::Audit(number) => self.audit.get(number).cloned().map(Object::Audit),
         }
     }
@@ -129,6 +133,9 @@ impl State {
                 self.claim_table.insert(Arc::clone(&row));
                 self.claims.insert(row.id, row);
             }
+            Object::ClusterImage(row) => {
+                self.cluster_images.insert(row.id(), row);
+            }
             Object::Audit(row) => {
                 self.audit.insert(row.number, row);
             }
@@ -188,6 +195,9 @@ impl State {
                 if let Some(old) = self.claims.remove(id) {
                     self.claim_table.remove(&old);
                 }
+            }
+            ObjectKey::ClusterImage(id) => {
+                self.cluster_images.remove(id);
             }
             ObjectKey::Audit(number) => {
                 self.audit.remove(number);

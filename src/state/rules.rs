@@ -52,7 +52,7 @@ pub(super) fn check(
         (Object::Node(new), _) => node(state, new, None),
         (Object::Claim(new), old) => claim(state, new, old),
         (Object::Audit(_), _) => broken("audit records cannot be written directly"),
-        (Object::Cluster(_) | Object::SpecVersion(_), _) => Ok(()),
+        (Object::Cluster(_) | Object::SpecVersion(_) | Object::ClusterImage(_), _) => Ok(()),
     }
 }
 

@@ -7,6 +7,7 @@ pub mod assignment;
 mod attachment;
 mod audit;
 pub(crate) mod cluster;
+mod cluster_image;
 mod log_filter;
 mod network;
 pub mod object;

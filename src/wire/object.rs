@@ -8,7 +8,9 @@ use super::parts::{
     encode_id, encode_ip, encode_json, id, invalid_field, ip, json, required, socket,
 };
 use super::{DecodeError, types};
-use crate::domain::{ClaimId, ConfigId, NetworkId, NodeId, Revision, SecretId, ServiceId, TaskId};
+use crate::domain::{
+    ClaimId, ClusterImageId, ConfigId, NetworkId, NodeId, Revision, SecretId, ServiceId, TaskId,
+};
 use crate::state::{Change, Object, ObjectKey, Precondition, Rejection};
 
 /// Encodes a change of the cluster state for the Raft log.
@@ -55,6 +57,7 @@ impl From<&Object> for types::Object {
             Object::Secret(it) => Kind::Secret((&**it).into()),
             Object::Config(it) => Kind::Config((&**it).into()),
             Object::Claim(it) => Kind::Claim((&**it).into()),
+            Object::ClusterImage(it) => Kind::ClusterImage((&**it).into()),
             Object::Audit(it) => Kind::Audit((&**it).into()),
         };
         Self { kind: Some(kind) }
@@ -77,6 +80,7 @@ impl TryFrom<types::Object> for Object {
             Kind::Secret(it) => Self::Secret(Arc::new(it.try_into()?)),
             Kind::Config(it) => Self::Config(Arc::new(it.try_into()?)),
             Kind::Claim(it) => Self::Claim(Arc::new(it.try_into()?)),
+            Kind::ClusterImage(it) => Self::ClusterImage(Arc::new(it.try_into()?)),
             Kind::Audit(it) => Self::Audit(Arc::new(it.try_into()?)),
         })
     }
@@ -97,6 +101,7 @@ impl From<&ObjectKey> for types::ObjectKey {
             ObjectKey::Secret(id) => (8, Some(id.to_bytes()), None, 0),
             ObjectKey::Config(id) => (9, Some(id.to_bytes()), None, 0),
             ObjectKey::Claim(id) => (10, Some(id.to_bytes()), None, 0),
+            ObjectKey::ClusterImage(id) => (11, Some(id.to_bytes()), None, 0),
             ObjectKey::Audit(number) => (60, None, None, *number),
         };
         let bytes = |id: Option<[u8; 16]>| id.map(encode_id).unwrap_or_default();
@@ -122,6 +127,7 @@ impl TryFrom<types::ObjectKey> for ObjectKey {
             8 => Self::Secret(id("id", &it.id, SecretId::from_slice)?),
             9 => Self::Config(id("id", &it.id, ConfigId::from_slice)?),
             10 => Self::Claim(id("id", &it.id, ClaimId::from_slice)?),
+            11 => Self::ClusterImage(id("id", &it.id, ClusterImageId::from_slice)?),
             60 => Self::Audit(it.number),
             other => return Err(invalid_field("kind", format!("unknown object kind {other}"))),
         })
@@ -230,7 +236,7 @@ impl TryFrom<types::Change> for Change {
 }
 
 /// The kinds of cluster objects that the error for a rejected Raft proposal can name.
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 11] = [
     "cluster",
     "node",
     "service",
@@ -241,6 +247,7 @@ const KINDS: [&str; 10] = [
     "secret",
     "config",
     "claim",
+    "cluster image",
 ];
 
 fn kind_named(name: &str) -> &'static str {

@@ -126,6 +126,7 @@ fn unlabelled_event(event: &Event, state: &State) -> Option<ApiEventMessage> {
         | Object::Task(_)
         | Object::NetworkNode(_)
         | Object::Claim(_)
+        | Object::ClusterImage(_)
         | Object::Audit(_) => None,
     }
 }

@@ -149,6 +149,12 @@ pub struct ClusterImageReference {
 }
 
 impl ClusterImageReference {
+    /// Returns the tag, or `latest` if the reference has none.
+    #[must_use]
+    pub fn tag_or_default(&self) -> &str {
+        self.tag.as_deref().unwrap_or("latest")
+    }
+
     /// Parses an image reference. Returns `None` for an image of another registry.
     ///
     /// # Errors

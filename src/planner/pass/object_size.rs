@@ -38,9 +38,11 @@ pub(super) fn size(object: &Object) -> usize {
             let names = claim.service.len() + claim.source.len() + claim.volume.len();
             320 + names + standby + 64 * claim.superseded.len()
         }
-        Object::Cluster(_) | Object::Secret(_) | Object::Config(_) | Object::Audit(_) => {
-            MAX_BATCH_BYTES
-        }
+        Object::Cluster(_)
+        | Object::Secret(_)
+        | Object::Config(_)
+        | Object::ClusterImage(_)
+        | Object::Audit(_) => MAX_BATCH_BYTES,
     }
 }
 

@@ -201,7 +201,11 @@ fn make_cluster_with_two_tasks() -> Vec<Object> {
     }
     let rank = |object: &Object| match object {
         Object::Cluster(_) => 0,
-        Object::Node(_) | Object::Network(_) | Object::Secret(_) | Object::Config(_) => 1,
+        Object::Node(_)
+        | Object::Network(_)
+        | Object::Secret(_)
+        | Object::Config(_)
+        | Object::ClusterImage(_) => 1,
         Object::NetworkNode(_) | Object::SpecVersion(_) | Object::Claim(_) | Object::Audit(_) => 2,
         Object::Service(_) => 3,
         Object::Task(_) => 4,

@@ -756,7 +756,7 @@ pub struct NatPlace {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Object {
-    #[prost(oneof = "object::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 60")]
+    #[prost(oneof = "object::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 60")]
     pub kind: ::core::option::Option<object::Kind>,
 }
 /// Nested message and enum types in `Object`.
@@ -783,9 +783,29 @@ pub mod object {
         Config(super::Payload),
         #[prost(message, tag = "10")]
         Claim(super::Claim),
+        #[prost(message, tag = "11")]
+        ClusterImage(super::ClusterImage),
         #[prost(message, tag = "60")]
         Audit(super::AuditRecord),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterImage {
+    #[prost(message, optional, tag = "1")]
+    pub meta: ::core::option::Option<Meta>,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    /// SHA-256
+    #[prost(bytes = "bytes", tag = "3")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(string, repeated, tag = "4")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub content_json: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub holders: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "7")]
+    pub pushed_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditRecord {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use swarm::domain::cluster_image::{ClusterImage, ContentDigest};
 use swarm::domain::task::eviction::EvictionReason;
 use swarm::domain::volume::claim::{
     MaintenanceOperation, SupersededCopy, VolumeClaimRole, VolumeExistenceCertainty,
@@ -54,6 +55,36 @@ fn a_claim_stores_its_data_set_its_former_copies_and_its_move() {
         field(&[0xa2, 1], &work.concat()),
     ];
     assert_ends_with(Object::Claim(Arc::new(claim)), &end.concat());
+}
+
+#[test]
+fn a_cluster_image_stores_its_name_its_content_and_its_holders() {
+    let blob = format!(r#"{{"Digest":"{}","Size":5}}"#, ContentDigest([4; 32]));
+    let layer = format!(r#"{{"DiffID":"{}","Blob":{blob}}}"#, ContentDigest([6; 32]));
+    let content = format!(
+        r#"{{"Platforms":[{{"Platform":{{"OS":"linux","Architecture":"arm","Variant":"v7"}},"Config":{blob},"Layers":[{layer}]}}]}}"#
+    );
+    let image = ClusterImage {
+        meta: swarm::domain::Meta::default(),
+        repository: "shop/web".parse().unwrap(),
+        digest: ContentDigest([3; 32]),
+        tags: ["v1".to_owned()].into(),
+        content: serde_json::from_str(&content).unwrap(),
+        holders: [NodeId::from_bytes([7; 16])].into(),
+        pushed_at: Timestamp(9),
+    };
+    let mut content_key = vec![0x2a];
+    prost::encode_length_delimiter(content.len(), &mut content_key).unwrap();
+    let end = [
+        field(&[0x12], b"shop/web"),
+        field(&[0x1a], &[3; 32]),
+        field(&[0x22], b"v1"),
+        content_key,
+        content.into_bytes(),
+        field(&[0x32], &[7; 16]),
+        vec![0x38, 9],
+    ];
+    assert_ends_with(Object::ClusterImage(Arc::new(image)), &end.concat());
 }
 
 #[test]
