@@ -3,6 +3,8 @@
 #
 #   lab.sh up N [--managers M]   make hosts 1..N and form a cluster (hosts 1..M are managers; default: up to 3)
 #   lab.sh hosts N               make hosts 1..N without a cluster
+#   lab.sh bare N                make hosts 1..N with systemd, sshd and an engine but without swarm, and a laptop (see below)
+#   lab.sh laptop CMD…           run a command on the laptop, in the current directory
 #   lab.sh exec K CMD…           run a command inside host K
 #   lab.sh kill K [WHAT]         SIGKILL: host (default: every process in it), daemon (swarm), dockerd
 #   lab.sh stop K                power off: kill the host and take its network away
@@ -32,6 +34,12 @@
 # --live-restore), LAB_ENGINE (directory with the programs of another engine, such as that of tool.sh dockerd), LAB_DISK (size of
 # a disk for each daemon, such as 400M), LAB_CLOCK=1 (enables `clock`; needs libfaketime), LAB_NAT (hosts behind their own NAT
 # router, such as "3 4:random", each at 192.168.1.2; `random` is symmetric NAT, with another port for each destination).
+#
+# Bare hosts and the laptop have a private overlay as their root file system; they share only LAB_STATE, and can read this
+# repository. The laptop is host 99. It has an engine, `swarm`, and a key for ssh://root@host-K. `kill K`, `stop K` and `start K`
+# apply to whole bare hosts, and `start K` adds one. LAB_BARE selects variants, such as "2:sudo 2:no-systemd 3:no-engine":
+# sudo (the users ops, without a password, and anna, with lab-password), no-systemd, no-engine (apt can install it), and
+# latest-engine (that of tool.sh dockerd).
 set -euo pipefail
 # Tests run many commands in hosts, so the code before `exec` avoids starting processes.
 case "$0" in /*) here=${0%/*} ;; *) here=$(cd "$(dirname "$0")" && pwd) ;; esac
@@ -39,6 +47,7 @@ root=${here%/*}
 LAB_STATE=${LAB_STATE:-/var/tmp/swarm-lab}
 LAB_NAME=${LAB_NAME:-swl}
 UL=$LAB_NAME-ul
+LAPTOP=99
 name() { echo "$LAB_NAME-h$1"; }
 fail() { echo "lab: $*" >&2; exit 1; }
 [ "$EUID" = 0 ] || fail "namespaces need root: run as root"
@@ -141,6 +150,7 @@ host_up() {
     fi
     unlock
     rm -f "$d"/sock/* "$d/pid" "$d/stop-dockerd" "$d/stop-daemon"
+    [ ! -d "$LAB_STATE/ssh" ] || { bare_host_up "$k"; return; }
     SWARM_BIN=$(binary)
     export SWARM_BIN
     if [ -n "${LAB_CLOCK:-}" ]; then
@@ -166,6 +176,54 @@ host_up() {
     fail "host $k: no response from dockerd or swarm within 120 s"
 }
 
+# Boots bare host K, whose network exists. A host keeps the variants of its first boot.
+bare_host_up() {
+    local k=$1 h d it host=host-$1 variants='' up deadline=$((SECONDS + 120))
+    h=$(name "$k"); d=$LAB_STATE/$h
+    for it in ${LAB_BARE:-}; do [ "${it%:*}" != "$k" ] || variants+=" ${it#*:} "; done
+    [ "$k" != $LAPTOP ] || { host=laptop; variants+=" laptop "; }
+    [ -e "$d/variants" ] || echo "$variants" >"$d/variants"
+    variants=$(cat "$d/variants")
+    [[ $variants != *" sudo "* ]] || { it=$("$here/tool.sh" sudo); echo "${it%/usr/bin/sudo}" >"$d/sudo"; }
+    [[ $variants != *" no-engine "* ]] || { it=$("$here/tool.sh" packages); echo "${it%/*}" >"$d/packages"; }
+    if [[ $variants == *" latest-engine "* ]]; then
+        it=$("$here/tool.sh" dockerd)
+        local -x LAB_ENGINE=${it%/*} LAB_DOCKERD="--live-restore --feature containerd-snapshotter=true"
+    fi
+    LAB_ENGINE=$LAB_ENGINE ip netns exec "$h" unshare --mount --pid --fork --uts --ipc --kill-child --propagation private \
+        "$here/lab-bare-host.sh" "$host" "$h" "$d" "$variants" >>"$d/dockerd.log" 2>&1 </dev/null &
+    up=$!
+    until { [ "$k" = $LAPTOP ] || [ -n "$(ss --net "$h" -Hltn 'sport = 22')" ]; } &&
+        { [[ $variants == *" no-engine "* ]] || curl -sfm 10 -o /dev/null --unix-socket "$d/sock/docker.sock" http://engine/_ping; }; do
+        { kill -0 "$up" 2>/dev/null && [ $SECONDS -lt $deadline ]; } || { tail -5 "$d/dockerd.log" >&2; fail "host $k did not start"; }
+        sleep 0.2
+    done
+    tr -d ' ' <"/proc/$up/task/$up/children" | xargs >"$d/pid"
+}
+
+bare_up() {
+    local k jobs=()
+    mkdir -p "$LAB_STATE/ssh"
+    [ -z "$LAB_ENGINE" ] || echo "$LAB_ENGINE" >"$LAB_STATE/engine"
+    "$here/tool.sh" sshd >"$LAB_STATE/ssh/sshd"
+    for k in host laptop; do [ -e "$LAB_STATE/ssh/$k" ] || ssh-keygen -q -t ed25519 -N '' -f "$LAB_STATE/ssh/$k"; done
+    underlay_up
+    # The laptop uploads its program, of which the symbols of a debug build would be two thirds.
+    strip -o "$LAB_STATE/swarm" "$(binary)" & jobs+=($!)
+    for k in $(seq "$1") $LAPTOP; do host_up "$k" & jobs+=($!); done
+    for k in "${jobs[@]}"; do wait "$k"; done
+}
+
+# Removes the cgroups that a bare host has listed.
+remove_bare_cgroups() { # file
+    local controllers path hierarchy
+    while IFS=: read -r controllers path; do
+        hierarchy=/sys/fs/cgroup/${controllers#name=}
+        [ -n "$controllers" ] || [ ! -d /sys/fs/cgroup/unified ] || hierarchy=/sys/fs/cgroup/unified
+        find "$hierarchy$path" -depth -type d -exec rmdir {} + 2>/dev/null || true
+    done <"$1"
+}
+
 host_kill() {
     local pid file; file=$LAB_STATE/$(name "$1")/pid
     pid=$(cat "$file" 2>/dev/null) || return 0
@@ -182,6 +240,7 @@ host_off() {
     ip -n "$UL" link del "h$1" 2>/dev/null || true
     ip netns del "$h" 2>/dev/null || true
     ip netns del "$LAB_NAME-r$1" 2>/dev/null || true
+    [ ! -e "$LAB_STATE/$h/cgroups" ] || remove_bare_cgroups "$LAB_STATE/$h/cgroups"
     for cgroup in /sys/fs/cgroup/*/"$h" /sys/fs/cgroup/"$h"; do
         [ ! -d "$cgroup" ] || find "$cgroup" -depth -type d -exec rmdir {} + 2>/dev/null || true
     done
@@ -292,6 +351,8 @@ up)
     [ "${2:-}" = --managers ] && managers=${3:?missing number of managers}
     cluster_up "$n" "$managers" ;;
 hosts) hosts_up "${1:?missing number of hosts}" ;;
+bare) bare_up "${1:?missing number of hosts}" ;;
+laptop) inside $LAPTOP env -i --chdir="$PWD" HOME=/root TERM="${TERM:-dumb}" PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin "$@" ;;
 exec) k=${1:?missing host number}; shift; inside "$k" "$@" ;;
 kill)
     k=${1:?missing host number}
@@ -355,5 +416,5 @@ ip) echo "10.99.0.${1:?missing host number}" ;;
 log) cat "$LAB_STATE/$(name "${1:?missing host number}")/${2:-swarm}.log" ;;
 load) docker -H "unix://$LAB_STATE/$(name "${1:?missing host number}")/sock/docker.sock" import "${2:?missing tar file}" "${3:?missing image name}" ;;
 down) down ;;
-*) sed -n '2,34s/^# \{0,1\}//p' "$0"; [ "$command" = help ] || exit 2 ;;
+*) sed -n '2,/^set /s/^# \{0,1\}//p' "$0"; [ "$command" = help ] || exit 2 ;;
 esac

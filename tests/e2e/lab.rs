@@ -158,6 +158,31 @@ impl Lab {
         lab
     }
 
+    /// Starts hosts that have sshd but no swarm, and the laptop; `variants` is the value of `LAB_BARE` (see `lab.sh help`).
+    /// Returns `None` where a program that the hosts need cannot be had.
+    pub(crate) fn bare(hosts: usize, variants: &str) -> Option<Self> {
+        tool("sshd")?;
+        lab(&["down"]);
+        let mut make = script("lab.sh");
+        make.env("LAB_BARE", variants).args(["bare", &hosts.to_string()]);
+        let made = CommandOutput::from(make.output().unwrap());
+        assert!(made.ok, "lab: {} {}", made.out, made.err);
+        Some(Self { hosts })
+    }
+
+    /// Runs a shell command on the laptop of a bare lab, in the directory that all hosts share; the command may fail.
+    pub(crate) fn try_laptop(&self, line: &str) -> CommandOutput {
+        let mut command = script("lab.sh");
+        command.current_dir(state()).args(["laptop", "sh", "-c", line]).output().unwrap().into()
+    }
+
+    /// Runs a shell command as [`Self::try_laptop`] does; the command must succeed.
+    pub(crate) fn laptop(&self, line: &str) -> String {
+        let said = self.try_laptop(line);
+        assert!(said.ok, "laptop: {line}: {}\n{}", said.out, said.err);
+        said.out
+    }
+
     /// Stops a host's daemon in order, and starts another program with other settings.
     pub(crate) fn replace_daemon(&self, host: usize, program: &Path, settings: &str) {
         std::fs::write(disk(host).join("config.toml"), settings).unwrap();
