@@ -61,6 +61,7 @@ pub mod api;
 mod api_types;
 #[cfg(feature = "daemon")]
 mod app;
+#[cfg(unix)]
 mod c;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]

@@ -1,10 +1,45 @@
-//! Operating system access that only the CLI needs: files, the terminal and signals.
+//! Operating system access that only the CLI needs: files, the terminal, signals and the browser. What differs between
+//! systems is in `unix.rs` and `windows.rs`.
 
-use std::io::{self, Read, Write as _};
+#[cfg(any(windows, test))]
+mod lossy_utf8;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
 
-use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
+use std::io::{self, Write as _};
+use std::process::Stdio;
 
+use tokio::process::Command;
+
+pub(crate) use self::platform::{
+    ResizeListener, TerminalModeGuard, TerminationListener, create_private_directory,
+    create_private_file, create_symlink, open_directory, output_stream, set_mode,
+};
+#[cfg(unix)]
+use self::unix as platform;
+#[cfg(windows)]
+use self::windows as platform;
 pub(crate) use crate::client::os::{MonotonicInstant, now, read_input, sleep, spawn, timeout};
+
+/// A signal that this process has received.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReceivedSignal {
+    /// The signal's name, such as `SIGINT`, which is the same on all systems.
+    pub(crate) name: &'static str,
+    /// The signal's number on this system.
+    pub(crate) number: i32,
+}
+
+/// A temporary mode of the user's terminal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TerminalMode {
+    /// Typed characters are not shown.
+    NoEcho,
+    /// Every key, including Ctrl-C, is passed on at once and is not shown.
+    Raw,
+}
 
 /// Returns 24 cryptographically random bytes in hexadecimal.
 pub(crate) fn random_token() -> anyhow::Result<String> {
@@ -46,7 +81,8 @@ pub(crate) async fn interrupted() {
 
 /// Reads a line from standard input with terminal echo disabled.
 pub(crate) async fn secret_line() -> io::Result<String> {
-    let _hidden = EchoDisabledGuard::begin();
+    // Standard input may be a file or a pipe.
+    let _hidden = TerminalModeGuard::enter(TerminalMode::NoEcho).ok();
     line().await
 }
 
@@ -72,7 +108,7 @@ pub(crate) fn input(max_chunk_bytes: usize) -> tokio::sync::mpsc::Receiver<Vec<u
     // Reading blocks and cannot be interrupted, so it runs on a detached thread that does not delay the program's exit.
     std::thread::spawn(move || {
         let mut piece = vec![0; max_chunk_bytes];
-        while let Ok(length @ 1..) = io::stdin().read(&mut piece) {
+        while let Ok(length @ 1..) = platform::read_stdin(&mut piece) {
             if sender.blocking_send(piece[..length].to_vec()).is_err() {
                 return;
             }
@@ -81,34 +117,24 @@ pub(crate) fn input(max_chunk_bytes: usize) -> tokio::sync::mpsc::Receiver<Vec<u
     pieces
 }
 
-/// A guard that disables terminal echo, and restores the previous terminal settings on drop.
-struct EchoDisabledGuard(Option<Termios>);
-
-impl EchoDisabledGuard {
-    fn begin() -> Self {
-        let before = tcgetattr(io::stdin()).ok();
-        if let Some(mut silent) = before.clone() {
-            silent.local_flags.remove(LocalFlags::ECHO);
-            tcsetattr(io::stdin(), SetArg::TCSANOW, &silent).ok();
-        }
-        Self(before)
-    }
+/// Opens a URL in the program that `BROWSER` names, or else in the default browser. Returns whether a program was started.
+/// A session over SSH has no default browser, because the user sits at another machine.
+pub(crate) fn open_in_browser(url: &str) -> bool {
+    let chosen = std::env::var_os("BROWSER").filter(|it| !it.is_empty()).map(Command::new);
+    let default = || platform::default_browser().filter(|_| !is_variable_set("SSH_CONNECTION"));
+    let Some(mut command) = chosen.or_else(default) else { return false };
+    command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    platform::detach_from_terminal(&mut command);
+    command.spawn().is_ok()
 }
 
-impl Drop for EchoDisabledGuard {
-    fn drop(&mut self) {
-        if let Some(before) = &self.0 {
-            tcsetattr(io::stdin(), SetArg::TCSANOW, before).ok();
-        }
-    }
+fn is_variable_set(name: &str) -> bool {
+    std::env::var_os(name).is_some_and(|it| !it.is_empty())
 }
 
 /// Creates a file that only its owner can read, and syncs it to disk. Fails if the file already exists.
 pub(crate) fn write_private(path: &std::path::Path, content: &[u8]) -> io::Result<()> {
-    use std::io::Write as _;
-    use std::os::unix::fs::OpenOptionsExt as _;
-    let mut file =
-        std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut file = create_private_file(path)?;
     let written = file.write_all(content).and_then(|()| file.sync_all());
     if written.is_err() {
         // A truncated file could later be mistaken for a complete one. The write error is the one to report.

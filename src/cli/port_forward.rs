@@ -6,8 +6,6 @@ use std::str::FromStr;
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use futures::future::select_all;
-use nix::libc::linger;
-use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -20,8 +18,6 @@ use crate::domain::text::media_type::MULTIPLEXED_STREAM;
 
 /// The size of the read buffer, in bytes.
 const READ_BUFFER_BYTES: usize = 64 << 10;
-/// The default `SO_LINGER` setting: closing the socket sends the remaining data and then a FIN.
-const NO_LINGER: linger = linger { l_onoff: 0, l_linger: 0 };
 const CONNECTION_LOST: &str =
     "a forwarded connection was reset: the task aborted it, or a daemon that relayed it stopped";
 
@@ -135,7 +131,10 @@ async fn forward_connection(
         // A daemon of an older release does not report how a connection ended.
         tokio::io::copy_bidirectional(&mut stream, &mut remote).await.ok();
     }
-    Ok(setsockopt(&stream, sockopt::Linger, &NO_LINGER)?)
+    // With the default setting, closing the socket sends the remaining data and then a FIN.
+    #[expect(deprecated, reason = "only a linger time blocks the thread, and this call removes it")]
+    let restored = stream.set_linger(None);
+    Ok(restored?)
 }
 
 /// Relays data between a local client and a task. The task's data arrives in frames, and an empty frame marks its end.

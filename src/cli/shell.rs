@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Arguments, Debug};
 use std::io::{self, IsTerminal, Write};
 
-use super::DaemonPaths;
+use super::{DaemonPaths, os};
 use crate::client::Client;
 use crate::client::observer::{ClientWithOutputObserver, Observer};
 
@@ -78,8 +78,8 @@ impl OutputStreams {
             StdoutKind::Plain
         };
         Self {
-            stdout: Box::new(io::stdout()),
-            stderr: Box::new(io::stderr()),
+            stdout: os::output_stream(io::stdout()),
+            stderr: os::output_stream(io::stderr()),
             screen,
             warned: BTreeSet::new(),
         }

@@ -44,7 +44,7 @@ impl SystemCommand {
                 bail!("dial-stdio does not support {endpoint}: connect to it directly")
             }
         };
-        let (mut responses, mut requests) = connection::connect(&socket).await?.into_split();
+        let (mut responses, mut requests) = tokio::io::split(connection::connect(&socket).await?);
         let mut input = os::input(COPY_BUFFER_BYTES);
         os::spawn(async move {
             while let Some(chunk) = input.recv().await {
@@ -52,8 +52,8 @@ impl SystemCommand {
                     return;
                 }
             }
-            // The client has closed its side. Dropping this half signals that to the daemon; pending responses still
-            // arrive.
+            // The client has closed its side. Pending responses still arrive, unless the daemon has closed its side too.
+            requests.shutdown().await.ok();
         });
         let mut chunk = vec![0; COPY_BUFFER_BYTES];
         loop {

@@ -16,6 +16,7 @@ use super::os;
 use crate::domain::ServiceSpec;
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::registry::{self, CredentialHelperOutput, DockerConfig};
+use crate::values::local_path::HOME_VARIABLE;
 
 /// The timeout of a credential helper, which may prompt the user to unlock a keychain.
 const CREDENTIAL_HELPER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -66,7 +67,8 @@ pub(crate) async fn credentials(registry: &str) -> anyhow::Result<Option<Value>>
 
 fn config_path() -> PathBuf {
     let dir = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
-    let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_default()).join(".docker");
+    let home =
+        || PathBuf::from(std::env::var_os(HOME_VARIABLE).unwrap_or_default()).join(".docker");
     dir.unwrap_or_else(home).join("config.json")
 }
 

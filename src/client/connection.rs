@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -17,7 +17,6 @@ use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::UnixStream;
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -41,6 +40,12 @@ pub(crate) enum ConnectError {
         socket.display()
     )]
     NotListening { socket: PathBuf, reason: io::Error },
+    /// The address is a local socket, on an operating system on which no daemon runs.
+    #[error(
+        "no swarm is selected, and nodes run only on Linux: create a swarm with `swarm init ssh://root@HOST`, or select \
+         one with `swarm context use NAME` or `swarm -H ssh://root@HOST`"
+    )]
+    NoLocalDaemon,
     /// The user has no permission to open the socket, whether or not a daemon listens on it.
     #[error(
         "permission denied for {}: run the command as root, or join the group that owns the socket",
@@ -74,6 +79,7 @@ impl ConnectError {
     pub(super) fn new(socket: PathBuf, reason: io::Error) -> Self {
         match reason.kind() {
             io::ErrorKind::PermissionDenied => Self::Forbidden { socket },
+            _ if !os::SUPPORTS_DAEMON => Self::NoLocalDaemon,
             _ => Self::NotListening { socket, reason },
         }
     }
@@ -230,8 +236,10 @@ const CLOSED_WITHOUT_RESPONSE: &str = "the daemon closed the connection without 
 ///
 /// # Errors
 /// Fails if no process listens on the socket, or the user has no permission to open it.
-pub(crate) async fn connect(socket: &Path) -> Result<UnixStream, ConnectError> {
-    UnixStream::connect(socket).await.map_err(|reason| ConnectError::new(socket.to_owned(), reason))
+pub(crate) async fn connect(socket: &Path) -> Result<os::LocalStream, ConnectError> {
+    os::connect_unix_socket(socket)
+        .await
+        .map_err(|reason| ConnectError::new(socket.to_owned(), reason))
 }
 
 /// Performs the HTTP/1 handshake on a stream. A background task drives the connection and then reports the exit status of
@@ -279,12 +287,13 @@ impl AsyncWrite for SshInput {
         }
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // A pipe has no buffer in this process.
-        Poll::Ready(Ok(()))
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // On Windows, a background thread writes to the pipe.
+        self.0.as_mut().map_or(Poll::Ready(Ok(())), |pipe| Pin::new(pipe).poll_flush(context))
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.as_mut().poll_flush(context))?;
         self.0 = None;
         Poll::Ready(Ok(()))
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::address::{Address, DEFAULT_SOCKET};
 use super::docker_config::DockerConfig;
+use crate::values::local_path::HOME_VARIABLE;
 
 /// The default state directory of a daemon.
 pub(crate) const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
@@ -147,10 +148,11 @@ impl ContextStore {
     /// Returns the store of the current user's contexts (named daemon addresses).
     pub(crate) fn for_current_user() -> Self {
         let folder = |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
-        let config = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
+        let config =
+            folder("XDG_CONFIG_HOME").or_else(|| Some(folder(HOME_VARIABLE)?.join(".config")));
         let is_node = [DEFAULT_SOCKET, DEFAULT_STATE_DIR].iter().any(|it| Path::new(it).exists());
         Self {
-            file: config.map(|config| config.join("swarm/contexts.toml")),
+            file: config.map(|config| config.join("swarm").join("contexts.toml")),
             docker: DockerConfig::from_env(),
             follows_docker: !is_node,
         }
@@ -167,7 +169,9 @@ impl ContextStore {
     /// # Errors
     /// Fails if the user has no home directory.
     pub(crate) fn file(&self) -> anyhow::Result<&Path> {
-        self.file.as_deref().context("cannot locate the contexts file: set HOME")
+        self.file
+            .as_deref()
+            .with_context(|| format!("cannot locate the contexts file: set {HOME_VARIABLE}"))
     }
 
     /// Returns the directory for the TLS files of an imported context.

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::values::local_path::HOME_VARIABLE;
+
 /// The scheme of the addresses of the managers' remote API.
 pub(crate) const TCP_SCHEME: &str = "tcp://";
 
@@ -87,7 +89,7 @@ impl DockerConfig {
     /// Returns the settings of Docker's client, as determined by the given environment variables.
     pub(crate) fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
         let given = |name: &str| variable(name).filter(|text| !text.is_empty());
-        let home = || Some(Path::new(&given("HOME")?).join(".docker"));
+        let home = || Some(Path::new(&given(HOME_VARIABLE)?).join(".docker"));
         let names = [
             "DOCKER_CERT_PATH",
             "DOCKER_CONTEXT",

@@ -1,13 +1,36 @@
-//! Operating system access for clients: clocks, timers, async tasks and files.
+//! Operating system access for clients: clocks, timers, async tasks, files and sockets.
 //!
 //! Clients are not part of the simulated cluster, so this module may read the system clock. No other client module does.
 #![expect(clippy::disallowed_methods, reason = "clients are outside of the simulated world")]
 
 use std::future::Future;
 use std::io::{self, Read as _};
+use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::domain::Timestamp;
+
+/// Whether a daemon can run on this operating system.
+pub(crate) const SUPPORTS_DAEMON: bool = cfg!(target_os = "linux");
+
+/// A connection to a Unix socket.
+#[cfg(unix)]
+pub(crate) type LocalStream = tokio::net::UnixStream;
+/// The type of a connection to a Unix socket, which cannot be opened on Windows.
+#[cfg(windows)]
+pub(crate) type LocalStream = tokio::io::Empty;
+
+/// Connects to a Unix socket.
+#[cfg(unix)]
+pub(crate) async fn connect_unix_socket(path: &Path) -> io::Result<LocalStream> {
+    LocalStream::connect(path).await
+}
+
+/// Fails, because tokio has no Unix sockets on Windows, where no daemon could listen on one.
+#[cfg(windows)]
+pub(crate) async fn connect_unix_socket(_path: &Path) -> io::Result<LocalStream> {
+    Err(io::ErrorKind::Unsupported.into())
+}
 
 /// An instant of the monotonic clock.
 #[derive(Clone, Copy, Debug)]

@@ -4,6 +4,7 @@ pub(crate) mod csv;
 pub(crate) mod device;
 pub(crate) mod env;
 pub(crate) mod files;
+pub(crate) mod local_path;
 pub(crate) mod mount;
 pub(crate) mod number;
 pub(crate) mod placement;

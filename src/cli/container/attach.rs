@@ -10,8 +10,8 @@ use super::RemoteExitStatus;
 use super::detach_keys::DetachKeys;
 use super::streams::{StreamSession, StreamSessionOutcome};
 use super::target::TargetContainer;
-use super::terminal::{self, SignalListener, TERMINATING_SIGNALS};
-use crate::cli::os;
+use super::terminal;
+use crate::cli::os::{self, TerminationListener};
 use crate::cli::shell::CommandContext;
 use crate::client::Client;
 use crate::client::engine_api::containers::RemoteTerminal;
@@ -81,7 +81,7 @@ impl AttachArgs {
         if !self.sig_proxy || streams.tty {
             return attached.await;
         }
-        let signals = SignalListener::install(&TERMINATING_SIGNALS)?;
+        let signals = TerminationListener::install().context("cannot handle signals")?;
         tokio::select! {
             outcome = attached => outcome,
             never = forward_signals(signals, &client, reference) => match never {},
@@ -90,13 +90,13 @@ impl AttachArgs {
 }
 
 async fn forward_signals(
-    mut signals: SignalListener,
+    mut signals: TerminationListener,
     client: &Client,
     container: &str,
 ) -> Infallible {
     loop {
-        let signal = signals.next().await;
-        if let Err(error) = client.signal_container(container, signal.as_str()).await {
+        let signal = signals.next().await.name;
+        if let Err(error) = client.signal_container(container, signal).await {
             os::print_error(&format!("cannot send {signal} to the container: {error:#}"));
         }
     }

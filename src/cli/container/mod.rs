@@ -41,8 +41,8 @@ impl RemoteExitStatus {
 
     /// Returns the exit status that shells report for a process that was killed by the given signal: 128 plus the signal
     /// number.
-    fn of_signal(signal: nix::sys::signal::Signal) -> Self {
-        Self(u8::try_from(128 + signal as i32).unwrap_or(u8::MAX))
+    fn of_signal(number: i32) -> Self {
+        Self(u8::try_from(128 + number).unwrap_or(u8::MAX))
     }
 }
 

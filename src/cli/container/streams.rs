@@ -3,7 +3,6 @@
 use std::io;
 
 use anyhow::Context as _;
-use nix::sys::signal::Signal;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::detach_keys::DetachKeys;
@@ -17,6 +16,8 @@ use crate::client::log_frames::FrameDecoder;
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
 /// The stream ID of standard error in Docker's multiplexed frames.
 const STDERR_STREAM: u8 = 2;
+/// The number of the signal that ends a process which writes to a closed pipe.
+const SIGPIPE: i32 = 13;
 
 /// The reason why an exec or attach session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +75,7 @@ pub(super) fn write_output(
 ) -> anyhow::Result<()> {
     match if stream == STDERR_STREAM { out.error_bytes(bytes) } else { out.bytes(bytes) } {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-            Err(RemoteExitStatus::of_signal(Signal::SIGPIPE).into())
+            Err(RemoteExitStatus::of_signal(SIGPIPE).into())
         }
         written => written.context("cannot write the command's output"),
     }

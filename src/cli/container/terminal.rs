@@ -4,76 +4,21 @@ use std::convert::Infallible;
 use std::io::{self, IsTerminal as _};
 
 use anyhow::{Context as _, bail};
-use futures::future::select_all;
-use nix::sys::signal::Signal;
-use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
-use tokio::signal::unix::{self, SignalKind};
 
 use super::RemoteExitStatus;
 use crate::api_types::one_off::TerminalSize;
-
-/// The signals that end a program by default and that users and terminals commonly send.
-pub(super) const TERMINATING_SIGNALS: [Signal; 6] = [
-    Signal::SIGHUP,
-    Signal::SIGINT,
-    Signal::SIGQUIT,
-    Signal::SIGTERM,
-    Signal::SIGUSR1,
-    Signal::SIGUSR2,
-];
-
-/// Handlers for a set of signals, which replace their default actions for the rest of the program.
-#[derive(Debug)]
-pub(super) struct SignalListener(Vec<(Signal, unix::Signal)>);
-
-impl SignalListener {
-    pub(super) fn install(signals: &[Signal]) -> anyhow::Result<Self> {
-        let listen = |it: &Signal| Ok((*it, unix::signal(SignalKind::from_raw(*it as i32))?));
-        let all: io::Result<_> = signals.iter().map(listen).collect();
-        all.map(Self).context("cannot handle signals")
-    }
-
-    /// Waits for the next signal.
-    pub(super) async fn next(&mut self) -> Signal {
-        let all = self.0.iter_mut().map(|(signal, stream)| {
-            Box::pin(async move {
-                stream.recv().await;
-                *signal
-            })
-        });
-        select_all(all).await.0
-    }
-}
-
-/// A guard that keeps the terminal in raw mode, and restores its settings on drop.
-struct RawModeGuard(Termios);
-
-impl RawModeGuard {
-    fn enter() -> nix::Result<Self> {
-        let before = tcgetattr(io::stdin())?;
-        let mut raw = before.clone();
-        cfmakeraw(&mut raw);
-        tcsetattr(io::stdin(), SetArg::TCSANOW, &raw)?;
-        Ok(Self(before))
-    }
-}
-
-impl Drop for RawModeGuard {
-    fn drop(&mut self) {
-        // The terminal may have been closed.
-        tcsetattr(io::stdin(), SetArg::TCSANOW, &self.0).ok();
-    }
-}
+use crate::cli::os::{ResizeListener, TerminalMode, TerminalModeGuard, TerminationListener};
 
 /// Runs a session with the terminal in raw mode. The terminal is restored however the session ends, also by a signal.
 pub(super) async fn in_raw_mode<T>(
     session: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    let mut signals = SignalListener::install(&TERMINATING_SIGNALS)?;
-    let _raw = RawModeGuard::enter().context("cannot put the terminal into raw mode")?;
+    let mut signals = TerminationListener::install().context("cannot handle signals")?;
+    let _raw = TerminalModeGuard::enter(TerminalMode::Raw)
+        .context("cannot put the terminal into raw mode")?;
     tokio::select! {
         outcome = session => outcome,
-        signal = signals.next() => Err(RemoteExitStatus::of_signal(signal).into()),
+        signal = signals.next() => Err(RemoteExitStatus::of_signal(signal.number).into()),
     }
 }
 
@@ -96,7 +41,7 @@ pub(super) fn size() -> Option<TerminalSize> {
 pub(super) async fn follow_size<F: Future>(
     mut resize: impl FnMut(TerminalSize) -> F,
 ) -> Infallible {
-    let Ok(mut changes) = SignalListener::install(&[Signal::SIGWINCH]) else {
+    let Ok(mut changes) = ResizeListener::install() else {
         return std::future::pending().await;
     };
     loop {

@@ -1,6 +1,5 @@
 //! `swarm context import`: creates a context from the file that `swarm user add` or `docker context export` writes.
 
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
@@ -63,7 +62,7 @@ impl ContextImportArgs {
 /// Writes the TLS files of an imported Docker context archive into a directory that only its owner can read, and checks
 /// that they can be used.
 fn write_tls_files(directory: &Path, archive: &ContextArchive, host: &str) -> anyhow::Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    os::create_private_directory(directory)?;
     for (name, content) in &archive.tls_files {
         os::write_private(&directory.join(name), content)?;
     }

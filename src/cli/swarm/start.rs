@@ -14,6 +14,7 @@ use crate::cli::os::{self, MonotonicInstant};
 use crate::cli::shell::CommandContext;
 use crate::client::address::{Address, DEFAULT_SOCKET};
 use crate::client::context::DEFAULT_STATE_DIR;
+use crate::client::os::SUPPORTS_DAEMON;
 
 /// How long to wait for a newly started daemon to respond.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,6 +40,12 @@ pub(crate) async fn ensure_daemon_running(shell: &mut CommandContext) -> anyhow:
     // A remote daemon must be started on its own machine. If it is not running, the command's request reports that.
     if !matches!(shell.client.address(), Address::Socket(_)) || shell.client.ping().await? {
         return Ok(());
+    }
+    if !SUPPORTS_DAEMON {
+        bail!(
+            "this machine cannot be a node, because nodes run only on Linux: create a swarm with \
+             `swarm init ssh://root@HOST`, and add hosts with `swarm node add ssh://root@HOST`"
+        );
     }
     let DaemonPaths { socket, state_dir } = &shell.paths;
     let as_installed = socket.as_deref().is_none_or(|path| path == Path::new(DEFAULT_SOCKET))

@@ -20,6 +20,7 @@ use crate::cli::shell::CommandContext;
 use crate::client::Client;
 use crate::client::engine_api::containers::{ContainerPathStat, CopiedFileOwner};
 use crate::values::UsageError;
+use crate::values::local_path::PathSyntax;
 
 /// The argument that stands for a tar archive on standard input or output.
 const STANDARD_STREAM: &str = "-";
@@ -95,7 +96,8 @@ fn local_kind(metadata: &fs::Metadata) -> PathKind {
 
 impl CopyArgs {
     pub(super) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let ends = (CopyEndpoint::parse(&self.source), CopyEndpoint::parse(&self.destination));
+        let parse = |text| CopyEndpoint::parse(text, PathSyntax::NATIVE);
+        let ends = (parse(&self.source), parse(&self.destination));
         let usage = |text: &str| Err(UsageError(text.to_owned()).into());
         let (name, remote, local) = match ends {
             (CopyEndpoint::Container(name, remote), CopyEndpoint::Local(local))
@@ -116,6 +118,7 @@ impl CopyArgs {
                 "a container name or a path is empty: write CONTAINER:PATH and a local path",
             );
         }
+        let local = &PathSyntax::NATIVE.with_slashes(local);
         let target = TargetContainer::resolve(&shell.client, name).await?;
         // Later requests cannot tell a missing container from a missing path.
         shell.client.inspect_container(&target.reference).await?;

@@ -2,6 +2,8 @@
 
 use anyhow::bail;
 
+use crate::values::local_path::PathSyntax;
+
 /// The source or destination argument of `swarm cp`: a local path, or a path in a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyEndpoint<'a> {
@@ -13,9 +15,10 @@ pub(super) enum CopyEndpoint<'a> {
 
 impl<'a> CopyEndpoint<'a> {
     /// Parses the source or destination argument of `swarm cp`. A local path that contains a colon must begin with `/` or
-    /// `.`.
-    pub(super) fn parse(text: &'a str) -> Self {
-        match text.split_once(':').filter(|_| !text.starts_with(['/', '.'])) {
+    /// `.`, or on Windows with a drive.
+    pub(super) fn parse(text: &'a str, syntax: PathSyntax) -> Self {
+        let is_local = text.starts_with(['/', '.']) || syntax.starts_with_drive(text);
+        match text.split_once(':').filter(|_| !is_local) {
             Some((container, path)) => Self::Container(container, path),
             None => Self::Local(text),
         }
@@ -100,11 +103,16 @@ mod tests {
     #[test]
     fn a_colon_names_a_container_unless_the_path_is_explicit() {
         assert_eq!(
-            CopyEndpoint::parse("web.1/logs:/a:b"),
+            CopyEndpoint::parse("web.1/logs:/a:b", PathSyntax::Unix),
             CopyEndpoint::Container("web.1/logs", "/a:b")
         );
         for local in ["./a:b", "/a:b", "a", "-"] {
-            assert_eq!(CopyEndpoint::parse(local), CopyEndpoint::Local(local));
+            assert_eq!(CopyEndpoint::parse(local, PathSyntax::Unix), CopyEndpoint::Local(local));
         }
+        assert_eq!(
+            CopyEndpoint::parse("c:/a", PathSyntax::Unix),
+            CopyEndpoint::Container("c", "/a")
+        );
+        assert_eq!(CopyEndpoint::parse("c:/a", PathSyntax::Windows), CopyEndpoint::Local("c:/a"));
     }
 }

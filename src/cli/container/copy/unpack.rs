@@ -1,9 +1,8 @@
 //! Extracts a tar archive from a container. The container decides what the archive holds, so nothing in it is trusted: no
 //! entry is written outside the destination or through a symbolic link, and files get no owner and no setuid bit.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -12,6 +11,7 @@ use tar::{Entry, EntryType};
 
 use super::paths::PathKind;
 use crate::cli::os;
+use crate::values::local_path::PathSyntax;
 
 /// The permissions and the modification time that an archive gives a file.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ impl FileAttributes {
 
     fn apply(self, file: &File) -> io::Result<()> {
         file.set_modified(self.modified)?;
-        file.set_permissions(Permissions::from_mode(self.mode))
+        os::set_mode(file, self.mode)
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) fn unpack(reader: impl Read, kind: PathKind, destination: &Path) -> a
     // An interrupted transfer shows only at the end of the stream.
     io::copy(&mut archive.into_inner(), &mut io::sink()).context("the copy is incomplete")?;
     directories.iter().rev().try_for_each(|(path, attributes)| {
-        let applied = File::open(path).and_then(|directory| attributes.apply(&directory));
+        let applied = os::open_directory(path).and_then(|directory| attributes.apply(&directory));
         applied.with_context(|| format!("cannot set the permissions of {}", path.display()))
     })
 }
@@ -79,6 +79,13 @@ fn confined_path(root: &Path, name: &Path) -> anyhow::Result<PathBuf> {
     for component in name.components() {
         match component {
             Component::CurDir | Component::RootDir => {}
+            Component::Normal(part)
+                if !PathSyntax::NATIVE.is_valid_file_name(&part.to_string_lossy()) =>
+            {
+                bail!(
+                    "{name:?} is not a valid file name on this system: use - as the destination for a tar archive"
+                )
+            }
             Component::Normal(part) if fs::symlink_metadata(&path).is_ok_and(|it| it.is_dir()) => {
                 path.push(part);
             }
@@ -125,15 +132,17 @@ fn write_entry(entry: &mut Entry<'_, impl Read>, path: &Path, root: &Path) -> an
         return Ok(fs::hard_link(original, path)?);
     }
     if kind == EntryType::Symlink {
-        return Ok(std::os::unix::fs::symlink(link, path)?);
+        return Ok(os::create_symlink(&link, path)?);
     }
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut file = os::create_private_file(path)?;
     ensure!(io::copy(entry, &mut file)? == entry.size(), "the container's archive is incomplete");
     Ok(FileAttributes::of(entry.header())?.apply(&file)?)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     /// Builds an archive from the type, the name, and the link target or content of each entry.

@@ -1,0 +1,73 @@
+//! The syntax of paths on the user's machine. Paths on nodes and in containers always have the Unix syntax.
+
+/// The environment variable that holds the user's home directory.
+pub(crate) const HOME_VARIABLE: &str = if cfg!(windows) { "USERPROFILE" } else { "HOME" };
+
+/// The way in which an operating system writes paths. It is a value, so that tests on any system cover both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PathSyntax {
+    /// Only `/` separates directories.
+    Unix,
+    /// Both `\` and `/` separate directories, and a path may begin with a drive such as `C:`.
+    Windows,
+}
+
+impl PathSyntax {
+    /// The syntax of the system for which this program was compiled.
+    pub(crate) const NATIVE: Self = if cfg!(windows) { Self::Windows } else { Self::Unix };
+
+    /// Whether a text begins with the root of a drive, such as `C:\` or `C:/`.
+    pub(crate) fn starts_with_drive(self, text: &str) -> bool {
+        self == Self::Windows
+            && matches!(text.as_bytes(), [letter, b':', b'\\' | b'/', ..] if letter.is_ascii_alphabetic())
+    }
+
+    /// Returns a path with `/` as its only separator, which every system accepts.
+    pub(crate) fn with_slashes(self, path: &str) -> String {
+        match self {
+            Self::Unix => path.to_owned(),
+            Self::Windows => path.replace('\\', "/"),
+        }
+    }
+
+    /// Whether one component of a path names an ordinary file. Windows takes some names as a drive, a device or an alternate
+    /// data stream, and drops final dots and spaces.
+    pub(crate) fn is_valid_file_name(self, name: &str) -> bool {
+        if self == Self::Unix {
+            return true;
+        }
+        let stem = name.split('.').next().unwrap_or_default().trim_end().to_ascii_uppercase();
+        let port = stem.strip_prefix("COM").or_else(|| stem.strip_prefix("LPT"));
+        let is_device = matches!(&*stem, "AUX" | "CON" | "CONIN$" | "CONOUT$" | "NUL" | "PRN")
+            || port.is_some_and(|it| it.chars().count() == 1 && it.starts_with(char::is_numeric));
+        let is_reserved = |char: char| char.is_ascii_control() || r#"<>:"/\|?*"#.contains(char);
+        !is_device && !name.contains(is_reserved) && !name.ends_with(['.', ' '])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PathSyntax::{Unix, Windows};
+
+    #[test]
+    fn only_windows_has_drives_and_backslashes() {
+        for (text, has_drive) in [(r"C:\a", true), ("c:/a", true), ("db:/a", false), ("C:", false)]
+        {
+            assert_eq!(Windows.starts_with_drive(text), has_drive, "{text}");
+            assert!(!Unix.starts_with_drive(text));
+        }
+        assert_eq!(Windows.with_slashes(r".\a\b"), "./a/b");
+        assert_eq!(Unix.with_slashes(r"a\b"), r"a\b");
+    }
+
+    #[test]
+    fn windows_file_names_exclude_drives_devices_and_streams() {
+        for name in ["C:evil", "a:stream", "nul", "CON.txt", "com1", ".. ", "a.", r"a\b", "a?"] {
+            assert!(!Windows.is_valid_file_name(name), "{name}");
+            assert!(Unix.is_valid_file_name(name));
+        }
+        for name in ["nginx.conf", ".env", "console", "com", "com10", "größe"] {
+            assert!(Windows.is_valid_file_name(name), "{name}");
+        }
+    }
+}
