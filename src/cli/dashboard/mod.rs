@@ -1,6 +1,6 @@
 //! `swarm dashboard`: shows the cluster in a browser while the command runs.
 //!
-//! This process serves the page on the loopback interface, and sends requests to the daemon's socket like every other
+//! This process serves the page on the loopback interface, and sends requests to the daemon like every other
 //! command. The page's URL contains a single-use token; afterwards a session cookie identifies the browser.
 
 mod confirmation;
@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 
 use crate::api_types::status::StatusResponse;
 use crate::cli::os;
-use crate::cli::shell::CommandContext;
+use crate::cli::shell::{CommandContext, StdoutKind};
 use page::DashboardHandler;
 
 /// The arguments of `swarm dashboard`, which serves the web dashboard on this machine.
@@ -26,11 +26,14 @@ use page::DashboardHandler;
   swarm dashboard
   swarm -H ssh://root@host-1 dashboard
 
-Open the printed URL in a browser. Press Ctrl-C to stop the dashboard.")]
+In a terminal, the command opens the default browser, or the one that BROWSER names. Press Ctrl-C to stop the dashboard.")]
 pub(crate) struct DashboardArgs {
     /// Port to listen on, on the loopback interface (default: any free port)
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     port: u16,
+    /// Only print the URL, and do not open a browser
+    #[arg(long)]
+    no_browser: bool,
 }
 
 impl DashboardArgs {
@@ -55,11 +58,16 @@ impl DashboardArgs {
             token.clone(),
             os::random_token()?,
         ));
-        shell.out.line(format_args!("http://{addr}/?token={token}"))?;
-        shell.out.note(
+        let url = format!("http://{addr}/?token={token}");
+        shell.out.line(&url)?;
+        // A program that reads the URL needs its single-use token for itself.
+        let wants_browser = !self.no_browser && shell.out.screen() != StdoutKind::Plain;
+        shell.out.note(if wants_browser && os::open_in_browser(&url) {
+            "Opening this single-use URL in your browser. Press Ctrl-C to stop the dashboard."
+        } else {
             "Open this single-use URL in a browser on this machine. Press Ctrl-C to stop the \
-             dashboard.",
-        )?;
+             dashboard."
+        })?;
         tokio::select! {
             biased;
             () = os::interrupted() => Ok(()),
