@@ -11,11 +11,14 @@
 #   scripts/tool.sh shellcheck from Debian's shellcheck
 #   scripts/tool.sh ruff|mypy  from the Python packages in scripts/lint/requirements.txt
 #   scripts/tool.sh eslint|tsc from the npm packages in scripts/lint/package-lock.json; needs node
+#   scripts/tool.sh cross-cargo   Rust with the standard libraries of other systems, and zig beside it, from conda-forge; needs micromamba
+#   scripts/tool.sh actionlint    from conda-forge; needs micromamba
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tools=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/tools")
 lint_config=$PWD/scripts/lint
 SHELLCHECK_VERSION=0.9.0
+CROSS_RUST_VERSION=1.96
 
 # Unpacks into a temporary directory and then renames it, so that two tests can request a program at the same time.
 unpacked() { # name program fetch
@@ -133,6 +136,19 @@ fetch_javascript_linters() {
     npm ci --loglevel=error --no-audit --no-fund --ignore-scripts --include=dev
 }
 
+# A conda environment contains its own path, so it is created in place. A marker file tells it from an interrupted installation.
+conda_environment() { # name program packages…
+    local prefix=$tools/$1 program=$2; shift 2
+    [ -e "$prefix/.complete" ] || {
+        command -v micromamba >/dev/null ||
+            { echo "micromamba is not in PATH: install it, so that it can fetch $* from conda-forge" >&2; exit 1; }
+        rm -rf "$prefix"
+        micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@" >&2
+        touch "$prefix/.complete"
+    }
+    echo "$prefix/bin/$program"
+}
+
 # Part of a directory's name, so that a change to the pinned versions causes a new installation.
 checksum() { sha256sum <"$lint_config/$1" | cut -c1-12; }
 
@@ -147,5 +163,8 @@ provider) unpacked provider node_modules/oidc-provider/lib/index.js fetch_provid
 shellcheck) unpacked "shellcheck-$SHELLCHECK_VERSION" usr/bin/shellcheck fetch_shellcheck ;;
 ruff | mypy) unpacked "python-linters-$(checksum requirements.txt)" "$1" fetch_python_linters ;;
 eslint | tsc) unpacked "javascript-linters-$(checksum package-lock.json)" "node_modules/.bin/$1" fetch_javascript_linters ;;
+cross-cargo) conda_environment "cross-rust-$CROSS_RUST_VERSION" cargo zig=0.13 \
+    {rust,rust-src,rust-std-aarch64-apple-darwin,rust-std-x86_64-pc-windows-msvc}="$CROSS_RUST_VERSION" ;;
+actionlint) conda_environment actionlint actionlint actionlint ;;
 *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac

@@ -1,0 +1,24 @@
+#!/bin/bash
+# The C compiler and the linker of scripts/cross.sh: runs `zig cc` for ZIG_TARGET. zig has the C libraries of macOS, MinGW and
+# musl, so no SDK is needed. Arguments for Apple's and Microsoft's tools are translated or dropped.
+set -euo pipefail
+arguments=()
+while [ $# -gt 0 ]; do
+    case $1 in
+    -arch | -isysroot) shift ;;
+    --target=* | -mmacosx-version-min=* | -liconv) ;;
+    /OUT:*)
+        # Microsoft's C runtime has these two symbols, and MinGW's does not. Nothing is read through the first one.
+        printf '%s\n' 'void *type_info __asm__("\"??_7type_info@@6B@\"");' \
+            '__asm__(".globl __chkstk\n__chkstk: jmp ___chkstk_ms");' | tr -d '\r' | sed '1s/\\"//g' >"${1#/OUT:}.c"
+        arguments+=(-o "${1#/OUT:}" "${1#/OUT:}.c") ;;
+    /STACK:*) arguments+=("-Wl,--stack,${1#/STACK:}") ;;
+    /LIBPATH:*) arguments+=("-L${1#/LIBPATH:}") ;;
+    /NOLOGO | /NXCOMPAT | /DEBUG* | /OPT:* | /PDBALTPATH:* | /NATVIS:* | /defaultlib:* | legacy_stdio_definitions.lib) ;;
+    /*) arguments+=("$1") ;;
+    *.lib) arguments+=("-l${1%.lib}") ;;
+    *) arguments+=("$1") ;;
+    esac
+    shift
+done
+exec zig cc -target "$ZIG_TARGET" -fno-sanitize=undefined "${arguments[@]}"
