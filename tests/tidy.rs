@@ -100,7 +100,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("bollard", &["runtime"]),
     ("hickory_server", &["dns"]),
     ("bcrypt", &["reverse_proxy/server"]),
-    ("flate2", &["reverse_proxy/server"]),
+    ("flate2", &["agent/blobs", "reverse_proxy/server"]),
     ("md5", &["reverse_proxy/server", "agent/volume/bucket"]),
     ("regex_automata", &["domain/route", "domain/text/pattern.rs", "reverse_proxy/server"]),
     ("rtnetlink", &["overlay"]),

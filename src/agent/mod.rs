@@ -14,6 +14,7 @@
 
 mod attachment;
 mod auxiliary;
+mod blobs;
 mod codec;
 mod connectivity;
 mod connector;
@@ -151,6 +152,7 @@ pub struct AgentHandle {
     shared: Arc<SharedState>,
     settings: Arc<AgentSettings>,
     deps: AgentDependencies,
+    images: blobs::ClusterImageFetcher,
     scope: AsyncTaskScope,
     /// Cancellation scope of the async tasks that manage this node's containers, networks and volumes; a child of the
     /// agent's overall scope. The session with the manager runs outside of it.
@@ -181,7 +183,9 @@ pub async fn start(
     let journal = AssignmentJournal::open(settings.node, &path, &key, &deps.env)?;
     warn_unless_in_memory(&settings);
     let shared = SharedState::new(journal, settings.addr, &settings.managers, &scope);
+    let blobs = blobs::BlobService::start(&deps, &shared, &settings.data_dir, &scope);
     let handle = AgentHandle {
+        images: blobs::ClusterImageFetcher::new(blobs),
         shared: Arc::clone(&shared),
         settings: Arc::new(settings),
         deps,
@@ -299,6 +303,7 @@ impl AgentHandle {
             env: env.clone(),
             shared: Arc::clone(shared),
             runtime: Arc::clone(runtime),
+            images: self.images.clone(),
             files: TaskFiles::new(&settings.run_dir),
             node: settings.node,
             node_policy: settings.node_policy.clone(),
@@ -313,6 +318,7 @@ impl AgentHandle {
         volume::VolumeManager {
             env: self.deps.env.clone(),
             runtime: Arc::clone(&self.deps.runtime),
+            images: self.images.clone(),
             link: Arc::clone(&self.deps.link),
             shared: Arc::clone(&self.shared),
             node_policy: self.settings.node_policy.clone(),

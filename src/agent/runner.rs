@@ -65,6 +65,7 @@ pub(super) struct TaskRunnerContext {
     pub(super) env: Env,
     pub(super) shared: Arc<SharedState>,
     pub(super) runtime: Arc<dyn Runtime>,
+    pub(super) images: super::blobs::ClusterImageFetcher,
     pub(super) files: TaskFiles,
     pub(super) node: crate::domain::NodeId,
     pub(super) node_policy: NodeAdmissionPolicyEnforcer,

@@ -89,6 +89,7 @@ impl TunnelServer {
             Some(Kind::PulledImages(_)) => {
                 images::send_pulled(&*self.volumes.runtime, tunnel).await
             }
+            Some(Kind::Blobs(_)) => self.volumes.images.blobs.serve(tunnel).await,
             Some(Kind::VolumeSource(options)) => self.volumes.send_volume(options, tunnel).await,
             Some(Kind::VolumeTarget(options)) => self.volumes.receive_volume(options, tunnel).await,
             Some(Kind::VolumeBackup(options) | Kind::StrictVolumeBackup(options)) => {

@@ -4,13 +4,16 @@
 //! One `session` per connected agent streams assignments; `status` batches the agents' reports into proposals;
 //! `lease_reporter` reports to the leader which agents send heartbeats to this manager; `tunnels` connects to any node's
 //! agent; `logs` brokers the logs of tasks, `usage` the resource usage of nodes; `audit` keeps this manager's copy of the
-//! audit log; `volumes` coordinates transfers between two nodes; `attachments` allocates addresses for standalone
-//! containers. The dispatcher makes no decisions, so a change of leader drops no session. A manager without contact to a
+//! audit log; `volumes` coordinates transfers between two nodes; `blobs` those of cluster images; `attachments` allocates
+//! addresses for standalone containers.
+//!
+//! The dispatcher makes no decisions, so a change of leader drops no session. A manager without contact to a
 //! leader closes its sessions, so that its agents switch to other managers before their leases expire.
 
 mod attachments;
 mod audit;
 mod backups;
+mod blobs;
 mod confirmations;
 mod feed;
 #[cfg(test)]

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::blobs::BlobSources;
 use crate::domain::access::AccessRole;
 use crate::domain::node::{Membership, Reachability};
 use crate::domain::{Format, NodeId, SessionId, TaskId};
@@ -89,10 +90,11 @@ struct TunnelRegistry {
 #[derive(Clone)]
 pub struct NodeTunnels {
     node: NodeId,
-    env: Env,
-    store: Store,
+    pub(super) env: Env,
+    pub(super) store: Store,
     dial: DialManager,
     pub(super) scope: AsyncTaskScope,
+    pub(super) blob_sources: Arc<BlobSources>,
     /// The connected agents and the pending tunnel requests. The lock is held for map operations only.
     registry: Arc<Mutex<TunnelRegistry>>,
     /// The handler for API connections that nodes forward to this manager, once the daemon has set it.
@@ -123,7 +125,8 @@ impl NodeTunnels {
         scope: &AsyncTaskScope,
     ) -> Self {
         let scope = scope.child("tunnels");
-        Self { node, env, store, dial, scope, registry: Arc::default(), api: Arc::default() }
+        let (blob_sources, registry, api) = Default::default();
+        Self { node, env, store, dial, scope, blob_sources, registry, api }
     }
 
     fn registry(&self) -> MutexGuard<'_, TunnelRegistry> {
@@ -397,6 +400,7 @@ impl lines_server::Lines for NodeTunnels {
     type AnswerStream = TunnelFrames;
     type ReachStream = TunnelFrames;
     type AskStream = TunnelFrames;
+    type FetchImageStream = TunnelFrames;
 
     async fn answer(
         &self,
@@ -427,6 +431,19 @@ impl lines_server::Lines for NodeTunnels {
             }
         });
         Ok(Response::new(incoming))
+    }
+
+    async fn fetch_image(
+        &self,
+        request: Request<Streaming<LineFrame>>,
+    ) -> Result<Response<Self::FetchImageStream>, Status> {
+        let node = peer(&request)?.node;
+        let mut frames = request.into_inner();
+        let image = self.head(&mut frames).await?.image.unwrap_or_default();
+        let (outgoing, receiver) = mpsc::channel(TUNNEL_QUEUE_CAPACITY);
+        let tunnel = Tunnel::new(outgoing, Box::pin(frames));
+        self.scope.spawn("image-fetch", self.clone().serve_image(node, image, tunnel));
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver).map(Ok))))
     }
 
     async fn ask(

@@ -20,8 +20,8 @@ use crate::transport::{Tunnel, TunnelError, TunnelSender};
 use crate::wire::node::line_request::Kind as Request;
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{
-    CountedVolume, LineRequest, NeededImage, VolumeAdoption, VolumeArchive, VolumeBackup,
-    VolumeCount, VolumeEnd, VolumeFrame, VolumePass, VolumeProgress, VolumeRemoval, VolumeRestore,
+    CountedVolume, LineRequest, VolumeAdoption, VolumeArchive, VolumeBackup, VolumeCount,
+    VolumeEnd, VolumeFrame, VolumePass, VolumeProgress, VolumeRemoval, VolumeRestore,
     VolumeSnapshot, VolumeSource, VolumeSupersession, VolumeTarget,
 };
 
@@ -193,6 +193,11 @@ impl NodeTunnels {
     ) -> Result<VolumeTransfer, TunnelError> {
         let TransferRequest { volume, from, to, data_set, is_target_superseded, images } =
             transfer_request;
+        let mut needed = Vec::new();
+        for image in images {
+            let provided = self.provide_image(*to, image).await;
+            needed.push(provided.map_err(|error| TunnelError::Refused(error.to_string()))?);
+        }
         let id = |node: &NodeId| Bytes::copy_from_slice(&node.to_bytes());
         let wanted = VolumeSource { volume: volume.clone(), peer: id(to) };
         let kind = Some(Request::VolumeSource(wanted));
@@ -202,7 +207,7 @@ impl NodeTunnels {
             from: self.name(*from),
             labels: Labels::new(),
             peer: id(from),
-            images: images.iter().map(needed).collect(),
+            images: needed,
             data_set: data_set.map(String::from).unwrap_or_default(),
             superseded: *is_target_superseded,
         };
@@ -474,11 +479,6 @@ impl From<VolumeProgress> for TransferProgress {
         let damaged = (differing > 0).then(|| String::from_utf8_lossy(&example).into_owned());
         Self { done, total, sent, damaged }
     }
-}
-
-fn needed((name, auth): &(String, Option<RegistryAuth>)) -> NeededImage {
-    let auth = auth.as_ref().map(|it| it.expose().to_owned()).unwrap_or_default();
-    NeededImage { name: name.clone(), auth }
 }
 
 fn encoded(kind: Frame) -> Bytes {

@@ -3,6 +3,7 @@
 //! The replicated state holds one small [`ClusterImage`] for each. The configs and layers are blobs: files on the nodes,
 //! named by their digest, which never enter the Raft log. Specs name such an image `swarm.invalid/REPOSITORY@DIGEST`.
 
+pub mod blob_store;
 pub mod content;
 pub mod digest;
 pub mod reference;

@@ -42,6 +42,7 @@ pub const PERMITTED: &[(&str, RpcCallerRequirement)] = &[
     ("/swarm.node.v1.Lines/Answer", RpcCallerRequirement::Member),
     ("/swarm.node.v1.Lines/Reach", RpcCallerRequirement::Manager),
     ("/swarm.node.v1.Lines/Ask", RpcCallerRequirement::Member),
+    ("/swarm.node.v1.Lines/FetchImage", RpcCallerRequirement::Member),
     ("/swarm.manager.v1.Raft/Vote", RpcCallerRequirement::Peer),
     ("/swarm.manager.v1.Raft/Append", RpcCallerRequirement::Peer),
     ("/swarm.manager.v1.Raft/Snapshot", RpcCallerRequirement::Peer),

@@ -72,6 +72,10 @@ impl ManagerLink for DeferredManagerConnection {
         self.get(addr)?.accept_tunnel(addr, first).await
     }
 
+    async fn fetch_image(&self, addr: SocketAddr, first: LineFrame) -> Result<Tunnel, LinkError> {
+        self.get(addr)?.fetch_image(addr, first).await
+    }
+
     fn direct(&self) -> Option<DirectTunnelConnector> {
         self.link.get()?.direct()
     }

@@ -5,6 +5,7 @@
 //! by label, not by name. All decisions are the agent's.
 
 mod calls;
+mod cluster_image;
 mod command;
 mod errors;
 mod exec;
@@ -85,6 +86,8 @@ pub struct DockerRuntime {
     rate_limits: Mutex<RegistryRateLimits>,
     /// Lock that serializes changes to the file that records which images this node has pulled for the cluster.
     pull_record_lock: tokio::sync::Mutex<()>,
+    /// Each running pull of a cluster image holds a read lock, so that its loopback name is not taken for a leftover.
+    loopback_pulls: tokio::sync::RwLock<()>,
     /// Whether the process IDs that the Docker Engine reports are also valid in this daemon's PID namespace.
     shares_pids: AtomicBool,
 }
@@ -108,6 +111,7 @@ pub fn start(
         docker_config: credentials::config_path(),
         rate_limits: Mutex::default(),
         pull_record_lock: tokio::sync::Mutex::default(),
+        loopback_pulls: tokio::sync::RwLock::default(),
         shares_pids: AtomicBool::new(false),
     })
 }

@@ -4,6 +4,7 @@
 //! `model` is an in-memory fake for tests, and one contract test holds both to the same rules.
 
 pub mod command;
+mod container;
 mod credentials;
 pub mod docker;
 mod docker_models;
@@ -12,6 +13,7 @@ mod error;
 pub(crate) mod fuzz;
 pub mod group;
 mod image;
+mod loopback_registry;
 pub mod model;
 mod pause;
 mod platform;
@@ -36,15 +38,17 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 use self::command::{CommandEvent, StreamedCommand};
+pub use self::container::{AuxiliaryContainer, Container, ContainerHealth, ContainerPhase};
 pub use self::error::Error;
 pub use self::image::EngineImageIds;
+pub use self::loopback_registry::ClusterImageSource;
 pub use self::volume::EngineVolume;
+use crate::domain::cluster_image::ContentDigest;
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::hook::HookCommand;
 use crate::domain::network::{DualStackSubnets, Subnet};
 use crate::domain::node::Description;
 use crate::domain::node::pulled_images::PulledImages;
-use crate::domain::service::PortConfig;
 use crate::domain::service::instance::CheckResult;
 use crate::domain::task::ContainerStatus;
 use crate::domain::{Config, Labels, Network, Secret, ServiceSpec, Task, TaskId, Timestamp};
@@ -103,68 +107,6 @@ pub struct DesiredBridgeNetwork {
     pub mtu: u32,
     /// Whether the network has no route to the outside.
     pub is_internal: bool,
-}
-
-/// A container as the engine reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Container {
-    /// The engine's id of the container.
-    pub id: String,
-    /// The task that the container belongs to, by its label.
-    pub task: TaskId,
-    /// The container's lifecycle phase.
-    pub phase: ContainerPhase,
-    /// The id of the container's main process; 0 while the container does not run.
-    pub pid: i64,
-    /// The container's ports that are published on the host.
-    pub ports: Vec<PortConfig>,
-    /// The TCP port that the image exposes, if it exposes exactly one.
-    pub listens: Option<u16>,
-    /// The task's auxiliary containers.
-    pub auxiliaries: Vec<AuxiliaryContainer>,
-}
-
-/// A sidecar, init or pause container of a task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AuxiliaryContainer {
-    /// The engine's id of the container.
-    pub id: String,
-    /// The name of the sidecar or init container, or [`group::PAUSE_CONTAINER`].
-    pub name: String,
-    /// The container's lifecycle phase.
-    pub phase: ContainerPhase,
-}
-
-/// The lifecycle phase of a container.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ContainerPhase {
-    /// The container was created and never started.
-    Created,
-    /// The container runs; its health is known if it has a health check.
-    Running(ContainerHealth),
-    /// The container has ended.
-    Exited {
-        /// The exit code of the container.
-        code: i64,
-        /// Whether the kernel killed the container because it ran out of memory.
-        oom_killed: bool,
-        /// Whether the container had become unhealthy before it exited, by reaching its health check's limit of
-        /// consecutive failures.
-        unhealthy: bool,
-    },
-}
-
-/// The health of a running container.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ContainerHealth {
-    /// The container has no health check.
-    Unchecked,
-    /// The health check has no result yet.
-    Starting,
-    /// The health check passes.
-    Healthy,
-    /// The health check has failed as often in a row as the check allows.
-    Unhealthy,
 }
 
 /// Whether a running container is paused.
@@ -336,6 +278,35 @@ pub trait Runtime: Send + Sync + Debug {
         auth: Option<&'a RegistryAuth>,
         idle_timeout: Duration,
     ) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Whether the engine has the content of an image.
+    fn has_image<'a>(&'a self, _image: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(false) })
+    }
+
+    /// Pulls a cluster image from `source`, and tags it as `name`. Fails if the engine reports no progress for
+    /// `idle_timeout`.
+    fn pull_cluster_image<'a>(
+        &'a self,
+        name: &'a str,
+        _source: Arc<dyn ClusterImageSource>,
+        idle_timeout: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        self.pull(name, None, idle_timeout)
+    }
+
+    /// Removes the temporary names that interrupted pulls of cluster images have left in the engine.
+    fn remove_interrupted_pulls(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { Ok(()) })
+    }
+
+    /// Removes the cluster images whose digests are not in `keep`. Returns the number of those that containers still use.
+    fn remove_cluster_images<'a>(
+        &'a self,
+        _keep: &'a BTreeSet<ContentDigest>,
+    ) -> BoxFuture<'a, Result<usize, Error>> {
+        Box::pin(async move { Ok(0) })
+    }
 
     /// Creates the engine's network for a cluster network; succeeds if the network exists as
     /// planned.

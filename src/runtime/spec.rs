@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use super::template::{expand, expand_confidential};
 use super::{ContainerCreationInput, DesiredBridgeNetwork, Error, group};
 use crate::domain::access::swarm_api::{SOCKET, socket};
+use crate::domain::cluster_image::reference::engine_image_name;
 use crate::domain::container::{
     self, ContainerSpec, FileTarget, Healthcheck, MountKind, SecretReference,
 };
@@ -102,7 +103,7 @@ pub fn create_body(plan: &ContainerCreationInput) -> Result<ContainerCreateBody,
         cmd: some(spec.args.clone()),
         entrypoint: some(spec.command.clone()),
         healthcheck: spec.healthcheck.as_ref().map(health),
-        image: Some(spec.image.clone()),
+        image: Some(engine_image_name(&spec.image)),
         working_dir: non_empty(&spec.dir),
         labels: Some(labels(plan).into_iter().collect()),
         stop_signal: non_empty(&spec.stop_signal),

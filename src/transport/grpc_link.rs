@@ -6,7 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::transport::Channel;
+use tonic::{Response, Status, Streaming};
 
 use super::channels::{ConnectionState, ManagerChannelPool, TrafficClass};
 use super::{
@@ -96,6 +97,30 @@ async fn forward(
 }
 
 impl GrpcManagerLink {
+    /// Opens a tunnel to a manager with the given RPC.
+    async fn open_tunnel<F>(
+        &self,
+        addr: SocketAddr,
+        first: LineFrame,
+        rpc: impl FnOnce(LinesClient<Channel>, ReceiverStream<LineFrame>) -> F,
+    ) -> Result<Tunnel, LinkError>
+    where
+        F: Future<Output = Result<Response<Streaming<LineFrame>>, Status>>,
+    {
+        let (outgoing, frames) = mpsc::channel(TUNNEL_QUEUE_CAPACITY);
+        // The queue is empty, so the first frame has room.
+        drop(outgoing.try_send(first));
+        let client = LinesClient::new(self.channels.channel_for(addr, TrafficClass::Bulk))
+            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
+        let call = rpc(client, ReceiverStream::new(frames));
+        match self.env.clock.timeout(OPEN_TIMEOUT, call).await {
+            Ok(Ok(response)) => Ok(Tunnel::new(outgoing, self.read_to_end(response.into_inner()))),
+            Ok(Err(status)) => Err(self.channels.link_error(addr, TrafficClass::Bulk, &status)),
+            Err(elapsed) => Err(LinkError::Unreachable { addr, reason: elapsed.to_string() }),
+        }
+    }
+
     /// Returns the incoming frames of a tunnel. The underlying gRPC stream is read to its end even after the receiver is
     /// dropped, because dropping an unfinished stream resets it, which loses the data that was last sent in the other
     /// direction.
@@ -159,18 +184,19 @@ impl ManagerLink for GrpcManagerLink {
     }
 
     async fn accept_tunnel(&self, addr: SocketAddr, first: LineFrame) -> Result<Tunnel, LinkError> {
-        let (outgoing, frames) = mpsc::channel(TUNNEL_QUEUE_CAPACITY);
-        // The queue is empty, so the first frame has room.
-        drop(outgoing.try_send(first));
-        let mut client = LinesClient::new(self.channels.channel_for(addr, TrafficClass::Bulk))
-            .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
-        let call = client.answer(ReceiverStream::new(frames));
-        match self.env.clock.timeout(OPEN_TIMEOUT, call).await {
-            Ok(Ok(response)) => Ok(Tunnel::new(outgoing, self.read_to_end(response.into_inner()))),
-            Ok(Err(status)) => Err(self.channels.link_error(addr, TrafficClass::Bulk, &status)),
-            Err(elapsed) => Err(LinkError::Unreachable { addr, reason: elapsed.to_string() }),
-        }
+        self.open_tunnel(
+            addr,
+            first,
+            |mut client, frames| async move { client.answer(frames).await },
+        )
+        .await
+    }
+
+    async fn fetch_image(&self, addr: SocketAddr, first: LineFrame) -> Result<Tunnel, LinkError> {
+        self.open_tunnel(addr, first, |mut client, frames| async move {
+            client.fetch_image(frames).await
+        })
+        .await
     }
 
     fn direct(&self) -> Option<DirectTunnelConnector> {

@@ -46,6 +46,14 @@ pub trait ManagerLink: Send + Sync + Debug {
     /// As [`Self::open`], or when the manager is no longer waiting.
     async fn accept_tunnel(&self, addr: SocketAddr, first: LineFrame) -> Result<Tunnel, LinkError>;
 
+    /// Opens a tunnel on which a manager provides a cluster image. The first frame names the image.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    async fn fetch_image(&self, addr: SocketAddr, _first: LineFrame) -> Result<Tunnel, LinkError> {
+        Err(LinkError::Unreachable { addr, reason: "this link carries no images".to_owned() })
+    }
+
     /// Returns the connector for direct tunnels to other nodes, if this node has its credentials.
     fn direct(&self) -> Option<DirectTunnelConnector> {
         None

@@ -8,6 +8,7 @@
 mod accept;
 mod acme;
 mod authorization;
+mod blob_frames;
 mod channels;
 mod dial;
 mod direct;
@@ -36,6 +37,7 @@ pub use acme::{acme_account, acme_identifier, acme_open_order};
 pub use authorization::{
     AuthenticatedPeer, ClusterMembershipLookup, MembershipStatus, PeerIdentity, peer,
 };
+pub use blob_frames::{receive_blob_frame, send_blob_frame, send_blob_response};
 pub use channels::{ConnectionState, ManagerAddressOverride, ManagerChannelPool, TrafficClass};
 pub use direct::{DirectTunnelConnector, TunnelListener};
 pub use enroll::{EnrollError, EnrollRequest, EnrollmentResult, enroll, resolve};

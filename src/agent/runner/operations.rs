@@ -10,7 +10,6 @@ use super::restart_delay::missing_device;
 use super::start_queue::{acquire_permit, with_permit};
 use super::volumes::mount_subpaths;
 use crate::agent::auxiliary::AuxiliaryContainerAction;
-use crate::agent::images::PULL_IDLE_TIMEOUT;
 use crate::agent::step::{DesiredTaskState, ObservedContainer};
 use crate::agent::stop_order::TaskStopOrdering;
 use crate::agent::worker::{TaskAssignment, TaskRunnerInputs};
@@ -179,7 +178,7 @@ impl TaskRunner {
         let context = Arc::clone(&self.context);
         let all = async {
             for (image, auth) in inputs.spec.task_template.images() {
-                context.runtime.pull(image, auth.as_ref(), PULL_IDLE_TIMEOUT).await?;
+                context.images.pull(image, auth.as_ref()).await?;
             }
             Ok::<(), Error>(())
         };

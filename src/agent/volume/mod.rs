@@ -50,12 +50,11 @@ use self::route::VolumeTransferPath;
 use self::source::VolumeCopySource;
 use self::target::VolumeCopyTarget;
 use self::tree::{VolumeError, VolumeTree};
-use super::images::PULL_IDLE_TIMEOUT;
+use super::blobs::ClusterImageFetcher;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
 use super::shared_state::SharedState;
 use crate::domain::admission::MountAccess;
 use crate::domain::backup::plan::is_bucket;
-use crate::domain::container::RegistryAuth;
 use crate::domain::volume::copy::{
     ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
 };
@@ -63,7 +62,7 @@ use crate::env::{AsyncTaskScope, Env, files};
 use crate::runtime::{Error, PauseAction, Runtime};
 use crate::transport::{ManagerLink, Tunnel, TunnelError};
 use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{NeededImage, VolumeFrame, VolumeSource, VolumeTarget};
+use crate::wire::node::{VolumeFrame, VolumeSource, VolumeTarget};
 
 /// Capacity of a volume transfer's message queue in each direction; a message has at most one MiB.
 const QUEUE_CAPACITY: usize = 4;
@@ -116,6 +115,7 @@ impl Drop for VolumeLock {
 pub(super) struct VolumeManager {
     pub(super) env: Env,
     pub(super) runtime: Arc<dyn Runtime>,
+    pub(super) images: ClusterImageFetcher,
     /// Opens tunnels to other nodes.
     pub(super) link: Arc<dyn ManagerLink>,
     pub(super) shared: Arc<SharedState>,
@@ -215,8 +215,7 @@ impl VolumeManager {
             tunnel.to.send(encoded(Frame::Kept(kept))).await?;
         }
         // Pull the images now, so that the service is not down during the pull.
-        for NeededImage { name, auth } in images {
-            let auth = Some(RegistryAuth::new(auth)).filter(|it| !it.expose().is_empty());
+        for image in images {
             let pulled = tokio::select! {
                 biased;
                 // The only possible event is the end of the tunnel. The next attempt at the copy must not wait for this
@@ -225,7 +224,7 @@ impl VolumeManager {
                     let gone = || TunnelError::Broken("the peer closed the connection".to_owned());
                     return Err(ended.err().unwrap_or_else(gone));
                 }
-                pulled = self.runtime.pull(&name, auth.as_ref(), PULL_IDLE_TIMEOUT) => pulled,
+                pulled = self.images.pull_needed(image) => pulled,
             };
             pulled.map_err(refused)?;
         }

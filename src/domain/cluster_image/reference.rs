@@ -12,6 +12,8 @@ use super::ContentDigest;
 
 /// The registry host in the names of cluster images.
 pub const CLUSTER_REGISTRY: &str = "swarm.invalid";
+/// The start of the tag that a cluster image has in the engines of nodes; the digest's hexadecimal digits follow.
+const ENGINE_TAG_PREFIX: &str = "sha256-";
 /// The maximum length of a repository in bytes. Engines allow 255 for a name with its host, and a pull adds a prefix.
 const MAX_REPOSITORY_LENGTH: usize = 180;
 /// The maximum length of a tag in bytes, as in the OCI distribution specification.
@@ -173,6 +175,33 @@ impl ClusterImageReference {
             digest: digest.map(str::parse).transpose()?,
         }))
     }
+}
+
+impl ClusterImageReference {
+    /// Returns the image's name in the engines of nodes, `swarm.invalid/REPOSITORY:sha256-HEX`; `None` without a digest. It
+    /// is a tag, because the classic image store knows a digest only under the name that was pulled.
+    #[must_use]
+    pub fn engine_name(&self) -> Option<String> {
+        Some(format!(
+            "{CLUSTER_REGISTRY}/{}:{ENGINE_TAG_PREFIX}{}",
+            self.repository,
+            self.digest?.hex()
+        ))
+    }
+}
+
+/// Returns the name under which engines know the image of a spec. Only the names of cluster images differ.
+#[must_use]
+pub fn engine_image_name(image: &str) -> String {
+    let reference = ClusterImageReference::parse(image).ok().flatten();
+    reference.and_then(|it| it.engine_name()).unwrap_or_else(|| image.to_owned())
+}
+
+/// Returns the digest of the cluster image that has this name in an engine; `None` for any other name.
+#[must_use]
+pub fn digest_of_engine_name(name: &str) -> Option<ContentDigest> {
+    let tag = ClusterImageReference::parse(name).ok()??.tag?;
+    ContentDigest::from_hex(tag.strip_prefix(ENGINE_TAG_PREFIX)?)
 }
 
 impl fmt::Display for ClusterImageReference {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 
 use super::pulled_images::PulledImages;
+use crate::domain::cluster_image::reference::{digest_of_engine_name, engine_image_name};
 
 /// The Docker Hub prefixes that engines omit from listed image names.
 const HUB: [&str; 3] = ["docker.io/library/", "index.docker.io/", "docker.io/"];
@@ -67,7 +68,8 @@ impl StoredImage {
             Some(ImageKeepReason::Container)
         } else if services.iter().any(|image| self.is_referenced_by(image)) {
             Some(ImageKeepReason::Service)
-        } else if self.tags().is_empty() {
+        } else if self.tags().iter().all(|tag| digest_of_engine_name(tag).is_some()) {
+            // The image has no tags, or only those of cluster images, which the node can fetch again.
             None
         } else if self.digests().is_empty() {
             Some(ImageKeepReason::Built)
@@ -105,6 +107,7 @@ impl StoredImage {
 
     /// Whether a service's spec names the image.
     fn is_referenced_by(&self, image: &str) -> bool {
+        let image = &*engine_image_name(image);
         match image.split_once('@') {
             Some((_, digest)) => self.digests().iter().any(|known| known.ends_with(digest)),
             None => image == self.id || self.tags().contains(&familiar(image).as_str()),
@@ -127,6 +130,8 @@ pub(super) fn familiar(image: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::cluster_image::ContentDigest;
+    use crate::domain::cluster_image::reference::CLUSTER_REGISTRY;
 
     #[test]
     fn an_image_is_pruned_only_if_unused_and_pullable() {
@@ -160,6 +165,24 @@ mod tests {
         // An image that a newer build has replaced.
         let replaced = image(&["<none>:<none>"], &["<none>@<none>"]);
         assert_eq!(replaced.keep_reason(&none, &["mine:1"], &record), None);
+    }
+
+    #[test]
+    fn a_cluster_image_is_pruned_unless_a_service_or_another_tag_needs_it() {
+        let spec = format!("{CLUSTER_REGISTRY}/shop/web:1@{}", ContentDigest::of(b""));
+        let (none, record) = (BTreeSet::new(), PulledImages::new());
+        for digests in [Vec::new(), vec!["web@sha256:id".to_owned()]] {
+            let mut image = StoredImage {
+                id: "sha256:id".to_owned(),
+                repo_tags: Some(vec![engine_image_name(&spec)]),
+                repo_digests: Some(digests),
+                ..StoredImage::default()
+            };
+            assert_eq!(image.keep_reason(&none, &[], &record), None);
+            assert_eq!(image.keep_reason(&none, &[&spec], &record), Some(ImageKeepReason::Service));
+            image.repo_tags.get_or_insert_default().push("built-here:1".to_owned());
+            assert!(image.keep_reason(&none, &[], &record).is_some());
+        }
     }
 
     #[test]

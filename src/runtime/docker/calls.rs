@@ -18,6 +18,7 @@ use super::exec::command;
 use super::{
     Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, cgroups_of,
 };
+use crate::domain::cluster_image::ContentDigest;
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::hook::HookCommand;
 use crate::domain::node::Description;
@@ -28,10 +29,10 @@ use crate::domain::{Labels, Network, Task, TaskId};
 use crate::runtime::command::{CommandEvent, StreamedCommand};
 use crate::runtime::platform::ImageContentAvailability;
 use crate::runtime::{
-    Container, ContainerChangeHint, ContainerCreationInput, ContainerLogOptions, ContainerPhase,
-    DesiredBridgeNetwork, EngineImageIds, EngineVolume, Error, LogLine, NameServerChange,
-    PauseAction, PauseState, RootUserMapping, Runtime, SwarmMode, credentials, docker_models,
-    group, rate_limit, spec, stream,
+    ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
+    ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineVolume, Error,
+    LogLine, NameServerChange, PauseAction, PauseState, RootUserMapping, Runtime, SwarmMode,
+    docker_models, group, spec, stream,
 };
 
 impl Runtime for DockerRuntime {
@@ -171,42 +172,33 @@ impl Runtime for DockerRuntime {
         auth: Option<&'a RegistryAuth>,
         idle_timeout: Duration,
     ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.pull_from_registry(image, auth, idle_timeout))
+    }
+
+    fn has_image<'a>(&'a self, image: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            let stored = self.image_status(image).await?;
-            if stored == ImageContentAvailability::Ready {
-                return Ok(());
-            }
-            let failed = |reason: &str| {
-                Error::Permanent(format!("No such image: {image} (could not be pulled: {reason})"))
-            };
-            let own = || credentials::for_image(&self.env, &self.docker_config, image);
-            let pulled = match self.fetch(image, auth, idle_timeout).await {
-                // The service's credentials may be missing, expired or over a rate limit.
-                Err(Error::Permanent(reason) | Error::Transient(reason))
-                    if credentials::may_need_login(&reason) =>
-                {
-                    match own().await {
-                        Some(own) => self.fetch(image, Some(&own), idle_timeout).await,
-                        None => Err(Error::Permanent(reason)),
-                    }
-                }
-                outcome => outcome,
-            };
-            match pulled {
-                Ok(()) => Ok(()),
-                Err(unreachable @ Error::Unreachable(_)) => {
-                    self.disconnect();
-                    Err(unreachable)
-                }
-                // No registry has the image for this platform. Creating the container from the stored
-                // image gives the better error.
-                Err(_) if stored == ImageContentAvailability::WrongPlatform => Ok(()),
-                Err(other) if rate_limit::is_rate_limit_error(&other.to_string()) => {
-                    Err(failed(&rate_limit::explain(image, &other.to_string())))
-                }
-                Err(other) => Err(failed(&other.to_string())),
-            }
+            Ok(self.image_status(image).await? != ImageContentAvailability::NoContent)
         })
+    }
+
+    fn pull_cluster_image<'a>(
+        &'a self,
+        name: &'a str,
+        source: Arc<dyn ClusterImageSource>,
+        idle_timeout: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.pull_from_loopback(name, source, idle_timeout))
+    }
+
+    fn remove_interrupted_pulls(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.remove_loopback_names())
+    }
+
+    fn remove_cluster_images<'a>(
+        &'a self,
+        keep: &'a BTreeSet<ContentDigest>,
+    ) -> BoxFuture<'a, Result<usize, Error>> {
+        Box::pin(self.remove_unneeded_cluster_images(keep))
     }
 
     fn ensure_network<'a>(

@@ -9,15 +9,62 @@ use http_body_util::Empty;
 
 use super::version::prefix;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
+use crate::domain::cluster_image::reference::engine_image_name;
 use crate::domain::container::RegistryAuth;
 use crate::domain::node::Platform;
 use crate::domain::text::url;
 use crate::domain::volume::image_volume::declared_volumes;
 use crate::runtime::platform::{self, ImageContentAvailability, ImageInspect};
 use crate::runtime::rate_limit::ImagePullKey;
-use crate::runtime::{ContainerCreationInput, EngineImageIds, Error, group, pull, request, spec};
+use crate::runtime::{
+    ContainerCreationInput, EngineImageIds, Error, credentials, group, pull, rate_limit, request,
+    spec,
+};
 
 impl DockerRuntime {
+    /// Pulls an absent image from its registry. If the given credentials are refused, those of this node are tried.
+    pub(super) async fn pull_from_registry(
+        &self,
+        image: &str,
+        auth: Option<&RegistryAuth>,
+        idle_timeout: Duration,
+    ) -> Result<(), Error> {
+        let stored = self.image_status(image).await?;
+        if stored == ImageContentAvailability::Ready {
+            return Ok(());
+        }
+        let failed = |reason: &str| {
+            Error::Permanent(format!("No such image: {image} (could not be pulled: {reason})"))
+        };
+        let own = || credentials::for_image(&self.env, &self.docker_config, image);
+        let pulled = match self.fetch(image, auth, idle_timeout).await {
+            // The service's credentials may be missing, expired or over a rate limit.
+            Err(Error::Permanent(reason) | Error::Transient(reason))
+                if credentials::may_need_login(&reason) =>
+            {
+                match own().await {
+                    Some(own) => self.fetch(image, Some(&own), idle_timeout).await,
+                    None => Err(Error::Permanent(reason)),
+                }
+            }
+            outcome => outcome,
+        };
+        match pulled {
+            Ok(()) => Ok(()),
+            Err(unreachable @ Error::Unreachable(_)) => {
+                self.disconnect();
+                Err(unreachable)
+            }
+            // No registry has the image for this platform. Creating the container from the stored
+            // image gives the better error.
+            Err(_) if stored == ImageContentAvailability::WrongPlatform => Ok(()),
+            Err(other) if rate_limit::is_rate_limit_error(&other.to_string()) => {
+                Err(failed(&rate_limit::explain(image, &other.to_string())))
+            }
+            Err(other) => Err(failed(&other.to_string())),
+        }
+    }
+
     /// Makes the engine pull an image, with the credentials if given, and records the pull. Fails at once during the backoff
     /// after a registry's rate limit.
     pub(super) async fn fetch(
@@ -39,7 +86,7 @@ impl DockerRuntime {
         Ok(())
     }
 
-    async fn request_pull(
+    pub(super) async fn request_pull(
         &self,
         image: &str,
         auth: Option<&RegistryAuth>,
@@ -89,7 +136,7 @@ impl DockerRuntime {
     /// Inspects an image without bollard, which requires fields that the containerd image store omits.
     pub(super) async fn inspect_image(&self, image: &str) -> Result<ImageInspect, Error> {
         let prefix = prefix(&self.client().await?);
-        let path = format!("{prefix}/images/{}/json", url::escape(image));
+        let path = format!("{prefix}/images/{}/json", url::escape(&engine_image_name(image)));
         let asked = Request::get(path).header(header::HOST, "docker").body(Empty::new());
         let asked = asked.map_err(|error| Error::Permanent(error.to_string()))?;
         let response = async {

@@ -368,7 +368,7 @@ pub struct LineCall {
 pub struct LineRequest {
     #[prost(
         oneof = "line_request::Kind",
-        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10, 30, 40, 58"
+        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10, 30, 40, 58, 60"
     )]
     pub kind: ::core::option::Option<line_request::Kind>,
 }
@@ -409,6 +409,8 @@ pub mod line_request {
         TunnelPortCheck(super::TunnelPortCheck),
         #[prost(message, tag = "58")]
         PulledImages(super::PulledImagesRequest),
+        #[prost(message, tag = "60")]
+        Blobs(super::BlobRequest),
     }
 }
 /// The bytes of a connection to the engine's socket.
@@ -417,6 +419,67 @@ pub struct EngineRequest {}
 /// The node responds with its PulledImages in JSON.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PulledImagesRequest {}
+/// The manager's first message is a BlobStoreRequest in JSON. The node responds in BlobFrames.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobRequest {}
+/// A node asks for a cluster image that one of its tasks names. The messages of the tunnel are BlobFrames.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImageRequest {
+    /// swarm.invalid/REPOSITORY@DIGEST
+    #[prost(string, tag = "1")]
+    pub image: ::prost::alloc::string::String,
+    /// the digest of the blob to transfer; empty: the manager responds with the ImageContent
+    #[prost(string, tag = "2")]
+    pub blob: ::prost::alloc::string::String,
+}
+/// A message between the source (S) and the receiver (R) of a blob, and the manager (M) that connects them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobFrame {
+    #[prost(oneof = "blob_frame::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    pub kind: ::core::option::Option<blob_frame::Kind>,
+}
+/// Nested message and enum types in `BlobFrame`.
+pub mod blob_frame {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// the request has succeeded
+        #[prost(bytes, tag = "1")]
+        ResponseJson(::prost::bytes::Bytes),
+        /// the request has failed with this BlobStoreError
+        #[prost(bytes, tag = "2")]
+        ErrorJson(::prost::bytes::Bytes),
+        /// R to M: select a source
+        #[prost(message, tag = "3")]
+        Wanted(super::BlobWanted),
+        /// M to R: the following frames come from the node with this ID
+        #[prost(bytes, tag = "4")]
+        Source(::prost::bytes::Bytes),
+        /// S to R: the next bytes of the blob
+        #[prost(bytes, tag = "5")]
+        Data(::prost::bytes::Bytes),
+        /// S to R: the address for a direct connection, on which R first sends the blob's digest
+        #[prost(string, tag = "6")]
+        Listener(::prost::alloc::string::String),
+        /// S to R: the remaining data follows on the direct connection
+        #[prost(bool, tag = "7")]
+        Direct(bool),
+        /// M to R: why the source sends no more
+        #[prost(string, tag = "8")]
+        SourceFailure(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlobWanted {
+    /// the number of bytes that the receiver has
+    #[prost(uint64, tag = "1")]
+    pub offset: u64,
+    /// why the previous source has failed
+    #[prost(string, tag = "2")]
+    pub failure: ::prost::alloc::string::String,
+    /// the blob did not match its digest, and was discarded
+    #[prost(bool, tag = "3")]
+    pub is_damaged: bool,
+}
 /// The node copies a volume into a new one beside it. Answered by a VolumeArchive with the new name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeSnapshot {
@@ -471,6 +534,9 @@ pub struct LineHead {
     /// Ask: that of the container's service; empty: the node itself
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
+    /// FetchImage
+    #[prost(message, optional, tag = "110")]
+    pub image: ::core::option::Option<ImageRequest>,
 }
 /// The node gives a volume away, in passes. The messages of the line are VolumeFrames.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -515,6 +581,9 @@ pub struct NeededImage {
     /// of its registry, as users send it (X-Registry-Auth); empty: none
     #[prost(string, tag = "2")]
     pub auth: ::prost::alloc::string::String,
+    /// the ImageContent of a cluster image, whose blobs the node holds by now
+    #[prost(bytes = "bytes", tag = "110")]
+    pub content_json: ::prost::bytes::Bytes,
 }
 /// Between source (S), target (T) and the manager (M) that joins them and passes on what is not for itself.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2486,6 +2555,31 @@ pub mod lines_client {
             req.extensions_mut().insert(GrpcMethod::new("swarm.node.v1.Lines", "Ask"));
             self.inner.streaming(req, path, codec).await
         }
+        /// An agent fetches a cluster image. Any certificate; only an image that a task on the node names.
+        pub async fn fetch_image(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::LineFrame>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::LineFrame>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/swarm.node.v1.Lines/FetchImage",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("swarm.node.v1.Lines", "FetchImage"));
+            self.inner.streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2535,6 +2629,17 @@ pub mod lines_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::LineFrame>>,
         ) -> std::result::Result<tonic::Response<Self::AskStream>, tonic::Status>;
+        /// Server streaming response type for the FetchImage method.
+        type FetchImageStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::LineFrame, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// An agent fetches a cluster image. Any certificate; only an image that a task on the node names.
+        async fn fetch_image(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::LineFrame>>,
+        ) -> std::result::Result<tonic::Response<Self::FetchImageStream>, tonic::Status>;
     }
     /// Streams in both directions between a manager and a node's agent, each with its own flow control.
     #[derive(Debug)]
@@ -2730,6 +2835,50 @@ pub mod lines_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AskSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/swarm.node.v1.Lines/FetchImage" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchImageSvc<T: Lines>(pub Arc<T>);
+                    impl<T: Lines> tonic::server::StreamingService<super::LineFrame>
+                    for FetchImageSvc<T> {
+                        type Response = super::LineFrame;
+                        type ResponseStream = T::FetchImageStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::LineFrame>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Lines>::fetch_image(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchImageSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

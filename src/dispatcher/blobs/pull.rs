@@ -1,0 +1,65 @@
+//! Serves an agent that asks for the content or a blob of a cluster image. A node gets only the images of its own tasks.
+
+use std::collections::BTreeSet;
+
+use crate::dispatcher::tunnels::NodeTunnels;
+use crate::domain::NodeId;
+use crate::domain::cluster_image::blob_store::BlobStoreError;
+use crate::domain::cluster_image::{ClusterImage, ClusterImageReference};
+use crate::state::View;
+use crate::transport::{Tunnel, send_blob_response};
+use crate::wire::node::ImageRequest;
+
+impl NodeTunnels {
+    /// Responds to a node's request for the content of an image, or transfers one of the image's blobs to the node.
+    pub(in crate::dispatcher) async fn serve_image(
+        self,
+        node: NodeId,
+        request: ImageRequest,
+        mut tunnel: Tunnel,
+    ) {
+        let image = image_of_task(&self.store.view(), node, &request.image);
+        if request.blob.is_empty() {
+            return send_blob_response(&tunnel.to, image.map(|image| image.content)).await;
+        }
+        let transferred = async {
+            let blobs = image?.content.blobs();
+            let blob = blobs.into_iter().find(|it| request.blob.parse() == Ok(it.digest));
+            let blob = blob.ok_or_else(|| {
+                BlobStoreError::Failed("the image does not contain the requested blob".to_owned())
+            })?;
+            // Images share layers, so the holders of other images are sources, too.
+            let holders: BTreeSet<NodeId> = {
+                let view = self.store.view();
+                let sharing = view.cluster_images.values().filter(|image| {
+                    image.content.platforms.iter().any(|it| it.blobs().any(|it| it == blob))
+                });
+                sharing.flat_map(|image| image.holders.iter().copied()).collect()
+            };
+            self.transfer_blob((node, &mut tunnel), blob, &holders).await
+        };
+        let outcome = transferred.await;
+        send_blob_response(&tunnel.to, outcome).await;
+    }
+}
+
+/// Returns the record of an image, provided that an unfinished task on the node names the image.
+fn image_of_task(view: &View, node: NodeId, image: &str) -> Result<ClusterImage, BlobStoreError> {
+    let wanted = ClusterImageReference::parse(image).ok().flatten();
+    let wanted = wanted.and_then(|it| Some((it.repository, it.digest?)));
+    let wanted = wanted.filter(|(repository, digest)| {
+        let tasks = view.tasks_on(node).filter(|task| !task.status.state.is_terminal());
+        let specs = tasks.filter_map(|task| view.spec(task.service, task.spec));
+        let mut named = specs.flat_map(|version| version.spec.task_template.cluster_images());
+        named.any(|it| it.repository == *repository && it.digest == Some(*digest))
+    });
+    let (repository, digest) = wanted.ok_or_else(|| {
+        BlobStoreError::Failed("no task on this node uses the requested image".to_owned())
+    })?;
+    view.cluster_image(&repository, digest).cloned().ok_or_else(|| {
+        BlobStoreError::NoSource(format!(
+            "the cluster no longer has the image with digest {digest}: push it again with `swarm stack deploy` or \
+             `swarm image push`"
+        ))
+    })
+}

@@ -1,0 +1,66 @@
+//! A task's containers, as the engine reports them.
+
+use crate::domain::TaskId;
+use crate::domain::service::PortConfig;
+
+/// A container as the engine reports it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Container {
+    /// The engine's id of the container.
+    pub id: String,
+    /// The task that the container belongs to, by its label.
+    pub task: TaskId,
+    /// The container's lifecycle phase.
+    pub phase: ContainerPhase,
+    /// The id of the container's main process; 0 while the container does not run.
+    pub pid: i64,
+    /// The container's ports that are published on the host.
+    pub ports: Vec<PortConfig>,
+    /// The TCP port that the image exposes, if it exposes exactly one.
+    pub listens: Option<u16>,
+    /// The task's auxiliary containers.
+    pub auxiliaries: Vec<AuxiliaryContainer>,
+}
+
+/// A sidecar, init or pause container of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuxiliaryContainer {
+    /// The engine's id of the container.
+    pub id: String,
+    /// The name of the sidecar or init container, or [`super::group::PAUSE_CONTAINER`].
+    pub name: String,
+    /// The container's lifecycle phase.
+    pub phase: ContainerPhase,
+}
+
+/// The lifecycle phase of a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContainerPhase {
+    /// The container was created and never started.
+    Created,
+    /// The container runs; its health is known if it has a health check.
+    Running(ContainerHealth),
+    /// The container has ended.
+    Exited {
+        /// The exit code of the container.
+        code: i64,
+        /// Whether the kernel killed the container because it ran out of memory.
+        oom_killed: bool,
+        /// Whether the container had become unhealthy before it exited, by reaching its health check's limit of
+        /// consecutive failures.
+        unhealthy: bool,
+    },
+}
+
+/// The health of a running container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContainerHealth {
+    /// The container has no health check.
+    Unchecked,
+    /// The health check has no result yet.
+    Starting,
+    /// The health check passes.
+    Healthy,
+    /// The health check has failed as often in a row as the check allows.
+    Unhealthy,
+}
