@@ -17,6 +17,7 @@
 //! - `template`: Go's templates, as Docker's users write them
 //!
 //! Everything else:
+//! - `chunk_channel`: blocking readers and writers for channels of chunks
 //! - `env`: interfaces to clock, entropy, disk and async tasks, which tests replace
 //! - `wire`: the protobuf messages and their conversions
 //! - `identity`: a node's identity: certificates, join tokens, TLS
@@ -66,6 +67,8 @@ mod c;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
 pub mod ca;
+#[cfg(feature = "cli")]
+mod chunk_channel;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;

@@ -16,6 +16,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("health", &["domain", "state"]),
     ("api_types", &["domain"]),
     ("template", &[]),
+    ("chunk_channel", &[]),
     ("env", &["domain"]),
     ("wire", &["domain", "state"]),
     ("identity", &["domain", "env", "wire"]),
@@ -30,7 +31,10 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("overlay", &["domain", "env"]),
     ("dns", &["domain", "env"]),
     ("reverse_proxy", &["domain", "env"]),
-    ("agent", &["domain", "env", "wire", "identity", "transport", "runtime", "overlay"]),
+    (
+        "agent",
+        &["domain", "chunk_channel", "env", "wire", "identity", "transport", "runtime", "overlay"],
+    ),
     ("app", &["domain", "state", "health", "env", "raft", "dispatcher"]),
     ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app"]),
     ("duties", &["domain", "env", "raft", "leader", "dispatcher", "acme", "alerts", "app"]),
@@ -38,7 +42,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("manifest", &["domain", "values"]),
     ("client", &["domain", "api_types", "values", "manifest"]),
     ("c", &["domain", "api_types", "values", "client"]),
-    ("cli", &["domain", "api_types", "template", "values", "manifest", "client"]),
+    ("cli", &["domain", "chunk_channel", "api_types", "template", "values", "manifest", "client"]),
     (
         "node",
         &[

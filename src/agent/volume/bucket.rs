@@ -10,7 +10,7 @@
 mod request;
 
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 
 use bytes::{Bytes, BytesMut};
 use http::header;
@@ -23,6 +23,7 @@ use self::request::{
 use super::pack::BackupDigestAndSize;
 use super::storage::{BackupReader, StoredBackupFile, blocking};
 use super::tree::VolumeError;
+use crate::chunk_channel::{ChunkReader, ChunkWriter};
 use crate::domain::backup::name::UNVERIFIED;
 use crate::env::{AsyncTaskScope, Env};
 
@@ -51,46 +52,6 @@ impl fmt::Debug for ObjectStore {
         f.debug_struct("ObjectStore")
             .field("location", &self.display_path(""))
             .finish_non_exhaustive()
-    }
-}
-
-/// A blocking writer that passes a backup's bytes to an asynchronous S3 upload.
-#[derive(Debug)]
-struct UploadWriter(mpsc::Sender<Bytes>);
-
-impl Write for UploadWriter {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let sent = self.0.blocking_send(Bytes::copy_from_slice(data));
-        sent.map(|()| data.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// A blocking reader that receives a backup's bytes from an asynchronous S3 download.
-#[derive(Debug)]
-struct DownloadReader {
-    /// The channel of downloaded chunks. `None` marks the end of the S3 object; if the channel closes before that, the
-    /// download was aborted.
-    chunks: mpsc::Receiver<Result<Option<Bytes>, VolumeError>>,
-    chunk: Bytes,
-    has_ended: bool,
-}
-
-impl Read for DownloadReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.chunk.is_empty() && !self.has_ended {
-            let next = self.chunks.blocking_recv().ok_or(io::ErrorKind::ConnectionAborted)?;
-            match next.map_err(io::Error::other)? {
-                Some(chunk) => self.chunk = chunk,
-                None => self.has_ended = true,
-            }
-        }
-        let count = buffer.len().min(self.chunk.len());
-        buffer[..count].copy_from_slice(&self.chunk.split_to(count));
-        Ok(count)
     }
 }
 
@@ -195,7 +156,7 @@ impl ObjectStore {
             format!("{}: the server returned no upload ID", self.display_path(name))
         })?;
         let (writer, chunks) = mpsc::channel(QUEUE_CAPACITY);
-        let packing = scope.blocking(move || pack(&mut UploadWriter(writer)));
+        let packing = scope.blocking(move || pack(&mut ChunkWriter(writer)));
         let (packed, sent) =
             tokio::join!(packing, self.send_parts(scope, (name, &id), part_size(size), chunks));
         // If the server refuses a part, the packer sees only a closed channel.
@@ -225,13 +186,13 @@ impl ObjectStore {
         scope: &AsyncTaskScope,
         (name, id): (&str, &str),
         size: usize,
-        mut chunks: mpsc::Receiver<Bytes>,
+        mut chunks: mpsc::Receiver<io::Result<Bytes>>,
     ) -> Result<Vec<String>, VolumeError> {
         let (mut tags, mut part, mut is_open) = (Vec::new(), BytesMut::new(), true);
         while is_open {
             while part.len() < size && is_open {
                 match chunks.recv().await {
-                    Some(chunk) => part.extend_from_slice(&chunk),
+                    Some(chunk) => part.extend_from_slice(&chunk.map_err(|it| it.to_string())?),
                     None => is_open = false,
                 }
             }
@@ -295,7 +256,7 @@ impl ObjectStore {
     {
         let mut response = self.send(Method::Get, name, &[], S3RequestBody::None).await?;
         let (to, chunks) = mpsc::channel(QUEUE_CAPACITY);
-        let reader = Box::new(DownloadReader { chunks, chunk: Bytes::new(), has_ended: false });
+        let reader = Box::new(ChunkReader::new(chunks));
         let working = scope.blocking(move || work(reader));
         let feeding = async move {
             let (mut at, mut began, mut failures) = (0, 0, 0);
@@ -322,7 +283,7 @@ impl ObjectStore {
                         match again {
                             Ok(next) => response = next,
                             Err(error) => {
-                                to.send(Err(error)).await.ok();
+                                to.send(Err(io::Error::other(error))).await.ok();
                                 return;
                             }
                         }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::io::Read as _;
 use std::sync::{Arc, Mutex};
 
 use http::request::Parts;

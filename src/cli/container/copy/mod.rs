@@ -5,17 +5,17 @@ mod paths;
 mod unpack;
 
 use std::fs;
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
-use bytes::{Buf as _, Bytes};
 use clap::Args;
 use tokio::sync::{mpsc, oneshot};
 
 use self::paths::{CopyDestinationMode, CopyEndpoint, PathKind};
 use super::streams::{BUFFER_BYTES, write_output};
 use super::target::TargetContainer;
+use crate::chunk_channel::{ChunkReader, ChunkWriter};
 use crate::cli::shell::CommandContext;
 use crate::client::Client;
 use crate::client::engine_api::containers::{ContainerPathStat, CopiedFileOwner};
@@ -52,38 +52,6 @@ pub(crate) struct CopyArgs {
     /// Destination: CONTAINER:PATH, a local path, or -
     #[arg(value_name = "CONTAINER:PATH|DESTINATION")]
     destination: String,
-}
-
-/// A blocking writer that sends chunks of a tar archive through a channel, from the thread that reads local files to the
-/// daemon connection.
-struct ChunkWriter(mpsc::Sender<io::Result<Bytes>>);
-
-impl Write for ChunkWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
-        sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// A blocking reader that receives chunks of a tar archive from the daemon connection through a channel, for the thread
-/// that writes local files.
-struct ChunkReader {
-    queue: mpsc::Receiver<Bytes>,
-    current: Bytes,
-}
-
-impl Read for ChunkReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.current.is_empty() {
-            let Some(next) = self.queue.blocking_recv() else { return Ok(0) };
-            self.current = next;
-        }
-        (&mut self.current).reader().read(buffer)
-    }
 }
 
 fn kind_in_container(stat: &ContainerPathStat) -> PathKind {
@@ -163,15 +131,15 @@ impl CopyArgs {
         let ((chunks, queue), (done, unpacked)) =
             (mpsc::channel(QUEUE_CAPACITY), oneshot::channel());
         std::thread::spawn(move || {
-            let reader = ChunkReader { queue, current: Bytes::new() };
-            done.send(unpack::unpack(reader, kind, &target)).ok();
+            done.send(unpack::unpack(ChunkReader::new(queue), kind, &target)).ok();
         });
         while let Some(chunk) = archive.next().await.context("the copy is incomplete")? {
-            if chunks.send(chunk).await.is_err() {
+            if chunks.send(Ok(Some(chunk))).await.is_err() {
                 break;
             }
         }
-        drop(chunks);
+        // The thread may have failed already, and then reports the reason.
+        chunks.send(Ok(None)).await.ok();
         unpacked.await?
     }
 
