@@ -164,6 +164,9 @@ fn groups(
     plan: &mut ServicePlan,
     plan_index: usize,
 ) -> Vec<PendingTaskGroup> {
+    if plan.service.removing {
+        return Vec::new();
+    }
     let mut groups: Vec<PendingTaskGroup> = Vec::new();
     let starts_first = starts_first(plan);
     let is_tied = plan.spec.is_attachment()
@@ -175,10 +178,7 @@ fn groups(
     for index in 0..plan.members.len() {
         let TaskSummary { version, state, node_binding, is_added, .. } =
             plan.members[index].summary;
-        if !plan.members[index].is_unplaced()
-            || state != TaskState::Pending
-            || plan.service.removing
-        {
+        if !plan.members[index].is_unplaced() || state != TaskState::Pending {
             continue;
         }
         let is_tied = is_tied
