@@ -61,19 +61,19 @@ async fn udp_replies_reach_the_right_client() {
     let published = task.local_addr().unwrap().port();
     let listener = Arc::new(UdpListener::new(Arc::clone(&shared), socket, published));
     shared.scope.spawn("receive", async move { listener.serve().await });
-    let mut visitors = Vec::new();
+    let mut clients = Vec::new();
     for text in ["one", "two"] {
         let client = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)).await.unwrap();
         client.connect((Ipv6Addr::LOCALHOST, port)).await.unwrap();
         client.send(text.as_bytes()).await.unwrap();
-        visitors.push((client, text));
+        clients.push((client, text));
     }
     let mut buffer = [0; 64];
-    for _ in &visitors {
+    for _ in &clients {
         let (length, from) = task.recv_from(&mut buffer).await.unwrap();
         task.send_to(&buffer[..length], from).await.unwrap();
     }
-    for (client, text) in visitors {
+    for (client, text) in clients {
         let length = client.recv(&mut buffer).await.unwrap();
         assert_eq!(&buffer[..length], text.as_bytes());
     }

@@ -222,13 +222,13 @@ mod tests {
         assert_eq!(told["x-forwarded-for"], "1.1.1.1, 10.0.0.9");
         assert_eq!(told["x-real-ip"], "3.3.3.3");
         // The client behind the proxy, and behind two of them.
-        let visitor = |proxies: &[&str]| {
+        let client_address = |proxies: &[&str]| {
             forwarded_client_ip(&told, |it| proxies.contains(&&*it.to_string()))
                 .map(|it| it.to_string())
         };
-        assert_eq!(visitor(&["10.0.0.9"]).unwrap(), "1.1.1.1");
-        assert_eq!(visitor(&["10.0.0.9", "1.1.1.1"]), None);
-        assert_eq!(visitor(&[]).unwrap(), "10.0.0.9");
+        assert_eq!(client_address(&["10.0.0.9"]).unwrap(), "1.1.1.1");
+        assert_eq!(client_address(&["10.0.0.9", "1.1.1.1"]), None);
+        assert_eq!(client_address(&[]).unwrap(), "10.0.0.9");
         assert!(!told.contains_key("x_forwarded_for") && !told.contains_key("proxy"));
     }
 

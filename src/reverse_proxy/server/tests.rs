@@ -368,11 +368,11 @@ fn spawn_backend(listener: Arc<tokio::net::TcpListener>, clock: &Arc<dyn Clock>)
 async fn no_request_fails_while_tasks_are_replaced() {
     let mut harness = ProxyHarness::new().await;
     let stop = CancellationToken::new();
-    let clients = AsyncTaskScope::root("visitors");
+    let clients = AsyncTaskScope::root("clients");
     let (failed, mut failures) = mpsc::channel::<String>(100);
     for method in ["GET", "POST", "GET", "POST"] {
         let (mut client, stop, failed) = (harness.connect().await, stop.clone(), failed.clone());
-        clients.spawn("visitor", async move {
+        clients.spawn("client", async move {
             while !stop.is_cancelled() {
                 let status = client.request_status(method).await;
                 if status != "200" {

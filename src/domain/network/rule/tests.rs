@@ -47,7 +47,7 @@ fn external_clients_are_allowed_until_a_rule_applies_to_them() {
         decide(&rules(text), ends, tcp(80), &guarded()).permits()
     };
     let (one, other) = ([192, 0, 2, 7], [203, 0, 113, 7]);
-    assert!(asks("allow api --to web", one), "a published port is open to visitors");
+    assert!(asks("allow api --to web", one), "a published port is open to clients");
     assert!(!asks("deny outside --to web", one) && !asks("deny outside --to web:80", one));
     let office = "allow 192.0.2.0/24 --to web";
     assert!(asks(office, one) && !asks(office, other));

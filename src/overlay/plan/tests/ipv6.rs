@@ -32,7 +32,7 @@ fn all_addresses_get_proxy_ndp_and_remote_ones_get_neighbours() {
     for addr in ["10.200.0.12", "fd00:1::c", "10.200.255.2", "fd00:1::ff02"] {
         assert_eq!(after.neighbours.get(&(bridge.clone(), v4(addr))), Some(&mac), "{addr}");
     }
-    assert_eq!(after.neighbours.len(), 6, "and the ways back of visitors");
+    assert_eq!(after.neighbours.len(), 6, "and the ways back of clients");
     assert_eq!(
         after.routing_rules.iter().map(|way| way.is_ipv6).collect::<Vec<_>>(),
         [false, true]
