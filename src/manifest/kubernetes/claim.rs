@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::object::KubeObject;
+use super::selector::LabelSelector;
 use super::volume::{self, PodVolume};
 use super::{placement, unused_fields};
 use crate::domain::Labels;
@@ -39,9 +40,7 @@ pub(super) fn read_all(
             (Some(name), _) => *name == volume.name,
             (None, Some(claim)) => *claim == object.name,
             (None, None) => {
-                let labels = request.selector.iter();
-                request.class == volume.class
-                    && labels.into_iter().all(|(key, value)| volume.labels.get(key) == Some(value))
+                request.class == volume.class && request.selector.matches(&volume.labels)
             }
         };
         if let Some(at) = unbound.iter().position(fits) {
@@ -73,7 +72,7 @@ pub(super) fn read_all(
 pub(super) struct VolumeClaimRequirements {
     volume: Option<String>,
     class: String,
-    selector: Labels,
+    selector: LabelSelector,
     /// Whether the PersistentVolumeClaim requests the access mode `ReadWriteMany`.
     is_shared_between_nodes: bool,
 }
@@ -81,11 +80,7 @@ pub(super) struct VolumeClaimRequirements {
 /// Reads the `spec` of a PersistentVolumeClaim. The requested size and storage class do not apply to the local volumes of
 /// swarm nodes.
 pub(super) fn read_claim(spec: &YamlMappingReader<'_>) -> VolumeClaimRequirements {
-    let selector = spec.nested("selector").map(|selector| {
-        let labels = selector.pairs("matchLabels");
-        selector.ignore_unknown();
-        labels
-    });
+    let selector = spec.nested("selector").map(|it| LabelSelector::read(&it));
     let request = VolumeClaimRequirements {
         volume: spec.text("volumeName").filter(|name| !name.is_empty()),
         class: spec.text("storageClassName").unwrap_or_default(),

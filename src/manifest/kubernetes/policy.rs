@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::object::KubeObject;
+use super::selector::LabelSelector;
 use super::unused_fields;
 use super::workload::Workload;
 use crate::domain::Labels;
@@ -45,14 +46,7 @@ pub(super) fn rules(objects: &[KubeObject<'_>], workloads: &[Workload<'_>]) -> V
             continue;
         };
         let types = spec.texts("policyTypes");
-        let selector = selector(&spec, "podSelector");
-        if selector.is_none() {
-            let message = "not enforced, because matchExpressions in podSelector is not supported";
-            spec.log.warn(
-                spec.position_of("podSelector"),
-                format!("{}: {message}", object.display_name()),
-            );
-        }
+        let selector = selector(&spec, "podSelector").unwrap_or_default();
         for (direction, allowed) in DIRECTIONS.iter().zip(&mut allowed) {
             let has_rules = !spec.list(direction.entries).is_empty();
             let is_default_type = direction.kind == "Ingress" || has_rules;
@@ -61,9 +55,10 @@ pub(super) fn rules(objects: &[KubeObject<'_>], workloads: &[Workload<'_>]) -> V
             } else {
                 types.iter().any(|kind| kind == direction.kind)
             };
-            if let Some(selector) = selector.as_ref().filter(|_| applies) {
-                let is_selected =
-                    |it: &&Workload<'_>| it.matches_policy_selector(&object.namespace, selector);
+            if applies {
+                let is_selected = |it: &&Workload<'_>| {
+                    it.namespace == object.namespace && selector.matches(&it.labels)
+                };
                 let selected: Vec<&Workload<'_>> = workloads.iter().filter(is_selected).collect();
                 // Named ports refer to the destination's containers.
                 let called = if direction.kind == "Ingress" { selected.as_slice() } else { &[] };
@@ -247,26 +242,22 @@ fn parties(
         let party = cidr.parse().ok();
         return party.map(|party| vec![party]);
     }
-    let pods = selector(peer, "podSelector")?;
-    let mut namespaces = selector(peer, "namespaceSelector")?;
-    let is_any = peer.get("namespaceSelector").is_some() && namespaces.is_empty();
-    let wanted = namespaces.remove(NAMESPACE_NAME);
-    if !namespaces.is_empty() {
+    let pods = selector(peer, "podSelector").unwrap_or_default();
+    let namespaces = selector(peer, "namespaceSelector");
+    // The name is the only label of a namespace that is known.
+    if namespaces.iter().flat_map(LabelSelector::keys).any(|key| key != NAMESPACE_NAME) {
         return None;
     }
-    let wanted = wanted.as_deref().unwrap_or(namespace);
-    let is_selected = |it: &&Workload<'_>| {
-        it.matches_policy_selector(if is_any { &it.namespace } else { wanted }, &pods)
+    let is_in_namespace = |workload: &Workload<'_>| match &namespaces {
+        Some(selector) => {
+            selector.matches(&Labels::from([(NAMESPACE_NAME.into(), workload.namespace.clone())]))
+        }
+        None => workload.namespace == namespace,
     };
-    let names = workloads.iter().filter(is_selected).map(|it| it.service.spec.name.clone());
-    Some(names.map(RulePeer::Service).collect())
+    let selected = workloads.iter().filter(|it| is_in_namespace(it) && pods.matches(&it.labels));
+    Some(selected.map(|it| RulePeer::Service(it.service.spec.name.clone())).collect())
 }
 
-/// Returns the `matchLabels` of a selector, or `None` if it has `matchExpressions`.
-fn selector(fields: &YamlMappingReader<'_>, name: &'static str) -> Option<Labels> {
-    let Some(inner) = fields.nested(name) else { return Some(Labels::new()) };
-    let labels = inner.pairs("matchLabels");
-    let expressions = inner.list("matchExpressions");
-    unused_fields::reject_unknown(&inner);
-    expressions.is_empty().then_some(labels)
+fn selector(fields: &YamlMappingReader<'_>, name: &'static str) -> Option<LabelSelector> {
+    fields.nested(name).map(|it| LabelSelector::read(&it))
 }

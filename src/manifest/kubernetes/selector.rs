@@ -5,7 +5,7 @@ use crate::domain::Labels;
 use crate::manifest::fields::YamlMappingReader;
 
 /// A Kubernetes label selector. One without requirements matches all objects.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LabelSelector {
     requirements: Vec<(String, LabelRequirement)>,
 }
@@ -43,6 +43,11 @@ impl LabelSelector {
         }
         unused_fields::reject_unknown(fields);
         Self { requirements }
+    }
+
+    /// Returns the keys of the labels that the selector tests.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.requirements.iter().map(|(key, _)| key.as_str())
     }
 
     /// Whether an object with these labels meets all requirements.

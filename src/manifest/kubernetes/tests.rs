@@ -213,6 +213,13 @@ fn network_policy_becomes_ingress_rules() {
         assert!(rules.contains(&part), "{rules}");
     }
     assert_eq!(policy("{podSelector: {matchLabels: {app: other}}}").0, None);
+    let by_expression = |operator: &str| {
+        policy(&format!(
+            "{{podSelector: {{matchExpressions: [{{key: app, operator: {operator}}}]}}}}"
+        ))
+    };
+    assert_eq!(by_expression("Exists"), policy("{podSelector: {}}"));
+    assert_eq!(by_expression("DoesNotExist").0, None);
     let rules =
         policy("{podSelector: {}, policyTypes: [Egress], egress: [{ports: [{port: 443}]}]}").0;
     assert_eq!(rules.unwrap(), format!("deny {name} --to outside, allow {name} --to outside:443"));

@@ -368,13 +368,8 @@ fn cron_job(
 impl Workload<'_> {
     /// Whether a Service's selector matches the workload's pods. An empty selector matches nothing.
     pub(super) fn matches_service_selector(&self, namespace: &str, selector: &Labels) -> bool {
-        !selector.is_empty() && self.matches_policy_selector(namespace, selector)
-    }
-
-    /// Whether a NetworkPolicy's selector matches the workload's pods. An empty selector matches the whole namespace.
-    pub(super) fn matches_policy_selector(&self, namespace: &str, selector: &Labels) -> bool {
         let is_equal = |(key, value)| self.labels.get(key) == Some(value);
-        self.namespace == namespace && selector.iter().all(is_equal)
+        self.namespace == namespace && !selector.is_empty() && selector.iter().all(is_equal)
     }
 
     /// Whether an object reference, such as `scaleTargetRef`, refers to this workload.

@@ -27,7 +27,7 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: other, namespace: other}
-spec: {policyTypes: [Egress], egress: [{to: [{podSelector: {matchExpressions: [unsupported]}}]}]}
+spec: {policyTypes: [Egress], egress: [{to: [{namespaceSelector: {matchLabels: {team: unknown}}}]}]}
 ---
 apiVersion: v1
 kind: Pod
