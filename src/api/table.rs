@@ -18,7 +18,7 @@ use super::{
     usage,
 };
 use crate::api_types::stacks::MAX_CHECK_BYTES;
-use crate::app::authorization::PermissionScope::{Each, Filtered, One, Swarm, Volume};
+use crate::app::authorization::PermissionScope::{Each, Filtered, One, OneOffTask, Swarm, Volume};
 use crate::app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
 use crate::domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
 use crate::state::VolumeOperation::{BackUp, Create, ListBackups, Remove, Restore, Snapshot};
@@ -160,8 +160,7 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/services/{id}/rules", network_rules::add, Deploy, One(Service)),
     route!(DELETE, "/x/v1/services/{id}/rules", network_rules::remove, Deploy, One(Service)),
     route!(POST, "/x/v1/services/{id}/rollback", services::roll_back, Deploy, One(Service)),
-    // The use case also requires a grant with the exec option.
-    route!(POST, "/x/v1/services/{id}/run", one_off::run, Deploy, One(Service)),
+    route!(POST, "/x/v1/services/{id}/run", one_off::run, Deploy, OneOffTask),
     route!(POST, "/x/v1/stacks/check", deploy_check::check, Deploy, Each(Service))
         .body_limit(MAX_CHECK_BYTES),
     route!(POST, "/secrets/create", payloads::create_secret, Deploy, Each(Secret)),

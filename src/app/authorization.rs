@@ -26,6 +26,9 @@ pub(crate) enum PermissionScope {
     Volume(VolumeOperation),
     /// The request runs commands in a container. The handler checks the permission once it has resolved the container.
     Exec,
+    /// The request runs a one-off task of the service that its URL path names. The application layer also requires a grant
+    /// with the exec option.
+    OneOffTask,
     /// The request needs its permission for all objects of the stack that it names.
     Stack,
 }
@@ -69,6 +72,14 @@ pub(crate) fn authorize(
             state.authorize_volume_operation(account, operation, id)
         }
         PermissionScope::Stack => account.may_in_stack(permission, id).map_err(|it| it.to_string()),
+        PermissionScope::OneOffTask => {
+            return authorize(
+                state,
+                account,
+                (permission, PermissionScope::One(ResourceKind::Service)),
+                id,
+            );
+        }
         PermissionScope::Exec if id.is_empty() => account.may_exec(None),
         PermissionScope::Exec => match state
             .service_named(id)
@@ -154,7 +165,9 @@ pub(crate) fn labels<'a>(
 /// Returns the service that a request names, directly or by one of its tasks.
 pub(crate) fn named_service(state: &State, scope: PermissionScope, id: &str) -> Option<ServiceId> {
     match scope {
-        PermissionScope::One(ResourceKind::Service) => Some(lookup::service(state, id).ok()?.id),
+        PermissionScope::One(ResourceKind::Service) | PermissionScope::OneOffTask => {
+            Some(lookup::service(state, id).ok()?.id)
+        }
         PermissionScope::One(ResourceKind::Task) => Some(lookup::task(state, id).ok()?.service),
         PermissionScope::One(ResourceKind::Container) => {
             Some(slots::find(state, id).ok()?.service.id)

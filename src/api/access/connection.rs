@@ -50,7 +50,7 @@ impl InFlightAuthorizedRequest {
     /// concerns, after any changes to their labels.
     fn revalidate(&mut self, view: &View) -> bool {
         let allows = |labels: &Labels| {
-            if self.rule.3 == PermissionScope::Exec {
+            if matches!(self.rule.3, PermissionScope::Exec | PermissionScope::OneOffTask) {
                 return self.account.may_exec(Some(labels)).is_ok();
             }
             self.account.may(self.rule.2, Some(labels), None).is_ok()

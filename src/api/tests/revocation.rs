@@ -92,7 +92,7 @@ async fn streams_close_when_their_service_loses_its_label_or_leaves_its_stack() 
 }
 
 #[tokio::test]
-async fn exec_connection_closes_when_only_the_permission_for_exec_is_lost() {
+async fn exec_and_run_connections_close_when_only_the_permission_for_exec_is_lost() {
     let api = TestApi::manager().await;
     api.create_labelled_service("web", &json!({"team": "a"}), 1).await;
     let anna = api.account("anna", json!({"Role": "deployer"})).await;
@@ -101,9 +101,14 @@ async fn exec_connection_closes_when_only_the_permission_for_exec_is_lost() {
     let exec = api.open_remote(&anna, Method::GET, "/containers/web.1/json").await;
     let port = api.open_remote(&anna, Method::GET, "/x/v1/ports/web/80").await;
     assert_eq!([exec.response.status(), port.response.status()], [StatusCode::OK; 2]);
+    // The newest request of a connection is watched, also if it lacks the upgrade that would start a task.
+    let run = api.open_remote(&anna, Method::POST, "/x/v1/services/web/run").await;
+    assert_eq!(run.response.status(), StatusCode::BAD_REQUEST);
     api.replace_labels("web", &json!({})).await;
     let clock = &api.control.env.clock;
-    clock.timeout(Duration::from_secs(10), exec.connection.cancelled()).await.unwrap();
+    for open in [&exec, &run] {
+        clock.timeout(Duration::from_secs(10), open.connection.cancelled()).await.unwrap();
+    }
     clock.sleep(REVALIDATION_TIME).await;
     assert!(!port.connection.is_cancelled());
 }
