@@ -27,15 +27,15 @@ pub(super) async fn check(client: &Client, stack: &str, plan: &StackPlan) -> any
         "stack {stack} cannot be deployed, and nothing was changed:\n{}",
         lines.join("\n")
     );
-    check_subpath_support(client, stack, plan).await
+    check_subpath_support(stack, plan, client.cluster_format()).await
 }
 
 /// Rejects subpaths in a cluster with an older data format. A manager of an earlier release would accept them, and its
-/// nodes could mount the whole volume instead.
-async fn check_subpath_support(
-    client: &Client,
+/// nodes could mount the whole volume instead. `format` is awaited only if the plan has a subpath.
+pub(super) async fn check_subpath_support(
     stack: &str,
     plan: &StackPlan,
+    format: impl Future<Output = anyhow::Result<Option<Format>>>,
 ) -> anyhow::Result<()> {
     let service = plan
         .changing_steps()
@@ -44,7 +44,7 @@ async fn check_subpath_support(
         .map(|spec| spec.name.clone());
     let Some(service) = service else { return Ok(()) };
     anyhow::ensure!(
-        client.cluster_format().await?.is_none_or(|format| format.has(Format::SUBPATHS)),
+        format.await?.is_none_or(|format| format.has(Format::SUBPATHS)),
         "stack {stack} cannot be deployed, and nothing was changed: service {service} has a subPath \
          mount or a shared volume in memory, which this cluster's release does not support: upgrade \
          all nodes, then wait ten minutes"
