@@ -62,7 +62,8 @@ debian() {
     tree "$root" /usr vendor-completions
     mkdir -p "$root/DEBIAN" "$root/etc/swarm"
     install --mode=755 scripts/package/{postinst,prerm,postrm} "$root/DEBIAN"
-    libc=$(grep --text --only-matching 'GLIBC_2\.[0-9]*' "$binary" | sort --version-sort | tail -1)
+    # A static program depends on no library.
+    libc=$(grep --text --only-matching 'GLIBC_2\.[0-9]*' "$binary" | sort --version-sort | tail -1) || libc=
     # The name `swarm` is taken in Debian by a program that clusters genes, and both install /usr/bin/swarm.
     cat >"$root/DEBIAN/control" <<CONTROL
 Package: swarm-node
@@ -70,7 +71,7 @@ Version: $version
 Architecture: $architecture
 Maintainer: The swarm project
 Installed-Size: $(du --summarize --apparent-size --block-size=1024 "$root" | cut -f1)
-Depends: docker.io | docker-ce | moby-engine, nftables, passwd, libc6 (>= ${libc#GLIBC_}), libgcc-s1
+Depends: docker.io | docker-ce | moby-engine, nftables, passwd${libc:+, libc6 (>= ${libc#GLIBC_}), libgcc-s1}
 Recommends: ca-certificates, tzdata
 Conflicts: swarm
 Section: admin

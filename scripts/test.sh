@@ -5,7 +5,7 @@
 #   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, chaos, the previous release, compose,
 #                                end-to-end tests on the latest Docker Engine
 #   scripts/test.sh STAGE…       only these: gate, unit, sim, engine, e2e, quickstart, power, chaos, mixed, compose,
-#                                libraries, today
+#                                libraries, clients, today
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -99,6 +99,13 @@ libraries() {
     cargo test --locked --test e2e -- --test-threads=1 --nocapture libraries::
     rm -r "$SWARM_LIBRARY"
 }
+clients() {
+    local actionlint shellcheck
+    actionlint=$(./scripts/tool.sh actionlint)
+    shellcheck=$(./scripts/tool.sh shellcheck)
+    "$actionlint" -shellcheck "$shellcheck" .github/workflows/*.yml
+    ./scripts/cross.sh
+}
 today() {
     LAB_ENGINE=$(dirname "$(./scripts/tool.sh dockerd)")
     export LAB_ENGINE
@@ -186,12 +193,13 @@ case ${1:-} in
         run mixed 20 || failed=1
         run compose 10 || failed=1
         run libraries 20 || failed=1
+        run clients 45 || failed=1
         run today 45 || failed=1
     fi ;;
 *)
     for stage in "$@"; do
         case $stage in
-        gate | unit | sim | engine | e2e | quickstart | power | chaos | mixed | compose | libraries | today) run "$stage" 60 || failed=1 ;;
+        gate | unit | sim | engine | e2e | quickstart | power | chaos | mixed | compose | libraries | clients | today) run "$stage" 60 || failed=1 ;;
         *) echo "test.sh: unknown stage $stage" >&2; usage >&2; exit 2 ;;
         esac
     done ;;

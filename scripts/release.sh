@@ -1,0 +1,88 @@
+#!/bin/bash
+# The steps of a release, which .github/workflows/release.yml runs. docs/client.md lists the files and their names.
+#
+#   scripts/release.sh build TARGET     on TARGET's own system: builds the program into target/programs/TARGET
+#   scripts/release.sh package TARGET   on Linux, for a Linux TARGET on its architecture: packs that program into target/package
+#   scripts/release.sh checksums        checks that target/package has all files of this version, and writes their SHA256SUMS
+#   scripts/release.sh publish TAG      uploads these files to a draft release on GitHub; needs gh
+#
+# Targets: x86_64- and aarch64-unknown-linux-musl (need musl-gcc), x86_64- and aarch64-apple-darwin, x86_64-pc-windows-msvc.
+set -euo pipefail
+umask 022
+cd "$(dirname "$0")/.."
+target_dir=${CARGO_TARGET_DIR:-target}
+out=$target_dir/package
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | sed -n 1p)
+files=(
+    "swarm-$version-"{linux,macos}-{aarch64,x86_64}.tar.gz
+    "swarm-$version-windows-x86_64.zip"
+    "swarm-node_${version}_"{amd64,arm64}.deb
+)
+
+fail() { echo "release: $*" >&2; exit 1; }
+
+select_target() {
+    target=$1 architecture=${1%%-*} program=swarm
+    case $target in
+    x86_64-unknown-linux-musl | aarch64-unknown-linux-musl) system=linux ;;
+    x86_64-apple-darwin | aarch64-apple-darwin) system=macos ;;
+    x86_64-pc-windows-msvc) system=windows program=swarm.exe ;;
+    *) fail "unknown target $target: see scripts/release.sh --help" ;;
+    esac
+    binary=$target_dir/programs/$target/$program
+}
+
+build() {
+    local features=cli
+    if [ "$system" = linux ]; then features=daemon; export TARGET_CC=musl-gcc; fi
+    cargo build --locked --release --target "$target" --no-default-features --features "$features"
+    mkdir -p "$(dirname "$binary")"
+    cp "$target_dir/$target/release/$program" "$binary"
+    [ "$("$binary" --version)" = "swarm $version" ] || fail "$binary does not report version $version"
+}
+
+package() {
+    [ -f "$binary" ] || fail "$binary is missing: run scripts/release.sh build $target"
+    if [ "$system" = linux ]; then
+        # package.sh runs the program, and names the files after this machine.
+        [ "$(uname --machine)" = "$architecture" ] || fail "$target must be packaged on a machine with $architecture"
+        ./scripts/package.sh --binary "$binary"
+        return
+    fi
+    local archive date=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+    mkdir -p "$out"
+    archive=$(realpath "$out")/swarm-$version-$system-$architecture
+    scratch=$(mktemp -d); trap 'rm -rf "$scratch"' EXIT
+    if [ "$system" = macos ]; then
+        install -D --mode=755 "$binary" "$scratch/bin/swarm"
+        install -D --mode=644 LICENSE "$scratch/share/doc/swarm/LICENSE"
+        tar --create --gzip --file="$archive.tar.gz" --directory="$scratch" --mtime="@$date" --owner=0 --group=0 --numeric-owner \
+            bin/swarm share/doc/swarm/LICENSE
+        echo "package: $archive.tar.gz"
+    else
+        install --mode=644 "$binary" LICENSE "$scratch"
+        touch --date="@$date" "$scratch"/*
+        TZ=UTC python3 -m zipfile --create "$archive.zip" "$scratch/swarm.exe" "$scratch/LICENSE"
+        echo "package: $archive.zip"
+    fi
+}
+
+checksums() {
+    local file missing=()
+    for file in "${files[@]}"; do [ -s "$out/$file" ] || missing+=("$file"); done
+    [ ${#missing[@]} = 0 ] || fail "$out lacks ${missing[*]}: run scripts/release.sh package for their targets"
+    (cd "$out" && sha256sum "${files[@]}" | tee SHA256SUMS)
+}
+
+publish() { # tag
+    [ "$1" = "v$version" ] || fail "the tag $1 does not match version $version in Cargo.toml"
+    (cd "$out" && sha256sum --check --quiet SHA256SUMS)
+    gh release create "$1" --draft --verify-tag --title "swarm $version" --generate-notes "${files[@]/#/$out/}" "$out/SHA256SUMS"
+}
+
+case ${1:-}:$# in
+build:2 | package:2) select_target "$2"; "$1" ;;
+checksums:1) checksums ;;
+publish:2) publish "$2" ;;
+*) sed -n '2,/^set /s/^# \{0,1\}//p' scripts/release.sh; [ "${1:-}" = --help ] || exit 2 ;;
+esac
