@@ -3,8 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use prost::Message as _;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::tree::{MARKER_FILE, VolumeError};
 use super::{VolumeManager, encoded, marker};
@@ -18,7 +18,7 @@ use crate::wire::node::volume_frame::Kind as Frame;
 /// Exchanges two directories atomically and durably.
 pub(super) fn swap(one: &Path, other: &Path) -> Result<(), VolumeError> {
     let swap = || -> io::Result<()> {
-        renameat2(AT_FDCWD, one, AT_FDCWD, other, RenameFlags::RENAME_EXCHANGE)?;
+        renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?;
         [one, other].iter().filter_map(|it| it.parent()).try_for_each(files::sync_dir)
     };
     swap().map_err(|error| format!("{}: {error}", one.display()))
