@@ -6,7 +6,7 @@
 //! - Quorum tracking, volume maintenance and the cleanup of one-off tasks have work on every manager.
 
 use crate::app::volumes::{maintenance, standby};
-use crate::app::{App, UseCases, full_disks, one_off, rebalance};
+use crate::app::{App, UseCases, full_disks, one_off, rebalance, stack_history};
 use crate::dispatcher::{Dispatcher, hosts, loads};
 use crate::domain::cluster::timing::Timing;
 use crate::env::{AsyncTaskScope, Env};
@@ -55,6 +55,7 @@ pub fn start_use_cases(use_cases: UseCases) {
     let UseCases { app, usage } = use_cases;
     start_volumes(&app);
     start_one_off_cleanup(&app);
+    start_stack_history(&app);
     app.scope.spawn("rebalance", rebalance::run(app.clone()));
     app.scope.spawn("full-disks", full_disks::collect_garbage(app.clone(), usage));
 }
@@ -63,6 +64,11 @@ pub fn start_use_cases(use_cases: UseCases) {
 pub(crate) fn start_volumes(app: &App) {
     app.scope.spawn("standby-copies", standby::run(app.clone()));
     app.scope.spawn("volume-maintenance", maintenance::run(app.clone()));
+}
+
+/// Starts the duty that decides the outcome of stack deployments, and records changes that were made without one.
+pub(crate) fn start_stack_history(app: &App) {
+    app.scope.spawn("stack-history", stack_history::duty::run(app.clone()));
 }
 
 /// Starts the duty that removes one-off tasks whose client or manager is gone.

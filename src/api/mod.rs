@@ -70,6 +70,7 @@ mod server;
 mod service_logs;
 mod service_spec;
 mod services;
+mod stack_history;
 mod status;
 mod stream_body;
 mod swarm;

@@ -14,7 +14,7 @@ use super::{convert, lookup, schemas};
 use crate::app::payloads::{self, SecretOrConfigRemovalMode, SecretOrConfigRequest};
 use crate::domain::secret::PayloadSpec;
 use crate::domain::text::base64;
-use crate::state::SecretOrConfigConsumer;
+use crate::state::{ObjectKey, SecretOrConfigConsumer, View};
 
 /// The filter keys that `GET /secrets` and `GET /configs` accept.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];
@@ -53,11 +53,12 @@ fn removal(req: &ApiRequest) -> Result<SecretOrConfigRemovalMode, Error> {
 fn with_users(
     mut shown: Value,
     req: &ApiRequest,
+    (view, key): (&View, ObjectKey),
     users: impl FnOnce() -> Vec<SecretOrConfigConsumer>,
 ) -> Result<Value, Error> {
     if req.params.strict_bool("users")? {
         let user = |it: &SecretOrConfigConsumer| json!({"Text": it.to_string(), "TakesAnyReplacement": it.takes_any_replacement()});
-        shown["UsedBy"] = users().iter().map(user).collect();
+        shown["UsedBy"] = users().iter().chain(&view.history_consumer(key)).map(user).collect();
     }
     Ok(shown)
 }
@@ -83,7 +84,12 @@ pub(super) async fn inspect_secret(
     let read = ctx.read(&req).await?;
     let secret = lookup::secret(&read.view, &text)?;
     let users = || read.view.users_of_secret(secret, ctx.deps.env.clock.now());
-    Ok(read.json(&with_users(convert::secret(secret), &req, users)?))
+    Ok(read.json(&with_users(
+        convert::secret(secret),
+        &req,
+        (&read.view, ObjectKey::Secret(secret.id)),
+        users,
+    )?))
 }
 
 /// `POST /secrets/create`: creates a secret.
@@ -140,7 +146,12 @@ pub(super) async fn inspect_config(
     let read = ctx.read(&req).await?;
     let config = lookup::config(&read.view, &text)?;
     let users = || read.view.users_of_config(config);
-    Ok(read.json(&with_users(convert::config(config), &req, users)?))
+    Ok(read.json(&with_users(
+        convert::config(config),
+        &req,
+        (&read.view, ObjectKey::Config(config.id)),
+        users,
+    )?))
 }
 
 /// `POST /configs/create`: creates a config.

@@ -14,11 +14,13 @@ use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
     attachments, autoscale, backups, capacity, dashboard, deploy_check, events, explain, images,
     instances, map, metrics, network_rules, networks, nodes, one_off, payloads, ports, rebalance,
-    recovery, registry_auth, remote, routes, service_logs, services, status, swarm, system, tasks,
-    usage,
+    recovery, registry_auth, remote, routes, service_logs, services, stack_history, status, swarm,
+    system, tasks, usage,
 };
 use crate::api_types::stacks::MAX_CHECK_BYTES;
-use crate::app::authorization::PermissionScope::{Each, Filtered, One, OneOffTask, Swarm, Volume};
+use crate::app::authorization::PermissionScope::{
+    Each, Filtered, One, OneOffTask, Stack, Swarm, Volume,
+};
 use crate::app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
 use crate::domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
 use crate::state::VolumeOperation::{BackUp, Create, ListBackups, Remove, Restore, Snapshot};
@@ -163,6 +165,14 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/services/{id}/run", one_off::run, Deploy, OneOffTask),
     route!(POST, "/x/v1/stacks/check", deploy_check::check, Deploy, Each(Service))
         .body_limit(MAX_CHECK_BYTES),
+    route!(GET, "/x/v1/stacks/{name}/current", stack_history::current, See, Stack),
+    route!(GET, "/x/v1/stacks/{name}/history", stack_history::list, See, Stack),
+    route!(GET, "/x/v1/stacks/{name}/history/{number}", stack_history::inspect, See, Stack),
+    // Stack files hold the values that viewers do not see in specs.
+    route!(GET, "/x/v1/stacks/{name}/history/{number}/files", stack_history::files, Deploy, Stack),
+    route!(POST, "/x/v1/stacks/{name}/deploy", stack_history::begin, Deploy, Stack),
+    route!(POST, "/x/v1/stacks/{name}/history/{number}", stack_history::report, Deploy, Stack),
+    route!(DELETE, "/x/v1/stacks/{name}/history", stack_history::remove, Deploy, Stack),
     route!(POST, "/secrets/create", payloads::create_secret, Deploy, Each(Secret)),
     route!(POST, "/secrets/{id}/update", payloads::update_secret, Deploy, One(Secret)),
     route!(DELETE, "/secrets/{id}", payloads::remove_secret, Deploy, One(Secret)),

@@ -14,6 +14,7 @@ pub(crate) mod network_rules;
 pub(crate) mod one_off;
 pub(crate) mod routes;
 pub(crate) mod services;
+pub(crate) mod stack_history;
 pub(crate) mod stacks;
 pub(crate) mod status;
 pub(crate) mod usage;

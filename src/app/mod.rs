@@ -39,6 +39,7 @@ pub(crate) mod remote_access;
 pub(crate) mod scaling;
 pub(crate) mod services;
 pub(crate) mod slots;
+pub(crate) mod stack_history;
 mod time_zones;
 pub(crate) mod usage;
 mod visibility;

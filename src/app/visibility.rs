@@ -31,6 +31,15 @@ impl Caller {
         self.sees(state.service_named(name).map_or(NO_LABELS, |it| state.labels_of_service(it.id)))
     }
 
+    /// Whether the caller may deploy a stack, and so see the values in the specs of all its services.
+    pub(crate) fn deploys_stack(&self, stack: &str) -> bool {
+        match self {
+            Self::Anonymous => false,
+            Self::Root => true,
+            Self::Account(account) => account.deploys_stack(stack),
+        }
+    }
+
     /// Whether the caller may see a volume.
     pub(crate) fn sees_volume(&self, state: &State, volume: &str) -> bool {
         match self {

@@ -150,6 +150,15 @@ pub(crate) async fn resolve_all(
     Ok(session.out.note(format_args!("{} {text}: {so} ({reason})", names.join(", ")))?)
 }
 
+/// Whether the registry of an image that is pinned to a digest answers that it does not have that image. A registry
+/// that is unreachable or denies access gives no such answer.
+pub(crate) async fn is_gone_from_registry(client: &Client, image: &str) -> bool {
+    image.contains('@')
+        && inspect_distribution(client, image, None)
+            .await
+            .is_err_and(|reason| reason.contains("manifest unknown"))
+}
+
 fn pin_digest(spec: &mut ServiceSpec, tagged: &str, found: DistributionInspect) {
     let digest = found.descriptor.digest;
     replace(spec, format!("{tagged}@{digest}"));

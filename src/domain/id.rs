@@ -131,6 +131,10 @@ ids! {
     ServiceId;
     /// The ID of a session between an agent and a manager.
     SessionId;
+    /// The ID of an immutable part of a stack's history, which is derived from its content.
+    StackContentId;
+    /// The ID of a stack, which is derived from its name.
+    StackId;
     /// The ID of a task, which is one attempt to run a container.
     TaskId;
 }

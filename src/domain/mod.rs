@@ -20,6 +20,7 @@ mod released_paths;
 pub mod route;
 pub mod secret;
 pub mod service;
+pub mod stack;
 pub mod table;
 pub mod task;
 pub mod text;
@@ -32,7 +33,7 @@ pub use cluster::format::Format;
 pub use cluster::unlock::{Autolock, UnlockKey};
 pub use id::{
     ClaimId, ClusterId, ClusterImageId, ConfigId, NetworkId, NodeId, RaftId, RequestId, SecretId,
-    ServiceId, SessionId, TaskId,
+    ServiceId, SessionId, StackContentId, StackId, TaskId,
 };
 pub use meta::{Extra, Labels, Meta, Nanos, Position, Revision, Timestamp};
 pub use network::{Network, NetworkNode};

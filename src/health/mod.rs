@@ -11,6 +11,7 @@ pub mod backends;
 mod balance;
 mod copies;
 pub mod data;
+mod deploy_outcome;
 mod disks;
 pub mod facts;
 mod hints;
@@ -35,6 +36,7 @@ mod web_ports;
 mod tests;
 
 pub use alarm::{Alarm, AlarmName, REMOVED, Severity, alarms};
+pub use deploy_outcome::{DeployConvergence, deploy_convergence};
 pub use facts::{
     CertificateValidity, DataDiskFreeSpace, HealthInputs, LocalNodeStatus, NodeLifecyclePhase,
     RaftLogDiskSpace, name_of,

@@ -109,7 +109,7 @@ pub(super) fn crash_loop(state: &State, service: &Service, now: Timestamp) -> Op
 }
 
 /// Returns the message for a rolling update that has failed, hangs, or has left outdated tasks behind.
-fn stuck_update(state: &State, service: &Service, now: Timestamp) -> Option<String> {
+pub(super) fn stuck_update(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     let name = &service.name;
     let update = service.update.as_ref().filter(|it| it.target == service.current);
     let is_outdated = |task: &Task| state.is_outdated(service, task);

@@ -50,6 +50,11 @@ impl Diagnostics {
         files.len() - 1
     }
 
+    /// Returns the name and the text of each file that was added.
+    pub(super) fn files(&self) -> Vec<(String, String)> {
+        self.files.borrow().clone()
+    }
+
     /// Prevents error messages from quoting the given lines of a file, which contain secrets. Messages give only their
     /// line numbers.
     pub(super) fn hide(&self, file: usize, lines: RangeInclusive<usize>) {

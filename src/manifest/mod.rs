@@ -14,6 +14,7 @@ mod kubernetes;
 mod network_policy;
 mod reindent;
 mod render;
+mod source_files;
 pub(crate) mod traefik_file;
 mod tree;
 mod unconverted;
@@ -36,11 +37,13 @@ pub(crate) use deploy_hook::{DeployHook, DeployHookPhase};
 pub(crate) use diagnostics::Diagnostics;
 use diagnostics::SourcePosition;
 pub(crate) use kubernetes::KUSTOMIZATIONS;
+pub(crate) use source_files::source_files;
 pub(crate) use tree::YamlNode;
 
 use crate::domain::container::RegistryAuth;
 use crate::domain::route::RouteTable;
 use crate::domain::service::autoscale::Autoscale;
+use crate::domain::stack::DeployFile;
 use crate::domain::{Format, ServiceSpec};
 use crate::values::files::SecretOrConfigRef;
 
@@ -101,6 +104,8 @@ pub(crate) struct Stack {
     pub(crate) hooks: BTreeMap<String, DeployHook>,
     /// The names of the secrets and configs whose content only the stack's first deployment sets.
     pub(crate) install_only_payloads: BTreeSet<String>,
+    /// The files that describe the stack, in the form in which the stack's history stores them.
+    pub(crate) source_files: Vec<DeployFile>,
 }
 
 impl Stack {

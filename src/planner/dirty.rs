@@ -83,6 +83,8 @@ impl ObjectsToReplan {
             ObjectKey::Secret(_)
             | ObjectKey::Config(_)
             | ObjectKey::ClusterImage(_)
+            | ObjectKey::Stack(_)
+            | ObjectKey::StackContent(..)
             | ObjectKey::Audit(_) => {}
         }
     }

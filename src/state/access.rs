@@ -133,6 +133,8 @@ impl Authorizer<'_> {
             | Object::NetworkNode(_)
             | Object::Claim(_)
             | Object::ClusterImage(_)
+            | Object::Stack(_)
+            | Object::StackContent(_)
             | Object::Audit(_) => self.require(Permission::Admin, None, None),
         }
     }
@@ -154,6 +156,8 @@ impl Authorizer<'_> {
             | ObjectKey::NetworkNode(..)
             | ObjectKey::Claim(_)
             | ObjectKey::ClusterImage(_)
+            | ObjectKey::Stack(_)
+            | ObjectKey::StackContent(..)
             | ObjectKey::Audit(_) => return self.require(Permission::Admin, None, None),
         };
         self.require(Permission::Deploy, Some(labels.unwrap_or(NO_LABELS)), None)

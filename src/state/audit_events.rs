@@ -121,7 +121,10 @@ impl AuditEventBuilder<'_> {
             }
             Object::Claim(new) => event("update", "volume", &new.volume, ""),
             Object::ClusterImage(new) => image_event("push", new),
-            Object::NetworkNode(_) | Object::Audit(_) => return Vec::new(),
+            Object::NetworkNode(_)
+            | Object::Stack(_)
+            | Object::StackContent(_)
+            | Object::Audit(_) => return Vec::new(),
         };
         vec![found]
     }
@@ -151,6 +154,8 @@ impl AuditEventBuilder<'_> {
             | ObjectKey::SpecVersion(..)
             | ObjectKey::Task(_)
             | ObjectKey::NetworkNode(..)
+            | ObjectKey::Stack(_)
+            | ObjectKey::StackContent(..)
             | ObjectKey::Audit(_) => return None,
         })
     }

@@ -8,10 +8,11 @@ use crate::domain::access::audit::AuditRecord;
 use crate::domain::cluster_image::ClusterImage;
 use crate::domain::node::Description;
 use crate::domain::service::VersionNumber;
+use crate::domain::stack::{Stack, StackContent};
 use crate::domain::{
     ClaimId, Cluster, ClusterImageId, Config, ConfigId, Network, NetworkId, NetworkNode, Node,
-    NodeId, RequestId, Revision, Secret, SecretId, Service, ServiceId, SpecVersion, Task, TaskId,
-    TaskStatus, Timestamp, VolumeClaim,
+    NodeId, RequestId, Revision, Secret, SecretId, Service, ServiceId, SpecVersion, StackContentId,
+    StackId, Task, TaskId, TaskStatus, Timestamp, VolumeClaim,
 };
 
 /// A command in the Raft log: a list of changes that are applied atomically. The leader sets the command's timestamp when
@@ -113,6 +114,10 @@ pub enum Object {
     Claim(Arc<VolumeClaim>),
     /// The record of an image that the cluster stores.
     ClusterImage(Arc<ClusterImage>),
+    /// A stack with the history of its deployments.
+    Stack(Arc<Stack>),
+    /// An immutable part of the history of a stack.
+    StackContent(Arc<StackContent>),
     /// A record of the audit log. Only the change [`Change::Note`] creates one.
     Audit(Arc<AuditRecord>),
 }
@@ -142,6 +147,10 @@ pub enum ObjectKey {
     Claim(ClaimId),
     /// The key of the record of a cluster image.
     ClusterImage(ClusterImageId),
+    /// The key of a stack.
+    Stack(StackId),
+    /// The key of an immutable part of the history of a stack.
+    StackContent(StackId, StackContentId),
     /// A record of the audit log, by its number.
     Audit(u64),
 }
@@ -162,6 +171,8 @@ impl Object {
             Self::Config(config) => ObjectKey::Config(config.id),
             Self::Claim(claim) => ObjectKey::Claim(claim.id),
             Self::ClusterImage(image) => ObjectKey::ClusterImage(image.id()),
+            Self::Stack(stack) => ObjectKey::Stack(stack.id),
+            Self::StackContent(it) => ObjectKey::StackContent(it.stack, it.id),
             Self::Audit(record) => ObjectKey::Audit(record.number),
         }
     }

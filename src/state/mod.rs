@@ -37,6 +37,7 @@ pub mod rebalance;
 mod route_claims;
 mod rows;
 mod rules;
+mod stack_history;
 pub mod subnets;
 pub mod topology;
 mod tunnels;
@@ -50,6 +51,7 @@ pub use change::{
 };
 pub use network_policy::NetworkPolicyCheckResult;
 pub use payload_users::SecretOrConfigConsumer;
+pub use stack_history::StackHistoryEdit;
 pub use view::View;
 
 pub use crate::domain::Table;
@@ -60,10 +62,11 @@ use std::sync::Arc;
 use crate::domain::access::audit::AuditRecord;
 use crate::domain::cluster_image::ClusterImage;
 use crate::domain::service::{Protocol, VersionNumber};
+use crate::domain::stack::{Stack, StackContent};
 use crate::domain::{
     ClaimId, Cluster, ClusterImageId, Config, ConfigId, Network, NetworkId, NetworkNode, Node,
-    NodeId, Position, Secret, SecretId, Service, ServiceId, SpecVersion, Task, TaskId, Timestamp,
-    VolumeClaim,
+    NodeId, Position, Secret, SecretId, Service, ServiceId, SpecVersion, StackContentId, StackId,
+    Task, TaskId, Timestamp, VolumeClaim,
 };
 
 /// The replicated cluster state: the data that all managers agree on through Raft. Cloning is O(1), because the tables
@@ -97,6 +100,10 @@ pub struct State {
     pub claims: Table<ClaimId, VolumeClaim>,
     /// The records of the images that the cluster stores.
     pub cluster_images: Table<ClusterImageId, ClusterImage>,
+    /// The stacks that have a history of deployments, by ID.
+    pub stacks: Table<StackId, Stack>,
+    /// The files and service specs in the histories of stacks.
+    pub stack_contents: Table<(StackId, StackContentId), StackContent>,
     /// The newest records of the audit log, by number, without gaps.
     pub audit: Table<u64, AuditRecord>,
     /// An index of the services by name. Names are in lower case here and in the other name indexes.

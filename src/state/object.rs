@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{Object, ObjectKey};
 use crate::domain::cluster_image::ClusterImage;
+use crate::domain::stack::Stack;
 use crate::domain::{
     Cluster, Config, Meta, Network, NetworkNode, Node, Secret, Service, Task, VolumeClaim,
 };
@@ -26,6 +27,8 @@ impl ObjectKey {
             Self::Config(_) => "config",
             Self::Claim(_) => "claim",
             Self::ClusterImage(_) => "cluster image",
+            Self::Stack(_) => "stack",
+            Self::StackContent(..) => "stack content",
             Self::Audit(_) => "audit record",
         }
     }
@@ -45,6 +48,8 @@ impl ObjectKey {
             Self::Config(id) => id.to_string(),
             Self::Claim(id) => id.to_string(),
             Self::ClusterImage(id) => id.to_string(),
+            Self::Stack(id) => id.to_string(),
+            Self::StackContent(stack, id) => format!("{stack}:{id}"),
             Self::Audit(number) => number.to_string(),
         }
     }
@@ -58,7 +63,8 @@ impl Object {
             Self::Cluster(it) => Some(it.meta),
             Self::Node(it) => Some(it.meta),
             Self::Service(it) => Some(it.meta),
-            Self::SpecVersion(_) | Self::Audit(_) => None,
+            Self::SpecVersion(_) | Self::StackContent(_) | Self::Audit(_) => None,
+            Self::Stack(it) => Some(it.meta),
             Self::Task(it) => Some(it.meta),
             Self::Network(it) => Some(it.meta),
             Self::NetworkNode(it) => Some(it.meta),
@@ -76,7 +82,8 @@ impl Object {
             Self::Cluster(it) => Self::Cluster(Arc::new(Cluster { meta, ..(**it).clone() })),
             Self::Node(it) => Self::Node(Arc::new(Node { meta, ..(**it).clone() })),
             Self::Service(it) => Self::Service(Arc::new(Service { meta, ..(**it).clone() })),
-            Self::SpecVersion(_) | Self::Audit(_) => self.clone(),
+            Self::SpecVersion(_) | Self::StackContent(_) | Self::Audit(_) => self.clone(),
+            Self::Stack(it) => Self::Stack(Arc::new(Stack { meta, ..(**it).clone() })),
             Self::Task(it) => Self::Task(Arc::new(Task { meta, ..(**it).clone() })),
             Self::Network(it) => Self::Network(Arc::new(Network { meta, ..(**it).clone() })),
             Self::NetworkNode(it) => {

@@ -37,6 +37,8 @@ pub enum SecretOrConfigConsumer {
     AcmeBinding,
     /// The secret is used for the cluster's account at the ACME certificate authority.
     AcmeAccount,
+    /// A recorded deployment of the named stack uses the secret or config, so a rollback may need it.
+    StackHistory(String),
 }
 
 impl SecretOrConfigConsumer {
@@ -70,6 +72,9 @@ impl fmt::Display for SecretOrConfigConsumer {
             }
             Self::AcmeBinding => {
                 f.write_str("ACME certificate orders (`swarm update --acme-eab-secret`)")
+            }
+            Self::StackHistory(stack) => {
+                write!(f, "the history of stack {stack} (`swarm stack rollback --to`)")
             }
             Self::AcmeAccount => {
                 f.write_str("the renewal of certificates (it holds the ACME account)")

@@ -47,6 +47,8 @@ impl State {
             .chain(self.configs.values().cloned().map(Object::Config))
             .chain(self.claims.values().cloned().map(Object::Claim))
             .chain(self.cluster_images.values().cloned().map(Object::ClusterImage))
+            .chain(self.stacks.values().cloned().map(Object::Stack))
+            .chain(self.stack_contents.values().cloned().map(Object::StackContent))
             .chain(self.audit.values().cloned().map(Object::Audit))
     }
 
@@ -70,6 +72,10 @@ impl State {
             ObjectKey::Claim(id) => self.claims.get(id).cloned().map(Object::Claim),
             ObjectKey::ClusterImage(id) => {
                 self.cluster_images.get(id).cloned().map(Object::ClusterImage)
+            }
+            ObjectKey::Stack(id) => self.stacks.get(id).cloned().map(Object::Stack),
+            ObjectKey::StackContent(stack, id) => {
+                self.stack_contents.get(&(*stack, *id)).cloned().map(Object::StackContent)
             }
             ObjectKey::Audit(number) => self.audit.get(number).cloned().map(Object::Audit),
         }
@@ -136,6 +142,8 @@ impl State {
             Object::ClusterImage(row) => {
                 self.cluster_images.insert(row.id(), row);
             }
+            Object::Stack(row) => drop(self.stacks.insert(row.id, row)),
+            Object::StackContent(row) => drop(self.stack_contents.insert((row.stack, row.id), row)),
             Object::Audit(row) => {
                 self.audit.insert(row.number, row);
             }
@@ -199,6 +207,8 @@ impl State {
             ObjectKey::ClusterImage(id) => {
                 self.cluster_images.remove(id);
             }
+            ObjectKey::Stack(id) => drop(self.stacks.remove(id)),
+            ObjectKey::StackContent(stack, id) => drop(self.stack_contents.remove(&(*stack, *id))),
             ObjectKey::Audit(number) => {
                 self.audit.remove(number);
             }

@@ -51,6 +51,7 @@ pub(super) fn check(
         (Object::Node(new), Some(Object::Node(old))) => node(state, new, Some(old)),
         (Object::Node(new), _) => node(state, new, None),
         (Object::Claim(new), old) => claim(state, new, old),
+        (Object::Stack(_) | Object::StackContent(_), _) => Ok(()),
         (Object::Audit(_), _) => broken("audit records cannot be written directly"),
         (Object::Cluster(_) | Object::SpecVersion(_) | Object::ClusterImage(_), _) => Ok(()),
     }
@@ -253,8 +254,7 @@ fn check_virtual_ips(state: &State, new: &Service, old: Option<&Object>) -> Resu
         Some(Object::Service(old)) => &old.virtual_ips,
         _ => &[],
     };
-    let fresh = new.virtual_ips.iter().filter(|it| !known.contains(it));
-    fresh.into_iter().try_for_each(|it| {
+    new.virtual_ips.iter().filter(|it| !known.contains(it)).try_for_each(|it| {
         check_address_free(state, it.network, it.addr, IpAddressOwner::Service(new.id))
     })
 }

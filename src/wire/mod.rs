@@ -13,6 +13,7 @@ mod network;
 pub mod object;
 pub(crate) mod parts;
 mod service;
+mod stack;
 mod task;
 mod usage;
 mod volume;

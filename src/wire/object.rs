@@ -9,7 +9,8 @@ use super::parts::{
 };
 use super::{DecodeError, types};
 use crate::domain::{
-    ClaimId, ClusterImageId, ConfigId, NetworkId, NodeId, Revision, SecretId, ServiceId, TaskId,
+    ClaimId, ClusterImageId, ConfigId, NetworkId, NodeId, Revision, SecretId, ServiceId,
+    StackContentId, StackId, TaskId,
 };
 use crate::state::{Change, Object, ObjectKey, Precondition, Rejection};
 
@@ -58,6 +59,8 @@ impl From<&Object> for types::Object {
             Object::Config(it) => Kind::Config((&**it).into()),
             Object::Claim(it) => Kind::Claim((&**it).into()),
             Object::ClusterImage(it) => Kind::ClusterImage((&**it).into()),
+            Object::Stack(it) => Kind::Stack((&**it).into()),
+            Object::StackContent(it) => Kind::StackContent((&**it).into()),
             Object::Audit(it) => Kind::Audit((&**it).into()),
         };
         Self { kind: Some(kind) }
@@ -81,6 +84,8 @@ impl TryFrom<types::Object> for Object {
             Kind::Config(it) => Self::Config(Arc::new(it.try_into()?)),
             Kind::Claim(it) => Self::Claim(Arc::new(it.try_into()?)),
             Kind::ClusterImage(it) => Self::ClusterImage(Arc::new(it.try_into()?)),
+            Kind::Stack(it) => Self::Stack(Arc::new(it.try_into()?)),
+            Kind::StackContent(it) => Self::StackContent(Arc::new(it.try_into()?)),
             Kind::Audit(it) => Self::Audit(Arc::new(it.try_into()?)),
         })
     }
@@ -102,6 +107,10 @@ impl From<&ObjectKey> for types::ObjectKey {
             ObjectKey::Config(id) => (9, Some(id.to_bytes()), None, 0),
             ObjectKey::Claim(id) => (10, Some(id.to_bytes()), None, 0),
             ObjectKey::ClusterImage(id) => (11, Some(id.to_bytes()), None, 0),
+            ObjectKey::Stack(id) => (12, Some(id.to_bytes()), None, 0),
+            ObjectKey::StackContent(stack, id) => {
+                (13, Some(stack.to_bytes()), Some(id.to_bytes()), 0)
+            }
             ObjectKey::Audit(number) => (60, None, None, *number),
         };
         let bytes = |id: Option<[u8; 16]>| id.map(encode_id).unwrap_or_default();
@@ -128,6 +137,11 @@ impl TryFrom<types::ObjectKey> for ObjectKey {
             9 => Self::Config(id("id", &it.id, ConfigId::from_slice)?),
             10 => Self::Claim(id("id", &it.id, ClaimId::from_slice)?),
             11 => Self::ClusterImage(id("id", &it.id, ClusterImageId::from_slice)?),
+            12 => Self::Stack(id("id", &it.id, StackId::from_slice)?),
+            13 => {
+                let content = id("second", &it.second, StackContentId::from_slice)?;
+                Self::StackContent(id("id", &it.id, StackId::from_slice)?, content)
+            }
             60 => Self::Audit(it.number),
             other => return Err(invalid_field("kind", format!("unknown object kind {other}"))),
         })

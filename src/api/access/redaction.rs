@@ -106,6 +106,11 @@ fn redact_value(
                 hide_users(value);
             }
         }
+        (PermissionScope::Stack, value) => {
+            if !account.deploys_stack(id) {
+                hide(value);
+            }
+        }
         (_, value) => {
             if !may_change(None) {
                 hide(value);

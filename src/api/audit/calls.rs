@@ -70,8 +70,13 @@ impl AuditedRequest {
     /// Whether the request may have changed something other than the replicated cluster state.
     pub(super) fn has_side_effects(&self) -> bool {
         // Clients renew registrations constantly; the first registration and the removal are audited as state changes.
-        // The check of a deployment is a dry run.
-        let is_exempt = matches!(self.route, "/api/services/register" | "/x/v1/stacks/check");
+        // The check of a deployment is a dry run, and a deployment is audited when it begins, not for its progress.
+        let is_exempt = matches!(
+            self.route,
+            "/api/services/register"
+                | "/x/v1/stacks/check"
+                | "/x/v1/stacks/{name}/history/{number}"
+        );
         !self.is_read() && !self.is_engine_request() && !is_exempt
     }
 

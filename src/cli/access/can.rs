@@ -102,7 +102,7 @@ fn subcommand_request(kind: &str, action: &str) -> Option<(&'static str, &'stati
             ("POST", "/services/{id}/update")
         }
         ("stack", "ls" | "list") => ("GET", "/services"),
-        ("stack", "ps" | "services") => ("GET", "/stacks/{id}"),
+        ("stack", "ps" | "services" | "history" | "diff") => ("GET", "/stacks/{id}"),
         ("stack", "deploy" | "plan" | "rollback" | "rm" | "remove") => ("POST", "/stacks/{id}"),
         ("node", "ps") => ("GET", "/tasks"),
         ("route", "ls" | "list") => ("GET", "/x/v1/routes"),

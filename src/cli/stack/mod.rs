@@ -2,6 +2,7 @@
 
 mod deploy;
 mod files;
+mod history;
 mod limit;
 mod list;
 mod remove;
@@ -31,7 +32,11 @@ pub(crate) enum StackCommand {
     Logs(list::StackLogsArgs),
     /// Output the final config file, after doing merges and interpolations
     Config(files::StackConfigArgs),
-    /// Roll back the last deployment of a stack
+    /// Show the deployments of a stack
+    History(history::StackHistoryArgs),
+    /// Show the differences between two deployments of a stack, or between one and what runs now
+    Diff(history::StackDiffArgs),
+    /// Roll back the last deployment of a stack, or return to an earlier one
     Rollback(rollback::StackRollbackArgs),
     /// Show or set a stack's quota, domains and backup locations
     Limit(limit::StackLimitArgs),
@@ -50,6 +55,8 @@ impl StackCommand {
             Self::Services(command) => command.run(shell).await,
             Self::Logs(command) => command.run(shell).await,
             Self::Config(command) => command.run(shell),
+            Self::History(command) => command.run(shell).await,
+            Self::Diff(command) => command.run(shell).await,
             Self::Rollback(command) => command.run(shell).await,
             Self::Limit(command) => command.run(shell).await,
             Self::Rm(command) => command.run(shell).await,

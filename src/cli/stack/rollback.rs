@@ -1,21 +1,25 @@
-//! `swarm stack rollback`: returns a stack's services to their state before the last deployment.
+//! `swarm stack rollback`: returns a stack's services to their state before the last deployment, or to a recorded one.
 
 use std::io::IsTerminal;
 
 use anyhow::bail;
 use clap::Args;
 
-use super::list;
+use super::{history, list};
 use crate::cli::os;
 use crate::cli::service::follow::ConsoleObserver;
 use crate::cli::shell::CommandContext;
 use crate::client::filters::FilterArgs;
 use crate::client::observer::ClientWithOutputObserver;
 use crate::client::reply;
+use crate::client::stack::deploy::DeployOptions;
 use crate::client::stack::follow::{self, WaitCondition};
+use crate::client::stack::history::{DeployRecorder, HistoryHead};
 use crate::client::stack::plan::{PlanAction, StackPlan};
+use crate::client::stack::restore::plan_restore;
 use crate::client::stack::rollback::{plan_rollback, roll_back_services};
 use crate::client::stack::{scaling, show};
+use crate::domain::stack::{DeployNumber, DeployOutcome, DeployProgress, DeploySource};
 
 /// The arguments of `swarm stack rollback`, which rolls back the last deployment of a stack.
 #[derive(Args, Clone, Debug)]
@@ -24,13 +28,23 @@ use crate::client::stack::{scaling, show};
   swarm stack rollback shop
   swarm stack rollback --dry-run shop
   swarm stack rollback --yes shop
+  swarm stack rollback --to 3 shop
 
 Services that the last deployment changed get their previous spec, secrets, configs and autoscaling
 back; services that it created are removed, after confirmation. A second rollback reapplies the
-changes. Services that a deployment removed (--prune) can only be restored by deploying them again.")]
+changes.
+
+With --to, the services become as they were in that deployment of `swarm stack history`, including
+those that were removed since. Jobs are not run again, and the data in volumes stays as it is.")]
 pub(crate) struct StackRollbackArgs {
     /// Stack name
     stack: String,
+    /// Return to this deployment of the stack's history
+    #[arg(long, value_name = "N")]
+    to: Option<DeployNumber>,
+    /// Send registry authentication details (from Docker's config.json) with the request
+    #[arg(long, requires = "to")]
+    with_registry_auth: bool,
     /// Exit immediately instead of waiting for the services to converge
     #[arg(short, long)]
     detach: bool,
@@ -46,8 +60,48 @@ pub(crate) struct StackRollbackArgs {
 }
 
 impl StackRollbackArgs {
-    /// Rolls back the last deployment.
+    /// Rolls the stack back.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        match self.to {
+            Some(number) => Box::pin(self.restore(shell, number)).await,
+            None => Box::pin(self.undo_last_deploy(shell)).await,
+        }
+    }
+
+    /// Deploys the services of a recorded deployment again.
+    async fn restore(
+        &self,
+        shell: &mut CommandContext,
+        number: DeployNumber,
+    ) -> anyhow::Result<()> {
+        let stack = &self.stack;
+        let deploys = history::history(&shell.client, stack).await?;
+        let mut planned = plan_restore(&mut shell.session(), stack, number).await?;
+        let outcome = deploys.iter().find(|it| it.number == number).map(|it| it.outcome);
+        if let Some(outcome) =
+            outcome.filter(|it| !matches!(it, DeployOutcome::Succeeded | DeployOutcome::Unknown))
+        {
+            let outcome = outcome.as_str();
+            shell.out.note(format_args!("deployment {number} of stack {stack} has not succeeded: its outcome is \"{outcome}\""))?;
+        }
+        shell.out.line(show::text(&planned.plan))?;
+        if self.dry_run {
+            return Ok(());
+        }
+        self.confirm_removals(shell, &planned.plan).await?;
+        // The plan has shown the notes.
+        planned.plan.steps.iter_mut().for_each(|step| step.notes.clear());
+        let screen = (!self.quiet).then(|| shell.out.screen());
+        let mut console = ConsoleObserver::new(&mut shell.out, screen);
+        let mut session = ClientWithOutputObserver { client: &shell.client, out: &mut console };
+        let Self { detach, with_registry_auth, .. } = *self;
+        let options = DeployOptions { detach, with_registry_auth, ..DeployOptions::default() };
+        planned.apply(&mut session, options).await
+    }
+
+    /// Rolls back the last deployment.
+    async fn undo_last_deploy(&self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        let head = HistoryHead::read(&shell.client, &self.stack).await?;
         let services = list::services(shell, &self.stack).await?;
         let networks = shell.client.list_networks(&FilterArgs::default()).await?;
         let names = networks.iter().map(|it| (&*it.id, &*it.name)).collect();
@@ -57,6 +111,22 @@ impl StackRollbackArgs {
             return Ok(());
         }
         self.confirm_removals(shell, &plan).await?;
+        let (history, source) = ((self.stack.as_str(), &head), DeploySource::Rollback { to: None });
+        let recorder = DeployRecorder::begin(&mut shell.session(), history, source, &[]).await?;
+        let result =
+            recorder.with_heartbeats(self.apply(shell, (&plan, &services), &recorder)).await;
+        let success = if self.detach { DeployProgress::Detached } else { DeployProgress::Finished };
+        recorder.finish(&result, success).await;
+        result
+    }
+
+    /// Gives the services in the plan their previous specs, and waits until they converge.
+    async fn apply(
+        &self,
+        shell: &mut CommandContext,
+        (plan, services): (&StackPlan, &[reply::ApiService]),
+        recorder: &DeployRecorder,
+    ) -> anyhow::Result<()> {
         let is_due = |service: &&reply::ApiService| {
             plan.changing_steps().any(|step| step.name == service.spec.name)
         };
@@ -73,6 +143,7 @@ impl StackRollbackArgs {
         if self.detach {
             return Ok(());
         }
+        recorder.report(&DeployProgress::Applied).await;
         let screen = (!self.quiet).then(|| shell.out.screen());
         let mut console = ConsoleObserver::new(&mut shell.out, screen);
         let mut session = ClientWithOutputObserver { client: &shell.client, out: &mut console };
@@ -93,9 +164,10 @@ impl StackRollbackArgs {
         }
         let removed = removed.join(", ");
         if !std::io::stdin().is_terminal() {
+            let to = self.to.map(|number| format!("--to {number} ")).unwrap_or_default();
             bail!(
                 "the rollback removes {removed}, and there is no terminal to prompt for \
-                 confirmation: run `swarm stack rollback --yes {}`",
+                 confirmation: run `swarm stack rollback --yes {to}{}`",
                 self.stack
             );
         }

@@ -8,6 +8,7 @@ pub(crate) mod map;
 mod network_rules;
 mod routes;
 pub(crate) mod services;
+mod stack_history;
 mod stacks;
 mod status;
 mod usage;

@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::hooks::LABEL_HOOK;
-use super::plan::{LABEL_FILE_REPLICAS, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY};
-use super::scaling::{LABEL_AUTOSCALE, LABEL_PREVIOUS_AUTOSCALE};
 use crate::client::image::RESOLVED_DIGEST_FIELD;
 use crate::domain::ServiceSpec;
 use crate::domain::secret::masking::is_credential_name;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::policy::UpdatePolicy;
+use crate::domain::stack::labels::{BOOKKEEPING_LABELS, LABEL_LAST_DEPLOY};
 use crate::values::units;
 
 /// A field of a service spec that a deployment changes, with its old and new value. A value is `None` where the field is
@@ -73,14 +71,7 @@ fn normalized(spec: &ServiceSpec) -> ServiceSpec {
     spec.endpoint_spec.get_or_insert_default().ports.sort();
     spec.fill_in();
     UpdatePolicy::write_out(&mut spec.update_config, &mut spec.rollback_config);
-    for own in [
-        LABEL_FILE_REPLICAS,
-        LABEL_LAST_DEPLOY,
-        LABEL_FIRST_DEPLOY,
-        LABEL_HOOK,
-        LABEL_AUTOSCALE,
-        LABEL_PREVIOUS_AUTOSCALE,
-    ] {
+    for own in BOOKKEEPING_LABELS {
         spec.labels.remove(own);
     }
     // The digest in the image reference shows the same change.

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::current_state::read_current_state;
 use super::follow::{self, WaitCondition};
+use super::history::{DeployRecorder, HistoryHead};
 use super::plan::{
     self, DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, OrphanedServicePolicy, PlanAction,
     PlanStep, StackPlan,
@@ -21,6 +22,7 @@ use crate::client::observer::ClientWithOutputObserver;
 use crate::client::{Client, auth, image, reply};
 use crate::domain::ServiceSpec;
 use crate::domain::container::RegistryAuth;
+use crate::domain::stack::{DeployProgress, DeploySource};
 use crate::manifest::{DependencyCondition, DeployHookPhase, IMAGE, Stack};
 
 /// The minimum time for which the client waits for the rollback of a failed stack deployment, if the user has set a
@@ -60,6 +62,9 @@ pub(crate) struct PlannedDeploy {
     pub(crate) name: String,
     stack: Stack,
     pub(crate) plan: StackPlan,
+    /// What has started the deployment, for the stack's history.
+    pub(crate) source: DeploySource,
+    history_head: HistoryHead,
 }
 
 impl PlannedDeploy {
@@ -94,18 +99,30 @@ impl PlannedDeploy {
             ImageResolution::Never => false,
         };
         image::resolve_all(session, specs.filter(is_asked).collect(), &given).await?;
+        let history_head = HistoryHead::read(session.client, &name).await?;
         // The services are read again, because resolving an image without a registry makes the daemon detect a newer
         // local build.
         present.services = list_with_canaries(session.client, &name).await?;
         let cluster = session.client.inspect_swarm().await?;
         // The manager makes the same substitution; without it here, the next plan would show a difference.
         stack.services.values_mut().for_each(|it| it.spec.exchange_socket(&cluster.spec));
-        preserve::keep_admin_labels(session, &mut stack, &present.services).await?;
+        let specs = stack.services.values_mut().map(|it| &mut it.spec).collect();
+        preserve::keep_admin_labels(session, specs, &present.services).await?;
         let mut plan = plan::plan(&name, &stack, &present, leftovers)?;
         checks::check_policy(&plan, &cluster.spec.spec_policy())?;
         dry_run::check(session.client, &name, &plan).await?;
         routes::add_route_notes(session.client, &mut plan).await?;
-        Ok(Self { name, stack, plan })
+        Ok(Self { name, stack, plan, source: DeploySource::CommandLine, history_head })
+    }
+
+    /// Creates a deployment from a plan that has been checked, and that needs no stack files.
+    pub(super) fn without_files(
+        name: &str,
+        plan: StackPlan,
+        source: DeploySource,
+        history_head: HistoryHead,
+    ) -> Self {
+        Self { name: name.to_owned(), stack: Stack::default(), plan, source, history_head }
     }
 
     /// Applies the plan, and waits until the services converge.
@@ -117,7 +134,7 @@ impl PlannedDeploy {
         session: &mut ClientWithOutputObserver<'_>,
         options: DeployOptions,
     ) -> anyhow::Result<()> {
-        let Self { name, stack, plan } = self;
+        let Self { name, stack, plan, source, history_head } = self;
         for step in &plan.steps {
             for note in &step.notes {
                 session.out.note(format_args!("{} {}: {note}", step.kind.as_str(), step.name))?;
@@ -126,7 +143,14 @@ impl PlannedDeploy {
         if plan.changing_steps().next().is_none() {
             session.out.line(format_args!("stack {name} is up to date"))?;
         }
+        let recorder = if plan.changes_stack() {
+            let history = (name.as_str(), history_head);
+            DeployRecorder::begin(session, history, source.clone(), &stack.source_files).await?
+        } else {
+            DeployRecorder::default()
+        };
         let mut work = DeploymentInProgress {
+            recorder: &recorder,
             options,
             timeout: options.timeout.map(DeployTimeout::start),
             name,
@@ -135,11 +159,19 @@ impl PlannedDeploy {
             warned: BTreeSet::new(),
             completed: BTreeSet::new(),
         };
-        match work.apply_plan(session, plan).await {
+        match recorder.with_heartbeats(Box::pin(work.apply_plan(session, plan))).await {
             Err(error) if options.atomic => {
                 Err(work.abort_and_roll_back(session, plan, &error).await)
             }
-            outcome => outcome,
+            outcome => {
+                let success = if options.detach {
+                    DeployProgress::Detached
+                } else {
+                    DeployProgress::Finished
+                };
+                recorder.finish(&outcome, success).await;
+                outcome
+            }
         }
     }
 }
@@ -156,6 +188,7 @@ fn changed(plan: &StackPlan) -> BTreeSet<String> {
 
 /// The state of a deployment in progress.
 struct DeploymentInProgress<'a> {
+    recorder: &'a DeployRecorder,
     options: DeployOptions,
     timeout: Option<DeployTimeout>,
     name: &'a str,
@@ -197,6 +230,7 @@ impl DeploymentInProgress<'_> {
             }
         }
         if !self.options.detach {
+            self.recorder.report(&DeployProgress::Applied).await;
             // The services that depend on these may all be unchanged, so that no step has waited for them.
             let stack = self.stack;
             for service in stack.awaited_services().filter(|it| changed.contains(&it.spec.name)) {
@@ -272,7 +306,7 @@ impl DeploymentInProgress<'_> {
     ) -> anyhow::Error {
         let note = session.out.note(format_args!("{why:#}\nrolling back the deployment"));
         let returned = match note {
-            Ok(()) => self.roll_back(session, plan).await,
+            Ok(()) => self.recorder.roll_back(why, Box::pin(self.roll_back(session, plan))).await,
             Err(error) => Err(error.into()),
         };
         match returned {

@@ -85,6 +85,7 @@ impl StackFiles {
                 project.report_settings_without_effect(&stack, &log);
             }
             self.report_diagnostics(out, &log)?;
+            stack.source_files = manifest::source_files(&log, outside.dir);
             Ok((name, stack))
         })
     }

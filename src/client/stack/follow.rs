@@ -77,6 +77,11 @@ impl WaitCondition {
     }
 }
 
+/// The error for a deployment that the user has cancelled before it had made all changes.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct DeployInterrupted(String);
+
 /// The state of one service while the client waits for a stack's services to converge.
 struct AwaitedServiceState {
     follower: ServiceConvergenceTracker,
@@ -179,10 +184,14 @@ fn handle_interrupt(
     until: &WaitCondition,
 ) -> anyhow::Result<()> {
     if let WaitCondition::Running(other) | WaitCondition::Completed(other) = until {
-        bail!("interrupted while waiting for {other}: deploy {name} again to continue");
+        bail!(DeployInterrupted(format!(
+            "interrupted while waiting for {other}: deploy {name} again to continue"
+        )));
     }
     if matches!(until, WaitCondition::Updated(_)) {
-        bail!("interrupted before the hooks have run: deploy {name} again to continue");
+        bail!(DeployInterrupted(format!(
+            "interrupted before the hooks have run: deploy {name} again to continue"
+        )));
     }
     session.out.note(format_args!("Operation continuing in background."))?;
     Ok(session.out.note(format_args!("Use `swarm stack ps {name}` to check progress."))?)

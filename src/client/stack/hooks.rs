@@ -13,11 +13,8 @@ use super::plan::{
 use super::rollback::deploy_number;
 use crate::client::reply::ApiService;
 use crate::domain::ServiceSpec;
+use crate::domain::stack::labels::LABEL_HOOK;
 use crate::manifest::{DeployHook, DeployHookPhase, Stack};
-
-/// The label that marks a service as a deployment hook: a job that runs when its stack is installed or upgraded, like a
-/// Helm hook. The label's value is the event for which the hook last ran, `install` or `upgrade`.
-pub(super) const LABEL_HOOK: &str = "com.docker.stack.hook";
 
 /// The event that triggers a Helm-style hook job: the stack's first installation, or a later upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,20 +17,12 @@ use crate::domain::container::ConfigReference;
 use crate::domain::secret::reference::SecretOrConfigReference;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::versions::TaskSpecDifference;
+pub(super) use crate::domain::stack::labels::{
+    LABEL_FILE_REPLICAS, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_VERSION_OF,
+};
 use crate::domain::{ConfigId, Labels, SecretId, ServiceSpec};
 use crate::manifest::{self, DeployHookPhase, NAMESPACE, Stack, StackSecretOrConfig};
 use crate::values::files::SecretOrConfigRef;
-
-/// The service label that stores the stack file's replica count at the last deployment. A replica count that was set by
-/// other means, such as `swarm service scale`, is kept until the count in the file changes.
-pub(super) const LABEL_FILE_REPLICAS: &str = "com.docker.stack.replicas";
-/// The service label that holds the sequence number of the stack deployment that last changed the service.
-pub(super) const LABEL_LAST_DEPLOY: &str = "com.docker.stack.deploy";
-/// The service label that holds the sequence number of the stack deployment that created the service.
-pub(super) const LABEL_FIRST_DEPLOY: &str = "com.docker.stack.since";
-/// The label on a secret or config that a deployment has created because the content changed, such as `app_page-2`. It
-/// holds the name of the original object, such as `app_page`.
-pub(super) const LABEL_VERSION_OF: &str = "com.docker.stack.version-of";
 
 /// The existing cluster objects that a stack's plan is computed against.
 #[derive(Clone, Debug, Default)]
@@ -62,6 +54,12 @@ pub(crate) struct StackPlan {
 }
 
 impl StackPlan {
+    /// Whether the plan does more than remove old versions of secrets and configs.
+    pub(crate) fn changes_stack(&self) -> bool {
+        self.changing_steps()
+            .any(|it| it.kind == ObjectKind::Service || it.action != PlanAction::Remove)
+    }
+
     /// Returns the steps that change the cluster.
     pub(crate) fn changing_steps(&self) -> impl Iterator<Item = &PlanStep> {
         self.steps.iter().filter(|step| step.action != PlanAction::Keep)
@@ -97,10 +95,7 @@ pub(crate) fn plan(
     steps.extend(secrets);
     steps.extend(configs);
     hooks::keep_unchanged(&mut steps, &kept);
-    let specs = present.services.iter().flat_map(|it| [Some(&it.spec), it.previous_spec.as_ref()]);
-    let deploys =
-        specs.flatten().filter_map(|spec| spec.labels.get(LABEL_LAST_DEPLOY)?.parse().ok());
-    let deploy = 1 + deploys.max().unwrap_or(0u64);
+    let deploy = next_deploy_number(&present.services);
     let known = ExistingObjectIndex {
         networks: present.networks.iter().map(|it| (it.name.as_str(), it.id.as_str())).collect(),
         network_names: present.networks.iter().map(|it| (&*it.id, &*it.name)).collect(),
@@ -126,6 +121,14 @@ pub(crate) fn plan(
     hooks::schedule(&mut plan, stack, present);
     jobs::plan_runs(&mut plan, stack, present);
     Ok(plan)
+}
+
+/// Returns the sequence number with which the next deployment labels the services that it changes.
+pub(super) fn next_deploy_number(services: &[reply::ApiService]) -> u64 {
+    let specs = services.iter().flat_map(|it| [Some(&it.spec), it.previous_spec.as_ref()]);
+    let deploys =
+        specs.flatten().filter_map(|spec| spec.labels.get(LABEL_LAST_DEPLOY)?.parse().ok());
+    1 + deploys.max().unwrap_or(0u64)
 }
 
 fn networks(stack: &Stack, present: &DeployedStackState) -> Vec<PlanStep> {
@@ -452,7 +455,5 @@ fn removal(
     notes: Vec<String>,
 ) -> PlanStep {
     let present = Some((id.to_owned(), 0));
-    let (name, changes) = (name.to_owned(), Vec::new());
-    let wanted = DesiredStackObject::Nothing;
-    PlanStep { kind, name, action, changes, notes, present, wanted, scaling: None }
+    PlanStep { notes, present, ..PlanStep::new(kind, name, action) }
 }

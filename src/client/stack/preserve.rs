@@ -8,7 +8,6 @@ use crate::client::observer::ClientWithOutputObserver;
 use crate::client::reply;
 use crate::domain::service::Mode;
 use crate::domain::{Format, ServiceSpec};
-use crate::manifest::Stack;
 
 /// Copies settings that the stack file does not change from a service's current spec into its new spec. These are a
 /// replica count set outside the file, such as by `swarm service scale`, as long as the file's count is unchanged; the
@@ -67,18 +66,18 @@ pub(super) fn preserve_external_changes(
 /// plan would show a difference. Nothing is copied if the caller is an admin, since an admin may remove them.
 pub(super) async fn keep_admin_labels(
     session: &mut ClientWithOutputObserver<'_>,
-    stack: &mut Stack,
+    specs: Vec<&mut ServiceSpec>,
     present: &[reply::ApiService],
 ) -> anyhow::Result<()> {
     let current: BTreeMap<_, _> = present.iter().map(|it| (&it.spec.name, it)).collect();
-    for service in stack.services.values_mut() {
-        let Some(current) = current.get(&service.spec.name) else { continue };
+    for spec in specs {
+        let Some(current) = current.get(&spec.name) else { continue };
         let rules: Vec<_> = current.admin_rules.iter().filter_map(|it| it.parse().ok()).collect();
-        let mut kept = service.spec.clone();
+        let mut kept = spec.clone();
         let notes =
             [kept.keep_admin_labels(&current.spec), kept.keep_admin_rules(&current.spec, &rules)];
-        if kept != service.spec && !session.client.is_admin().await? {
-            service.spec = kept;
+        if kept != *spec && !session.client.is_admin().await? {
+            *spec = kept;
             for note in notes.into_iter().flatten() {
                 session.out.note(format_args!("{note}"))?;
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::history::is_history_unavailable;
 use super::plan::ObjectKind;
 use super::{list_with_canaries, stack_filter};
 use crate::client::filters::FilterArgs;
@@ -50,6 +51,13 @@ pub(crate) async fn remove_stack(
         for (id, name) in found.iter().filter_map(id_and_name) {
             is_there = true;
             remove(session, (kind, id, name), &mut failures).await?;
+        }
+    }
+    if failures.is_empty() {
+        match session.client.remove_stack_history(stack).await {
+            Ok(()) => is_there = true,
+            Err(error) if is_history_unavailable(&error) => {}
+            Err(error) => failures.push(format!("{error:#}")),
         }
     }
     Ok(is_there.then_some(failures))

@@ -10,13 +10,8 @@ use crate::client::extensions::services::ReplicasAfterAutoscaling;
 use crate::client::reply;
 use crate::domain::ServiceSpec;
 use crate::domain::service::autoscale::Autoscale;
+use crate::domain::stack::labels::{LABEL_AUTOSCALE, LABEL_PREVIOUS_AUTOSCALE};
 use crate::manifest::StackService;
-
-/// The service label that stores the autoscaling policy that the stack file specified at the last deployment.
-pub(super) const LABEL_AUTOSCALE: &str = "com.docker.stack.autoscale";
-/// The service label that stores the autoscaling policy from before a stack deployment changed it, for use in a rollback.
-/// An empty value means that there was no policy.
-pub(super) const LABEL_PREVIOUS_AUTOSCALE: &str = "com.docker.stack.autoscale-before";
 
 /// A change of a service's autoscaling policy. `None` stands for no policy.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,13 @@ use super::plan::{PlanAction, PlanStep, StackPlan};
 /// Formats a stack's deployment plan as text: the objects that are created, changed and removed, and any notes on
 /// unchanged objects.
 pub(crate) fn text(plan: &StackPlan) -> String {
+    let mut lines = step_lines(plan);
+    lines.push(summary(plan));
+    lines.join("\n")
+}
+
+/// Formats the steps of a plan that change something or have notes, as lines of text.
+pub(crate) fn step_lines(plan: &StackPlan) -> Vec<String> {
     let mut lines = Vec::new();
     for step in &plan.steps {
         if step.action == PlanAction::Keep && step.notes.is_empty() {
@@ -29,8 +36,7 @@ pub(crate) fn text(plan: &StackPlan) -> String {
             format!("    {}: {} → {}", change.field, shown(&change.from), shown(&change.to))
         }));
     }
-    lines.push(summary(plan));
-    lines.join("\n")
+    lines
 }
 
 /// Summarizes the plan, such as `2 to create, 1 to change, 1 to remove`.

@@ -65,7 +65,7 @@ fn mask_mount_options(text: &str) -> String {
 }
 
 /// Masks the user and password of each URL in a text.
-fn mask_url_passwords(text: &str) -> String {
+pub(crate) fn mask_url_passwords(text: &str) -> String {
     let mut parts = text.split("://");
     let mut masked = parts.next().unwrap_or_default().to_owned();
     for part in parts {

@@ -138,5 +138,6 @@ pub(super) fn stack(documents: &[YamlNode], name: &str, log: &Diagnostics) -> St
         configs: made.configs,
         hooks,
         install_only_payloads,
+        ..Stack::default()
     }
 }

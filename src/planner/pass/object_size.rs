@@ -42,6 +42,8 @@ pub(super) fn size(object: &Object) -> usize {
         | Object::Secret(_)
         | Object::Config(_)
         | Object::ClusterImage(_)
+        | Object::Stack(_)
+        | Object::StackContent(_)
         | Object::Audit(_) => MAX_BATCH_BYTES,
     }
 }

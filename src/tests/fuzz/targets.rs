@@ -205,6 +205,8 @@ fn make_cluster_with_two_tasks() -> Vec<Object> {
         | Object::Network(_)
         | Object::Secret(_)
         | Object::Config(_)
+        | Object::Stack(_)
+        | Object::StackContent(_)
         | Object::ClusterImage(_) => 1,
         Object::NetworkNode(_) | Object::SpecVersion(_) | Object::Claim(_) | Object::Audit(_) => 2,
         Object::Service(_) => 3,

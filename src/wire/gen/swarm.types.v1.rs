@@ -756,7 +756,10 @@ pub struct NatPlace {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Object {
-    #[prost(oneof = "object::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 60")]
+    #[prost(
+        oneof = "object::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 60"
+    )]
     pub kind: ::core::option::Option<object::Kind>,
 }
 /// Nested message and enum types in `Object`.
@@ -785,6 +788,10 @@ pub mod object {
         Claim(super::Claim),
         #[prost(message, tag = "11")]
         ClusterImage(super::ClusterImage),
+        #[prost(message, tag = "12")]
+        Stack(super::Stack),
+        #[prost(message, tag = "13")]
+        StackContent(super::StackContent),
         #[prost(message, tag = "60")]
         Audit(super::AuditRecord),
     }
@@ -808,6 +815,27 @@ pub struct ClusterImage {
     pub pushed_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Stack {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<Meta>,
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+    /// the records of domain/stack, oldest first
+    #[prost(bytes = "bytes", tag = "4")]
+    pub deploys_json: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StackContent {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub stack: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub body_json: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditRecord {
     #[prost(uint64, tag = "1")]
     pub number: u64,
@@ -826,7 +854,7 @@ pub struct ObjectKey {
     pub kind: u32,
     #[prost(bytes = "bytes", tag = "2")]
     pub id: ::prost::bytes::Bytes,
-    /// node of a NetworkNode
+    /// node of a NetworkNode, ID of a StackContent
     #[prost(bytes = "bytes", tag = "3")]
     pub second: ::prost::bytes::Bytes,
     /// of a SpecVersion

@@ -49,6 +49,21 @@ pub(crate) struct PlanStep {
 }
 
 impl PlanStep {
+    /// Creates a step without a desired state, changes or notes.
+    pub(crate) fn new(kind: ObjectKind, name: &str, action: PlanAction) -> Self {
+        let (name, wanted) = (name.to_owned(), DesiredStackObject::Nothing);
+        Self {
+            kind,
+            name,
+            action,
+            changes: Vec::new(),
+            notes: Vec::new(),
+            present: None,
+            wanted,
+            scaling: None,
+        }
+    }
+
     /// Returns the desired service spec of this deployment plan step; `None` if the step is not about a service, or has
     /// no spec to apply, as for a removal.
     pub(crate) fn spec(&self) -> Option<&ServiceSpec> {

@@ -1,0 +1,73 @@
+//! The bodies of the routes below `/x/v1/stacks/{name}` that record and read the history of a stack.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::stack::{
+    DeployFile, DeployNumber, DeployOutcome, DeploySource, ServiceChanges, StackSnapshot,
+};
+
+/// The request of `POST /x/v1/stacks/{name}/deploy`, which adds a running deployment to the history of a stack.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct BeginDeployRequest {
+    pub(crate) source: DeploySource,
+    /// The stack files of the deployment; `None` if they are too large to be stored.
+    pub(crate) files: Option<Vec<DeployFile>>,
+    /// The number of the stack's newest deployment when this one was planned; 0 if there was none.
+    pub(crate) planned_after: DeployNumber,
+}
+
+/// The response to `POST /x/v1/stacks/{name}/deploy`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct BeginDeployResponse {
+    /// The number of the new deployment.
+    pub(crate) number: DeployNumber,
+}
+
+/// The response to `GET /x/v1/stacks/{name}/history`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct StackHistoryResponse {
+    /// The stack's recorded deployments, oldest first; empty if the stack does not exist.
+    pub(crate) deploys: Vec<DeploySummary>,
+}
+
+/// One deployment in the history of a stack, without its files and service specs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeploySummary {
+    pub(crate) number: DeployNumber,
+    /// The account or local user who deployed; empty for changes that were made without a deployment.
+    pub(crate) author: String,
+    /// When the deployment began, in RFC 3339.
+    pub(crate) started_at: String,
+    /// When the deployment's outcome became known, in RFC 3339.
+    pub(crate) finished_at: Option<String>,
+    pub(crate) source: DeploySource,
+    pub(crate) changes: ServiceChanges,
+    pub(crate) outcome: DeployOutcome,
+    /// Why the deployment did not succeed. It is masked for callers who may not deploy the stack.
+    pub(crate) reason: String,
+    /// Whether the deployment's client has not made all its changes yet.
+    pub(crate) is_applying: bool,
+}
+
+/// The response to `GET /x/v1/stacks/{name}/history/{number}`, and to `GET /x/v1/stacks/{name}/current` for the stack as
+/// it is now.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct StackSnapshotResponse {
+    pub(crate) snapshot: StackSnapshot,
+    /// The reasons why services cannot be rolled back to this snapshot, by service name.
+    pub(crate) obstacles: BTreeMap<String, Vec<String>>,
+}
+
+/// The response to `GET /x/v1/stacks/{name}/history/{number}/files`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeployFilesResponse {
+    pub(crate) files: Vec<DeployFile>,
+}

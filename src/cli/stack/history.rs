@@ -1,0 +1,253 @@
+//! `swarm stack history` and `swarm stack diff`.
+
+use anyhow::bail;
+use clap::Args;
+
+use super::PlanHasChangesError;
+use crate::api_types::stack_history::DeploySummary;
+use crate::cli::shell::CommandContext;
+use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::cli::text::report::ReportArgs;
+use crate::cli::text::rows::{OutputRow, TableLayout};
+use crate::client::stack::plan::PlanAction;
+use crate::client::stack::{diff, show};
+use crate::client::{Client, is_not_found, os};
+use crate::domain::stack::{
+    DeployNumber, DeployOutcome, DeploySource, ServiceChanges, StackSnapshot,
+};
+use crate::values::units;
+
+/// The maximum width of the column CHANGES in the default table, in characters.
+const CHANGES_WIDTH: usize = 50;
+
+const HISTORY_LIST: ListDefinition = ListDefinition {
+    table: TableLayout {
+        template: "{{.Number}}\t{{.Started}}\t{{.Author}}\t{{.Source}}\t{{.Outcome}}\t{{.Changes}}",
+        headings: &[
+            ("Number", "NUMBER"),
+            ("Started", "STARTED"),
+            ("StartedAt", "STARTED AT"),
+            ("FinishedAt", "FINISHED AT"),
+            ("Author", "AUTHOR"),
+            ("Source", "SOURCE"),
+            ("Outcome", "OUTCOME"),
+            ("Changes", "CHANGES"),
+            ("Reason", "REASON"),
+        ],
+    },
+    identifier: "{{.Number}}",
+    filters: &[
+        ("author", FilterMatch::Exact("Author")),
+        ("outcome", FilterMatch::Prefix("Outcome")),
+        ("source", FilterMatch::Prefix("Source")),
+    ],
+};
+
+/// The arguments of `swarm stack history`, which shows the recorded deployments of a stack.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  swarm stack history shop
+  swarm stack history shop 4
+  swarm stack history --files shop 4
+
+The cluster keeps the last ten deployments of each stack.")]
+pub(crate) struct StackHistoryArgs {
+    /// Stack name
+    stack: String,
+    /// Show this deployment in detail
+    #[arg(value_name = "N")]
+    number: Option<DeployNumber>,
+    /// Print the deployment's stack files, as written before interpolation
+    #[arg(long, requires = "number")]
+    files: bool,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+/// The arguments of `swarm stack diff`, which compares deployments of a stack with each other or with what runs now.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  swarm stack diff shop
+  swarm stack diff shop 3
+  swarm stack diff shop 3 4
+
+Without numbers, shows the drift: what was changed since the last deployment by other means.")]
+pub(crate) struct StackDiffArgs {
+    /// Stack name
+    stack: String,
+    /// The deployment to compare from [default: the last one that was not rolled back]
+    #[arg(value_name = "N")]
+    from: Option<DeployNumber>,
+    /// The deployment to compare to [default: the stack as it is now]
+    #[arg(value_name = "M")]
+    to: Option<DeployNumber>,
+    #[command(flatten)]
+    report: ReportArgs,
+    /// Exit with status 3 if there are differences
+    #[arg(long)]
+    exit_code: bool,
+}
+
+impl StackHistoryArgs {
+    /// Lists the deployments of a stack, or shows one of them.
+    pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        let (stack, query) = (&self.stack, self.list.query(HISTORY_LIST)?);
+        let deploys = history(&shell.client, stack).await?;
+        let width = if query.is_default_table() { CHANGES_WIDTH } else { usize::MAX };
+        let Some(number) = self.number else {
+            return query.print(&mut shell.out, deploys.iter().map(|it| row(it, width)));
+        };
+        let Some(deploy) = deploys.iter().find(|it| it.number == number) else {
+            bail!(
+                "stack {stack} has no deployment {number}: `swarm stack history {stack}` lists the \
+                 recorded ones"
+            );
+        };
+        if self.files {
+            return print_files(shell, stack, number).await;
+        }
+        if !query.is_default_table() {
+            return query.print(&mut shell.out, [row(deploy, width)]);
+        }
+        shell.out.text(details(deploy))?;
+        if let Some(before) = last_in_effect(&deploys, number) {
+            print_changes(shell, stack, before, number).await?;
+        }
+        Ok(())
+    }
+}
+
+impl StackDiffArgs {
+    /// Prints the differences between two states of a stack.
+    pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        let (client, stack) = (&shell.client, &self.stack);
+        let deploys = history(client, stack).await?;
+        let from = match self.from.or_else(|| last_in_effect(&deploys, DeployNumber::MAX)) {
+            Some(number) => client.recorded_snapshot(stack, number).await?.snapshot,
+            None => StackSnapshot::default(),
+        };
+        let to = match self.to {
+            Some(number) => client.recorded_snapshot(stack, number).await?.snapshot,
+            None => client.current_snapshot(stack).await?,
+        };
+        let text = differences(&from, &to);
+        let plan = diff::between(&from, &to);
+        self.report.print(&mut shell.out, &show::json(&plan), || text)?;
+        if self.exit_code && plan.changing_steps().next().is_some() {
+            return Err(PlanHasChangesError.into());
+        }
+        Ok(())
+    }
+}
+
+/// Returns the recorded deployments of a stack, oldest first.
+///
+/// # Errors
+/// Fails if the stack does not exist, or if the daemon keeps no history.
+pub(super) async fn history(client: &Client, stack: &str) -> anyhow::Result<Vec<DeploySummary>> {
+    match client.stack_history(stack).await {
+        Ok(deploys) if deploys.is_empty() => bail!("nothing found in stack: {stack}"),
+        Err(error) if is_not_found(&error) => {
+            bail!("this manager's release keeps no history of stacks: upgrade all managers first")
+        }
+        response => response,
+    }
+}
+
+/// Returns the number of the last deployment before the given one that was not rolled back.
+fn last_in_effect(deploys: &[DeploySummary], before: DeployNumber) -> Option<DeployNumber> {
+    let is_in_effect = |it: &&DeploySummary| {
+        it.number < before && it.outcome != DeployOutcome::RolledBack && !it.is_applying
+    };
+    deploys.iter().rfind(is_in_effect).map(|it| it.number)
+}
+
+/// Formats the differences between two snapshots of a stack, with a final newline.
+fn differences(from: &StackSnapshot, to: &StackSnapshot) -> String {
+    let mut plan = diff::between(from, to);
+    // A difference is not an action, so it does not announce that tasks are replaced.
+    let restarts = plan.steps.iter_mut().filter(|it| it.action == PlanAction::Restart);
+    restarts.for_each(|it| it.action = PlanAction::Update);
+    let lines = show::step_lines(&plan);
+    if lines.is_empty() { "no differences\n".to_owned() } else { lines.join("\n") + "\n" }
+}
+
+/// Prints the fields that differ between two deployments, if both have recorded their services.
+async fn print_changes(
+    shell: &mut CommandContext,
+    stack: &str,
+    from: DeployNumber,
+    to: DeployNumber,
+) -> anyhow::Result<()> {
+    let before = shell.client.recorded_snapshot(stack, from).await;
+    match (before, shell.client.recorded_snapshot(stack, to).await) {
+        (Ok(before), Ok(after)) => {
+            let text = differences(&before.snapshot, &after.snapshot);
+            Ok(shell.out.text(format_args!("\nCompared with deployment {from}:\n{text}"))?)
+        }
+        (Err(error), _) | (_, Err(error)) if is_not_found(&error) => Ok(()),
+        (Err(error), _) | (_, Err(error)) => Err(error),
+    }
+}
+
+async fn print_files(
+    shell: &mut CommandContext,
+    stack: &str,
+    number: DeployNumber,
+) -> anyhow::Result<()> {
+    let files = shell.client.deploy_files(stack, number).await?;
+    if let [only] = files.as_slice() {
+        return Ok(shell.out.text(&only.text)?);
+    }
+    for file in &files {
+        shell.out.line(format_args!(
+            "--- # {}\n{}",
+            file.name.escape_debug(),
+            file.text.trim_end()
+        ))?;
+    }
+    Ok(())
+}
+
+fn row(deploy: &DeploySummary, changes_width: usize) -> OutputRow {
+    OutputRow::default()
+        .with("Number", deploy.number)
+        .with("Started", units::ago(&deploy.started_at, os::now()))
+        .with("StartedAt", deploy.started_at.as_str())
+        .with("FinishedAt", deploy.finished_at.as_deref().unwrap_or_default())
+        .with("Author", deploy.author.as_str())
+        .with("Source", deploy.source.to_string())
+        .with("Outcome", deploy.outcome.as_str())
+        .with("Changes", units::ellipsis(&changed_services(&deploy.changes), changes_width))
+        .with("Reason", deploy.reason.as_str())
+}
+
+/// Formats what a deployment has changed, such as `+shop_cache ~shop_web -shop_old`.
+fn changed_services(changes: &ServiceChanges) -> String {
+    let lists = [('+', &changes.created), ('~', &changes.updated), ('-', &changes.removed)];
+    let names =
+        lists.iter().flat_map(|(sign, all)| all.iter().map(move |it| format!("{sign}{it}")));
+    let more = (changes.omitted > 0).then(|| format!("and {} more", changes.omitted));
+    names.chain(more).collect::<Vec<_>>().join(" ")
+}
+
+/// Formats the record of one deployment, one field per line.
+fn details(deploy: &DeploySummary) -> String {
+    let source = match &deploy.source {
+        DeploySource::Git { url, commit } => format!("git {url}, commit {commit}"),
+        other => other.to_string(),
+    };
+    let time = |text: &str| units::parse_time(text).map(|at| at.brief()).unwrap_or_default();
+    let fields = [
+        ("Deployment:", deploy.number.to_string()),
+        ("Author:", deploy.author.clone()),
+        ("Source:", source),
+        ("Started:", time(&deploy.started_at)),
+        ("Finished:", deploy.finished_at.as_deref().map(time).unwrap_or_default()),
+        ("Outcome:", deploy.outcome.as_str().to_owned()),
+        ("Reason:", deploy.reason.replace('\n', "\n            ")),
+        ("Changes:", changed_services(&deploy.changes)),
+    ];
+    let lines = fields.iter().filter(|(_, value)| !value.is_empty());
+    lines.map(|(name, value)| format!("{name:<12}{value}\n")).collect::<Vec<_>>().concat()
+}

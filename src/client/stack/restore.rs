@@ -1,0 +1,230 @@
+//! Plans `swarm stack rollback --to N`: a deployment of the service specs that the stack's history has recorded.
+//!
+//! The plan is checked and applied like any other, with the caller's permissions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::ensure;
+use serde_json::json;
+
+use super::deploy::PlannedDeploy;
+use super::history::HistoryHead;
+use super::plan::{
+    self, DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan,
+};
+use super::{canaries, checks, diff, dry_run, list_with_canaries, mount_notes, preserve, scaling};
+use crate::api_types::stack_history::StackSnapshotResponse;
+use crate::client::filters::FilterArgs;
+use crate::client::observer::ClientWithOutputObserver;
+use crate::client::{Client, image, reply};
+use crate::domain::ServiceSpec;
+use crate::domain::service::DEPENDS_ON;
+use crate::domain::stack::labels::{
+    LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_PREVIOUS_AUTOSCALE,
+};
+use crate::domain::stack::{
+    DeployNumber, DeploySource, RecordedNetwork, RecordedService, StackSnapshot,
+};
+
+/// Plans the rollback of a stack to a recorded deployment, and checks the plan.
+///
+/// # Errors
+/// Fails if the deployment is not recorded, if something that it needs is gone, or if the daemon would reject a step.
+pub(crate) async fn plan_restore(
+    session: &mut ClientWithOutputObserver<'_>,
+    stack: &str,
+    number: DeployNumber,
+) -> anyhow::Result<PlannedDeploy> {
+    let client = session.client;
+    let head = HistoryHead::read(client, stack).await?;
+    let StackSnapshotResponse { snapshot: mut target, mut obstacles } =
+        client.recorded_snapshot(stack, number).await?;
+    let present = read_objects(client, stack).await?;
+    let current = client.current_snapshot(stack).await?;
+    let specs = target.services.values_mut().map(|it| &mut Arc::make_mut(it).spec);
+    preserve::keep_admin_labels(session, specs.collect(), &present.services).await?;
+    let plan = restore_plan(&target, &current, &present);
+    let mut reasons = Vec::new();
+    for step in plan.steps.iter().filter(|it| it.action != PlanAction::Keep) {
+        let Some(spec) = step.spec() else { continue };
+        let mut found = obstacles.remove(&step.name).unwrap_or_default();
+        found.extend(missing_images(client, spec, &current).await);
+        reasons.extend(found.iter().map(|reason| format!("{}: {reason}", step.name)));
+    }
+    ensure!(
+        reasons.is_empty(),
+        "stack {stack} cannot be rolled back to deployment {number}, and nothing was changed:\n{}",
+        reasons.join("\n")
+    );
+    checks::check_policy(&plan, &client.inspect_swarm().await?.spec.spec_policy())?;
+    dry_run::check(client, stack, &plan).await?;
+    Ok(PlannedDeploy::without_files(stack, plan, DeploySource::Rollback { to: Some(number) }, head))
+}
+
+async fn read_objects(client: &Client, stack: &str) -> anyhow::Result<DeployedStackState> {
+    let all = FilterArgs::default();
+    Ok(DeployedStackState {
+        services: list_with_canaries(client, stack).await?,
+        networks: client.list_networks(&all).await?,
+        secrets: client.list_objects(ObjectKind::Secret, &all).await?,
+        configs: client.list_objects(ObjectKind::Config, &all).await?,
+        ..DeployedStackState::default()
+    })
+}
+
+/// Names the images of a spec that the stack does not run now, and that their registry no longer has.
+async fn missing_images(
+    client: &Client,
+    spec: &ServiceSpec,
+    current: &StackSnapshot,
+) -> Vec<String> {
+    let running = current.services.values().flat_map(|it| it.spec.task_template.containers());
+    let running: BTreeSet<&String> = running.map(|it| &it.image).collect();
+    let images: Vec<&String> = spec.task_template.containers().map(|it| &it.image).collect();
+    let mut missing = Vec::new();
+    for name in images {
+        if !running.contains(name) && image::is_gone_from_registry(client, name).await {
+            missing.push(format!("the registry no longer has image {name}: push it again"));
+        }
+    }
+    missing
+}
+
+/// Computes the steps that lead from the stack as it is now to a recorded snapshot.
+fn restore_plan(
+    target: &StackSnapshot,
+    current: &StackSnapshot,
+    present: &DeployedStackState,
+) -> StackPlan {
+    let deploy = plan::next_deploy_number(&present.services);
+    let existing: BTreeMap<&str, &reply::ApiService> =
+        present.services.iter().map(|it| (it.spec.name.as_str(), it)).collect();
+    let removal = |name: &str| PlanStep {
+        present: existing.get(name).map(|it| (it.id.clone(), 0)),
+        ..PlanStep::new(ObjectKind::Service, name, PlanAction::Remove)
+    };
+    let is_missing =
+        |it: &&RecordedNetwork| present.networks.iter().all(|known| known.name != it.name);
+    let mut steps: Vec<_> = target.networks.iter().filter(is_missing).map(network_step).collect();
+    // A canary runs a version that the recorded deployment did not have.
+    steps.extend(canaries::partition(&present.services).1.iter().map(|it| removal(&it.spec.name)));
+    // Removals come before the other services, which may need their ports and routes.
+    for (name, service) in &current.services {
+        if !target.services.contains_key(name) && !service.is_hook() {
+            steps.push(removal(name));
+        }
+    }
+    for recorded in in_dependency_order(target) {
+        let name = &recorded.spec.name;
+        let now = current.services.get(name).map(AsRef::as_ref);
+        let mut step = service_step(recorded, now, present, deploy);
+        step.present = existing.get(name.as_str()).map(|it| (it.id.clone(), it.version.index));
+        steps.push(step);
+    }
+    StackPlan { steps, deploy, ..StackPlan::default() }
+}
+
+fn network_step(network: &RecordedNetwork) -> PlanStep {
+    let body = json!({
+        "Name": network.name,
+        "Driver": "overlay",
+        "Labels": network.labels,
+        "Options": network.options,
+        "Internal": network.internal,
+        "Attachable": network.attachable,
+        "EnableIPv6": network.dual_stack,
+    });
+    PlanStep {
+        notes: vec!["the network is created again, with a subnet from the default pool".to_owned()],
+        wanted: DesiredStackObject::Body(body),
+        ..PlanStep::new(ObjectKind::Network, &network.name, PlanAction::Create)
+    }
+}
+
+/// Returns the step that gives a service its recorded spec and autoscaling policy. `now` is the service as it is.
+fn service_step(
+    recorded: &RecordedService,
+    now: Option<&RecordedService>,
+    present: &DeployedStackState,
+    deploy: u64,
+) -> PlanStep {
+    let mut wanted = recorded.clone();
+    let mut notes = resolve_payloads(&mut wanted.spec, present);
+    let (labels, number) = (&mut wanted.spec.labels, deploy.to_string());
+    labels.retain(|key, _| key != LABEL_FIRST_DEPLOY && key != LABEL_PREVIOUS_AUTOSCALE);
+    let since = now.map_or(Some(&number), |it| it.spec.labels.get(LABEL_FIRST_DEPLOY));
+    labels.extend(since.map(|it| (LABEL_FIRST_DEPLOY.to_owned(), it.clone())));
+    labels.insert(LABEL_LAST_DEPLOY.to_owned(), number);
+    if let Some(now) = now {
+        // Another value would restart unchanged tasks, and start a run of a cron job.
+        wanted.spec.task_template.force_update = now.spec.task_template.force_update;
+        notes.extend(mount_notes::notes(&now.spec, &wanted.spec));
+    } else {
+        let rules = recorded.manual_rules.iter();
+        notes.extend(rules.map(|rule| {
+            format!("a rule that was added by hand is not restored: `swarm network {rule}`")
+        }));
+    }
+    let mut step = diff::service_step(now, &wanted);
+    let runs_once = |it: &RecordedService| it.runs_once || it.is_hook();
+    if runs_once(recorded) || now.is_some_and(runs_once) {
+        let mut kept = PlanStep::new(ObjectKind::Service, &step.name, PlanAction::Keep);
+        let note = "not rolled back, because that would run the job again: its effects remain";
+        kept.notes.extend((step.action != PlanAction::Keep).then(|| note.to_owned()));
+        return kept;
+    }
+    if let DesiredStackObject::Service(spec) = &mut step.wanted {
+        scaling::record_in_labels(spec, None, step.scaling.as_ref());
+    }
+    PlanStep { notes, ..step }
+}
+
+/// Points a spec at the secrets and configs that have the recorded names now. Returns a note for each that was replaced.
+fn resolve_payloads(spec: &mut ServiceSpec, present: &DeployedStackState) -> Vec<String> {
+    fn id_of<Id: std::str::FromStr>(all: &[reply::ApiSecretOrConfig], name: &str) -> Option<Id> {
+        all.iter().find(|it| it.spec.name == name)?.id.parse().ok()
+    }
+    let mut replaced = BTreeSet::new();
+    for container in spec.task_template.containers_mut() {
+        for it in &mut container.secrets {
+            let id = id_of(&present.secrets, &it.secret_name).unwrap_or(it.secret_id);
+            if std::mem::replace(&mut it.secret_id, id) != id {
+                replaced.insert(format!("secret {}", it.secret_name));
+            }
+        }
+        for it in &mut container.configs {
+            let id = id_of(&present.configs, &it.config_name).unwrap_or(it.config_id);
+            if std::mem::replace(&mut it.config_id, id) != id {
+                replaced.insert(format!("config {}", it.config_name));
+            }
+        }
+    }
+    let note =
+        |name| format!("{name} was created again since then: the service gets its present content");
+    replaced.into_iter().map(note).collect()
+}
+
+/// Returns the services of a snapshot, each after those that it depends on. Canaries come after their primary services.
+fn in_dependency_order(snapshot: &StackSnapshot) -> Vec<&RecordedService> {
+    let (mut left, mut ordered): (Vec<&RecordedService>, _) =
+        (snapshot.services.values().map(AsRef::as_ref).collect(), Vec::new());
+    while !left.is_empty() {
+        let waiting: BTreeSet<&str> = left.iter().map(|it| it.spec.name.as_str()).collect();
+        let is_ready = |service: &&RecordedService| {
+            let mut needed =
+                service.spec.labels.get(DEPENDS_ON).into_iter().flat_map(|it| it.split(' '));
+            !needed.any(|name| waiting.contains(name))
+                && service.spec.canary().is_none_or(|it| !waiting.contains(it.of.as_str()))
+        };
+        let (ready, rest): (Vec<_>, Vec<_>) = left.iter().copied().partition(is_ready);
+        // Services that depend on each other start in any order.
+        if ready.is_empty() {
+            ordered.extend(rest);
+            break;
+        }
+        ordered.extend(ready);
+        left = rest;
+    }
+    ordered
+}

@@ -1,0 +1,62 @@
+//! A stack as an object of the cluster: its name and the history of its deployments.
+//!
+//! The [`Stack`] itself is small. The files and service specs of its deployments are [`StackContent`] objects, which are
+//! addressed by their digest, so that deployments share what has not changed.
+
+mod content;
+mod deploy_record;
+pub(crate) mod labels;
+mod snapshot;
+
+pub use content::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackContent, StackContentBody};
+pub use deploy_record::{
+    DEPLOY_LEASE, DeployNumber, DeployOutcome, DeployProgress, DeployRecord, DeploySource,
+    RecordedFiles, RecordedSnapshot, ServiceChanges,
+};
+pub use snapshot::{RecordedNetwork, RecordedService, SnapshotIndex, StackSnapshot};
+
+use super::{Meta, StackId};
+
+/// The number of deployments that the history of a stack keeps.
+pub const MAX_RECORDED_DEPLOYS: usize = 10;
+
+/// A stack with the history of its deployments. The stack's services, networks, secrets and configs belong to it by their
+/// label, and may exist without this object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stack {
+    /// The stack's ID, which is derived from its name.
+    pub id: StackId,
+    /// The timestamps and revisions of the stack's creation and last change.
+    pub meta: Meta,
+    /// The stack's name, as in the label of its objects.
+    pub name: String,
+    /// The stack's last deployments, oldest first.
+    pub deploys: Vec<DeployRecord>,
+}
+
+impl Stack {
+    /// Creates a stack without any recorded deployment.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        let (id, name) = (Self::id_of(name), name.to_owned());
+        Self { id, meta: Meta::default(), name, deploys: Vec::new() }
+    }
+
+    /// Returns the ID of the stack with this name.
+    #[must_use]
+    pub fn id_of(name: &str) -> StackId {
+        StackId::from_bytes(content::short_digest(name.as_bytes()))
+    }
+
+    /// Looks up a recorded deployment by its number.
+    #[must_use]
+    pub fn deploy(&self, number: DeployNumber) -> Option<&DeployRecord> {
+        self.deploys.iter().find(|it| it.number == number)
+    }
+
+    /// Returns the number that the stack's next deployment gets.
+    #[must_use]
+    pub fn next_number(&self) -> DeployNumber {
+        self.deploys.last().map_or(1, |last| last.number + 1)
+    }
+}

@@ -1,0 +1,87 @@
+//! Keeps the old versions of secrets and configs for as long as the history of their stack names them.
+
+use std::collections::BTreeSet;
+
+use super::recorded_spec;
+use crate::domain::access::stack_of;
+use crate::domain::secret::PayloadSpec;
+use crate::domain::secret::reference::SecretOrConfigReference;
+use crate::domain::stack::Stack;
+use crate::domain::stack::labels::LABEL_VERSION_OF;
+use crate::domain::{ServiceSpec, Timestamp};
+use crate::state::{ObjectKey, SecretOrConfigConsumer, State};
+
+impl State {
+    /// Returns the history of a secret's or config's own stack as a consumer, if a recorded deployment names the object.
+    /// This consumer keeps deployments from cleaning the object up, but does not prevent its removal by a user.
+    #[must_use]
+    pub fn history_consumer(&self, key: ObjectKey) -> Option<SecretOrConfigConsumer> {
+        let stack = stack_of(&self.payload_spec(key)?.labels);
+        let specs = self.contents_of(Stack::id_of(stack)).filter_map(|it| recorded_spec(it));
+        let is_named = self.named_payloads(specs).contains(&key);
+        is_named.then(|| SecretOrConfigConsumer::StackHistory(stack.to_owned()))
+    }
+
+    /// Returns the stack's secrets and configs that only expired deployments name, that nothing else uses, and that
+    /// another version has replaced.
+    pub(super) fn expired_payloads<'a>(
+        &'a self,
+        stack: &str,
+        expired: impl Iterator<Item = &'a ServiceSpec>,
+        kept: impl Iterator<Item = &'a ServiceSpec>,
+        now: Timestamp,
+    ) -> Vec<ObjectKey> {
+        let candidates = self.named_payloads(expired);
+        if candidates.is_empty() {
+            return Vec::new();
+        }
+        // The stored spec versions include the previous ones, to which a service can be rolled back.
+        let needed = self.named_payloads(kept.chain(self.specs.values().map(|it| &*it.spec)));
+        let family = |key: ObjectKey| {
+            let spec = self.payload_spec(key).filter(|it| stack_of(&it.labels) == stack)?;
+            Some((key.kind(), spec.labels.get(LABEL_VERSION_OF).unwrap_or(&spec.name)))
+        };
+        let replaced: BTreeSet<_> = needed.iter().filter_map(|key| family(*key)).collect();
+        let is_replaced = |key: &ObjectKey| family(*key).is_some_and(|it| replaced.contains(&it));
+        let unneeded = candidates.difference(&needed).copied();
+        unneeded.filter(|key| is_replaced(key) && !self.has_consumer(*key, now)).collect()
+    }
+
+    /// Returns the keys of the secrets and configs to which these specs refer.
+    fn named_payloads<'a>(
+        &self,
+        specs: impl Iterator<Item = &'a ServiceSpec>,
+    ) -> BTreeSet<ObjectKey> {
+        let key = |reference| match reference {
+            SecretOrConfigReference::ContainerSecret(id) => Some(ObjectKey::Secret(id)),
+            SecretOrConfigReference::ContainerConfig(id) => Some(ObjectKey::Config(id)),
+            SecretOrConfigReference::BackupCredentials { secret, .. } => {
+                self.secrets_named(&secret).map(|it| ObjectKey::Secret(it.id))
+            }
+            SecretOrConfigReference::ErrorPage(names) => names
+                .iter()
+                .find_map(|it| self.configs_named(it))
+                .map(|it| ObjectKey::Config(it.id)),
+        };
+        specs.flat_map(ServiceSpec::payload_references).filter_map(key).collect()
+    }
+
+    fn payload_spec(&self, key: ObjectKey) -> Option<&PayloadSpec> {
+        if let ObjectKey::Secret(id) = key {
+            return self.secrets.get(&id).map(|it| &it.spec);
+        }
+        let ObjectKey::Config(id) = key else { return None };
+        self.configs.get(&id).map(|it| &it.spec)
+    }
+
+    fn has_consumer(&self, key: ObjectKey, now: Timestamp) -> bool {
+        if let ObjectKey::Secret(id) = key {
+            return self
+                .secrets
+                .get(&id)
+                .is_some_and(|it| !self.users_of_secret(it, now).is_empty());
+        }
+        let ObjectKey::Config(id) = key else { return false };
+        self.configs.get(&id).is_some_and(|it| !self.users_of_config(it).is_empty())
+    }
+}

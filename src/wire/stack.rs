@@ -1,0 +1,52 @@
+//! Converts stacks and the contents of their histories to and from messages.
+
+use super::parts::{encode_id, encode_json, id, json, meta};
+use super::{DecodeError, types};
+use crate::domain::stack::{Stack, StackContent};
+use crate::domain::{StackContentId, StackId};
+
+impl From<&Stack> for types::Stack {
+    fn from(it: &Stack) -> Self {
+        Self {
+            id: encode_id(it.id.to_bytes()),
+            meta: Some(it.meta.into()),
+            name: it.name.clone(),
+            deploys_json: encode_json(&it.deploys),
+        }
+    }
+}
+
+impl TryFrom<types::Stack> for Stack {
+    type Error = DecodeError;
+
+    fn try_from(it: types::Stack) -> Result<Self, DecodeError> {
+        Ok(Self {
+            id: id("id", &it.id, StackId::from_slice)?,
+            meta: meta(it.meta),
+            name: it.name,
+            deploys: json("deploys_json", &it.deploys_json)?,
+        })
+    }
+}
+
+impl From<&StackContent> for types::StackContent {
+    fn from(it: &StackContent) -> Self {
+        Self {
+            stack: encode_id(it.stack.to_bytes()),
+            id: encode_id(it.id.to_bytes()),
+            body_json: encode_json(&it.body),
+        }
+    }
+}
+
+impl TryFrom<types::StackContent> for StackContent {
+    type Error = DecodeError;
+
+    fn try_from(it: types::StackContent) -> Result<Self, DecodeError> {
+        Ok(Self {
+            stack: id("stack", &it.stack, StackId::from_slice)?,
+            id: id("id", &it.id, StackContentId::from_slice)?,
+            body: json("body_json", &it.body_json)?,
+        })
+    }
+}
