@@ -33,7 +33,8 @@
 # of namespaces, so that several labs can run side by side; default swl), LAB_DOCKERD (flags of the engines in place of
 # --live-restore), LAB_ENGINE (directory with the programs of another engine, such as that of tool.sh dockerd), LAB_DISK (size of
 # a disk for each daemon, such as 400M), LAB_CLOCK=1 (enables `clock`; needs libfaketime), LAB_NAT (hosts behind their own NAT
-# router, such as "3 4:random", each at 192.168.1.2; `random` is symmetric NAT, with another port for each destination).
+# router, such as "3 4:random", each at 192.168.1.2; `random` is symmetric NAT, with another port for each destination),
+# LAB_ENGINE_HOSTS (hosts that run the engine of tool.sh dockerd with the containerd image store, such as "2 4").
 #
 # Bare hosts and the laptop have a private overlay as their root file system; they share only LAB_STATE, and can read this
 # repository. The laptop is host 99. It has an engine, `swarm`, and a key for ssh://root@host-K. `kill K`, `stop K` and `start K`
@@ -128,7 +129,7 @@ NFT
 }
 
 host_up() {
-    local k=$1 h d up pid deadline gateway=10.99.0.254 nat
+    local k=$1 h d up pid deadline gateway=10.99.0.254 nat engine
     h=$(name "$k"); d=$LAB_STATE/$h
     mkdir -p "$d/docker" "$d/swarm" "$d/sock"
     lock
@@ -151,6 +152,12 @@ host_up() {
     unlock
     rm -f "$d"/sock/* "$d/pid" "$d/stop-dockerd" "$d/stop-daemon"
     [ ! -d "$LAB_STATE/ssh" ] || { bare_host_up "$k"; return; }
+    # A host keeps the engine of its first boot, because the image stores cannot read each other's data.
+    [[ " ${LAB_ENGINE_HOSTS:-} " != *" $k "* ]] || "$here/tool.sh" dockerd >"$d/engine"
+    if [ -s "$d/engine" ]; then
+        read -r engine <"$d/engine"
+        local -x PATH="${engine%/*}:$PATH" LAB_DOCKERD="--live-restore --feature containerd-snapshotter=true"
+    fi
     SWARM_BIN=$(binary)
     export SWARM_BIN
     if [ -n "${LAB_CLOCK:-}" ]; then
@@ -250,6 +257,8 @@ hosts_up() {
     local k jobs=()
     mkdir -p "$LAB_STATE"
     [ -z "$LAB_ENGINE" ] || echo "$LAB_ENGINE" >"$LAB_STATE/engine"
+    # The engine is installed here, so that the hosts do not all install it at once.
+    [ -z "${LAB_ENGINE_HOSTS:-}" ] || "$here/tool.sh" dockerd >/dev/null
     underlay_up
     for k in $(seq "$1"); do host_up "$k" & jobs+=($!); done
     for k in "${jobs[@]}"; do wait "$k"; done
