@@ -1,10 +1,11 @@
 //! This node's part in cluster images: its blob store, and the transfers of blobs to and from other nodes.
 //!
-//! `store` keeps the files, and `writer` verifies blobs while they arrive. `requests` serves the managers, `send` and
-//! `receive` are the two ends of a transfer, and `fetcher` gets the images of this node's tasks.
+//! `store` keeps the files, and `writer` verifies blobs while they arrive. `requests` serves the managers, and `send` and
+//! `receive` are the two ends of a transfer. `fetcher` gets the images of this node's tasks, and `prefetch` those of updates.
 
 mod fetcher;
 mod locks;
+mod prefetch;
 mod receive;
 mod requests;
 mod send;

@@ -32,6 +32,7 @@ pub(super) async fn run(
     let mut engine = shared.engine.subscribe();
     let mut networks = shared.networks.subscribe();
     let mut volumes = shared.volumes.subscribe();
+    let mut prefetches = shared.image_prefetches.subscribe();
     let (mut node_problem, mut journal_error) =
         (shared.node_problem.subscribe(), shared.journal_error.subscribe());
     let (mut images, mut connectivity) =
@@ -64,6 +65,7 @@ pub(super) async fn run(
                 tunnel,
                 local_images: images.borrow_and_update().clone(),
                 image_volumes: image_volumes.borrow_and_update().clone(),
+                image_prefetches: Some(prefetches.borrow_and_update().clone()),
                 alarms: alarms.borrow_and_update().clone(),
                 connectivity: connectivity.borrow_and_update().clone(),
                 volumes: volumes.borrow_and_update().to_vec(),
@@ -85,6 +87,7 @@ pub(super) async fn run(
                 changed = journal_error.changed() => if changed.is_err() { return },
                 changed = images.changed() => if changed.is_err() { return },
                 changed = image_volumes.changed() => if changed.is_err() { return },
+                changed = prefetches.changed() => if changed.is_err() { return },
                 changed = alarms.changed() => if changed.is_err() { return },
                 changed = connectivity.changed() => if changed.is_err() { return },
                 () = env.clock.sleep(rest) => break,

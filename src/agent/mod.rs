@@ -185,7 +185,7 @@ pub async fn start(
     let shared = SharedState::new(journal, settings.addr, &settings.managers, &scope);
     let blobs = blobs::BlobService::start(&deps, &shared, &settings.data_dir, &scope);
     let handle = AgentHandle {
-        images: blobs::ClusterImageFetcher::new(blobs),
+        images: blobs::ClusterImageFetcher::start(blobs),
         shared: Arc::clone(&shared),
         settings: Arc::new(settings),
         deps,

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::fencing::LeaderContact;
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
+use crate::domain::cluster_image::prefetch::ImagePrefetches;
 use crate::domain::network::tunnel::TunnelEndpoint;
 use crate::domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
 use crate::domain::node::usage::{ProxyTraffic, Usage};
@@ -129,6 +130,8 @@ pub(super) struct SharedState {
     pub(super) images: watch::Sender<LocalImages>,
     /// The `VOLUME`s of the images of tasks; written by `images`.
     pub(super) image_volumes: watch::Sender<ImageVolumes>,
+    /// The outcomes of fetching the cluster images of running updates; written by `blobs`.
+    pub(super) image_prefetches: watch::Sender<ImagePrefetches>,
     /// The alarms that this node detects locally and reports to the managers; written through the agent's `Handle`.
     pub(super) alarms: watch::Sender<Vec<ReportedAlarm>>,
     /// Number of times that the connection to the engine was made or lost.
@@ -215,6 +218,7 @@ impl SharedState {
             backups: watch::Sender::default(),
             images: watch::Sender::default(),
             image_volumes: watch::Sender::default(),
+            image_prefetches: watch::Sender::default(),
             alarms: watch::Sender::default(),
             engine: watch::Sender::default(),
             started: watch::Sender::default(),

@@ -23,6 +23,7 @@ use crate::domain::cluster_image::blob_store::{
 };
 use crate::domain::cluster_image::{BlobDescriptor, ClusterImageReference, ContentDigest};
 use crate::domain::container::RegistryAuth;
+use crate::domain::node::Reachability;
 use crate::transport::{Tunnel, TunnelReceiver, receive_blob_frame};
 use crate::wire::node::blob_frame::Kind as Frame;
 use crate::wire::node::line_request::Kind;
@@ -32,6 +33,8 @@ use crate::wire::node::{BlobRequest, LineRequest, NeededImage};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for a sweep, in which the node's engine removes images.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// The interval at which a waiting request checks that its node is not down.
+const REACHABILITY_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of bytes in one message of an upload.
 const MAX_UPLOAD_MESSAGE_BYTES: usize = 256 << 10;
 /// The number of blobs that are replicated to one node concurrently.
@@ -226,13 +229,39 @@ impl NodeTunnels {
         Ok(tunnel)
     }
 
+    /// Receives a node's next message. The timeouts of transfers are long, so the wait also ends if the node stays down.
+    async fn receive_from_node(
+        &self,
+        node: NodeId,
+        from: &mut TunnelReceiver,
+        timeout: Duration,
+    ) -> Result<Frame, BlobStoreError> {
+        let down = async {
+            let mut missed_checks = 0;
+            while missed_checks < 2 {
+                self.env.clock.sleep(REACHABILITY_CHECK_INTERVAL).await;
+                missed_checks = if self.is_reachable(node) { 0 } else { missed_checks + 1 };
+            }
+        };
+        tokio::select! {
+            biased;
+            frame = receive_blob_frame(&self.env, from, timeout) => frame,
+            () = down => Err(BlobStoreError::Interrupted("it went down during the transfer".to_owned())),
+        }
+    }
+
+    fn is_reachable(&self, node: NodeId) -> bool {
+        let view = self.store.view();
+        view.node(node).is_some_and(|it| it.status.reachability == Reachability::Reachable)
+    }
+
     async fn blob_store_response<T: DeserializeOwned>(
         &self,
         node: NodeId,
         from: &mut TunnelReceiver,
         timeout: Duration,
     ) -> Result<T, BlobStoreError> {
-        let response = match receive_blob_frame(&self.env, from, timeout).await {
+        let response = match self.receive_from_node(node, from, timeout).await {
             Ok(Frame::ResponseJson(json)) => serde_json::from_slice(&json).ok(),
             Ok(_) => None,
             Err(error) => return Err(error.of_node(&self.name(node))),

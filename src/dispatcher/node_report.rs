@@ -122,6 +122,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::CONNECTIVITY) {
         known.connectivity = ConnectivityFailures::default();
     }
+    if !format.has(Format::CLUSTER_IMAGES) {
+        known.image_prefetches = None;
+    }
     known
 }
 
@@ -150,6 +153,8 @@ pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     description.image_volumes.retain(|name, paths| is_clean(name) && paths.iter().all(is_clean));
     description.connectivity.backends.truncate(ConnectivityFailures::MAX_BACKENDS);
     description.connectivity.peers.truncate(ConnectivityFailures::MAX_PEERS);
+    let prefetches = description.image_prefetches.iter_mut().flat_map(|it| it.values_mut());
+    prefetches.filter_map(|it| it.error.as_mut()).for_each(|it| sanitize(it, MAX_TEXT_BYTES));
     description.alarms.truncate(MAX_ALARMS);
     for alarm in &mut description.alarms {
         sanitize(&mut alarm.subject, MAX_HOSTNAME_BYTES);

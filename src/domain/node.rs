@@ -227,6 +227,9 @@ pub struct Description {
     /// nodes that it cannot reach.
     #[serde(rename = "Connectivity", skip_serializing_if = "ConnectivityFailures::is_empty")]
     pub connectivity: ConnectivityFailures,
+    /// The outcomes of fetching the cluster images of running updates; absent in releases without cluster images.
+    #[serde(rename = "ImagePrefetches", skip_serializing_if = "Option::is_none")]
+    pub image_prefetches: Option<super::cluster_image::prefetch::ImagePrefetches>,
 }
 
 /// An alarm that a node reports to the managers.
@@ -256,6 +259,7 @@ impl Description {
             alarms: Vec::new(),
             image_volumes: ImageVolumes::new(),
             connectivity: ConnectivityFailures::default(),
+            image_prefetches: None,
             ..self.clone()
         }
     }

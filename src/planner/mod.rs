@@ -37,6 +37,7 @@ mod moves;
 mod networks;
 mod one_off;
 mod pass;
+mod prefetch;
 mod publish;
 mod reap;
 mod rejoin;

@@ -20,6 +20,7 @@ use std::time::Duration;
 use super::data::update_started_message;
 use super::fallback::is_fallback_task;
 use super::pass::PlanningPass;
+use super::prefetch::{SlotPrefetchState, prefetch_state};
 use super::restart::{has_stopping_task, initial_desired_state, next_attempt_time};
 use super::service_plan::{ServicePlan, ended_itself};
 use super::update_slots::{
@@ -51,7 +52,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
         return;
     }
     slots = classify_slots(pass, plan);
-    if let Some(cause) = failure(plan, &slots) {
+    if let Some(cause) = failure(plan, &slots).or_else(|| prefetch_failure(pass, plan, &slots)) {
         apply_failure_action(pass, plan, &cause);
         return;
     }
@@ -178,6 +179,23 @@ fn failure(plan: &ServicePlan, slots: &[SlotUpdateState]) -> Option<String> {
     let is_new_failure = failed.iter().any(|task| task.desired <= TaskState::Running);
     let first = failed.iter().min_by_key(|task| (task.meta.updated_at, task.id))?;
     (is_new_failure && failures / total > policy.max_failure_ratio).then(|| cause(first))
+}
+
+/// Returns the reason to stop a rolling update if the new images cannot be fetched for too many slots.
+fn prefetch_failure(
+    pass: &PlanningPass<'_>,
+    plan: &mut ServicePlan,
+    slots: &[SlotUpdateState],
+) -> Option<String> {
+    let policy = policy(plan);
+    let causes = slots.iter().filter_map(|slot| match prefetch_state(pass, plan, slot) {
+        SlotPrefetchState::Failed(cause) => Some(cause),
+        SlotPrefetchState::Done | SlotPrefetchState::Running => None,
+    });
+    let causes: Vec<String> = causes.collect();
+    let total = slots.iter().filter(|it| it.is_due || it.attempt.is_some()).count();
+    let is_excessive = as_f64(causes.len()) / as_f64(total) > policy.max_failure_ratio;
+    causes.into_iter().next().filter(|_| is_excessive && policy.action != FailureAction::Continue)
 }
 
 /// Describes a failed task and its error, for the status message of a rolling update.
@@ -331,9 +349,14 @@ fn update_next_slots(
         due.reverse();
     }
     due.sort_by_key(|slot| precedence(pass, plan, slot));
+    // A slot whose images are on their way keeps its turn. One whose prefetch has failed lets the others pass.
+    due.retain(|slot| !matches!(prefetch_state(pass, plan, slot), SlotPrefetchState::Failed(_)));
     let ready: Vec<&SlotUpdateState> =
         due.into_iter().filter(|slot| may_try_again(pass, plan, slot)).take(free).collect();
     for slot in ready {
+        if prefetch_state(pass, plan, slot) == SlotPrefetchState::Running {
+            continue;
+        }
         let desired = match policy.order {
             UpdateOrder::StartFirst => {
                 let kept = longest_serving(plan, &slot.old);

@@ -71,9 +71,25 @@ fn own(view: &View, node: NodeId) -> AssignmentSet {
         items.push(AssignmentItem::SpecVersion(Arc::clone(version)));
         if task.desired <= TaskState::Running {
             push_payloads(view, version, &mut items);
+            items.extend(view.version_to_prefetch(task).cloned().map(AssignmentItem::SpecVersion));
         }
     }
     AssignmentSet::of(view.position, items)
+}
+
+impl View {
+    /// Returns the current version of a live task's service, if cluster images are involved in the changes since the task's
+    /// version. The task's node gets that version, and may fetch its images before it has a task of it.
+    #[must_use]
+    pub fn version_to_prefetch(&self, task: &Task) -> Option<&Arc<SpecVersion>> {
+        let service =
+            self.service(task.service).filter(|it| it.current > task.spec && task.is_live())?;
+        // An agent prefetches the newest version that it knows, so it must also learn that such a version was abandoned.
+        let mut newer =
+            self.specs.range((service.id, task.spec + 1)..=(service.id, service.current));
+        let has_images = newer.any(|(_, it)| !it.spec.task_template.cluster_images().is_empty());
+        self.spec(service.id, service.current).filter(|_| has_images)
+    }
 }
 
 impl Assignments {

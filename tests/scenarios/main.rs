@@ -12,6 +12,7 @@ mod limits;
 mod networks;
 mod nodes;
 mod once;
+mod prefetch;
 mod properties;
 mod roots;
 mod script;

@@ -37,7 +37,7 @@ pub(crate) fn run(text: &str) -> String {
     out
 }
 
-fn step(world: &mut World, words: &[&str]) -> Vec<String> {
+pub(crate) fn step(world: &mut World, words: &[&str]) -> Vec<String> {
     match *words {
         ["cluster", ref options @ ..] => *world = cluster(options),
         ["node", ref rest @ ..] => super::nodes::step(world, rest),

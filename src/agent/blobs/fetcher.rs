@@ -32,8 +32,11 @@ pub(in crate::agent) struct ClusterImageFetcher {
 }
 
 impl ClusterImageFetcher {
-    pub(in crate::agent) fn new(blobs: BlobService) -> Self {
-        Self { blobs, pulls: Arc::default() }
+    /// Creates the fetcher, and starts prefetching the images of updates.
+    pub(in crate::agent) fn start(blobs: BlobService) -> Self {
+        let fetcher = Self { blobs, pulls: Arc::default() };
+        fetcher.blobs.scope.spawn("prefetches", fetcher.clone().run_prefetches());
+        fetcher
     }
 
     /// Asks a manager for the configs and layers of an image that a task of this node names.

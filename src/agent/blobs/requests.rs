@@ -125,7 +125,8 @@ impl BlobService {
         let mut keep = sweep.keep_images.clone();
         let mut outcome = self.on_disk(move |store| store.sweep(&sweep)).await?;
         let set = std::sync::Arc::clone(&self.shared.assignments.borrow());
-        let specs = set.tasks().filter_map(|task| set.spec(task.service, task.spec));
+        let tasks = set.tasks().filter(|task| task.is_live());
+        let specs = tasks.filter_map(|task| set.spec(task.service, task.spec));
         let named = specs.flat_map(|version| version.spec.task_template.cluster_images());
         keep.extend(named.filter_map(|image| image.digest));
         let in_use = self.runtime.remove_cluster_images(&keep).await;

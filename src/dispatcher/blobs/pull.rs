@@ -43,13 +43,16 @@ impl NodeTunnels {
     }
 }
 
-/// Returns the record of an image, provided that an unfinished task on the node names the image.
+/// Returns the record of an image, provided that an unfinished task on the node, or the update that will replace such
+/// a task, names the image.
 fn image_of_task(view: &View, node: NodeId, image: &str) -> Result<ClusterImage, BlobStoreError> {
     let wanted = ClusterImageReference::parse(image).ok().flatten();
     let wanted = wanted.and_then(|it| Some((it.repository, it.digest?)));
     let wanted = wanted.filter(|(repository, digest)| {
         let tasks = view.tasks_on(node).filter(|task| !task.status.state.is_terminal());
-        let specs = tasks.filter_map(|task| view.spec(task.service, task.spec));
+        let specs = tasks.flat_map(|task| {
+            view.spec(task.service, task.spec).into_iter().chain(view.version_to_prefetch(task))
+        });
         let mut named = specs.flat_map(|version| version.spec.task_template.cluster_images());
         named.any(|it| it.repository == *repository && it.digest == Some(*digest))
     });

@@ -19,8 +19,7 @@ use crate::domain::cluster_image::BlobDescriptor;
 use crate::domain::cluster_image::blob_store::{
     BlobStoreError, BlobStoreRequest, SMALL_BLOB_BYTES, blob_transfer_timeout,
 };
-use crate::domain::node::Reachability;
-use crate::transport::{Tunnel, TunnelSender, receive_blob_frame, send_blob_frame};
+use crate::transport::{Tunnel, TunnelSender, send_blob_frame};
 use crate::wire::node::BlobWanted;
 use crate::wire::node::blob_frame::Kind as Frame;
 
@@ -37,7 +36,7 @@ impl NodeTunnels {
     ) -> Result<(), BlobStoreError> {
         let timeout = blob_transfer_timeout(blob.size);
         let Frame::Wanted(BlobWanted { mut offset, .. }) =
-            receive_blob_frame(&self.env, &mut tunnel.from, timeout).await?
+            self.receive_from_node(receiver, &mut tunnel.from, timeout).await?
         else {
             return Ok(());
         };
@@ -55,7 +54,7 @@ impl NodeTunnels {
             send_blob_frame(&tunnel.to, Frame::Source(id)).await?;
             let outcome = tokio::select! {
                 biased;
-                outcome = receive_blob_frame(&self.env, &mut tunnel.from, timeout) => outcome?,
+                outcome = self.receive_from_node(receiver, &mut tunnel.from, timeout) => outcome?,
                 never = self.relay_blob(source.node, &request, &tunnel.to) => match never {},
             };
             let Frame::Wanted(wanted) = outcome else {
@@ -101,11 +100,6 @@ impl NodeTunnels {
             send_blob_frame(receiver, Frame::SourceFailure(error.to_string())).await.ok();
         }
         std::future::pending().await
-    }
-
-    fn is_reachable(&self, node: NodeId) -> bool {
-        let view = self.store.view();
-        view.node(node).is_some_and(|it| it.status.reachability == Reachability::Reachable)
     }
 
     /// Returns the error that says why each holder has not provided a blob.

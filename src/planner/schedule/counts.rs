@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::candidates::{CandidateNodes, ConstraintIndex};
 use super::{FAILURES_WINDOW, PendingTaskGroup, PerNodeReplicaCountScope, kind};
 use crate::domain::service::placement::labels::PlacementStrategy;
-use crate::domain::{NetworkId, TaskState};
+use crate::domain::{NetworkId, NodeId, TaskState};
 use crate::planner::facts::SpecVersionSchedulingInfo;
 use crate::planner::gateways;
 use crate::planner::pass::PlanningPass;
@@ -29,6 +29,8 @@ pub(super) struct ServiceTaskCounts {
     pub(super) zones: TopologySpread,
     /// The placement strategy for the tasks to place: spread or pack.
     pub(super) filling: PlacementStrategy,
+    /// The nodes that have prefetched the cluster images of the service's running update.
+    pub(super) prefetched: BTreeSet<NodeId>,
     nodes_by_value: ConstraintIndex,
     /// The nodes that the placement constraints allow, if they could be looked up in the constraint index.
     pub(super) candidates: Option<CandidateNodes>,
@@ -52,6 +54,7 @@ impl ServiceTaskCounts {
             self.nodes[index] = ServiceTasksOnNode::default();
         }
         self.nodes.resize(pass.nodes.len(), ServiceTasksOnNode::default());
+        self.prefetched.clear();
         for member in 0..plan.members.len() {
             let node = plan.members[member].node();
             let Some(index) = node.and_then(|id| pass.nodes.index_of(id)) else { continue };
@@ -59,6 +62,10 @@ impl ServiceTaskCounts {
             if plan.members[member].is_live() {
                 let kind = usize::from(plan.is_outdated(pass, &task));
                 self.add(index, kind);
+            }
+            let prefetch = pass.nodes.at(index).image_prefetch(task.service, plan.service.current);
+            if prefetch.is_some_and(|it| it.error.is_none()) {
+                self.prefetched.insert(pass.nodes.id(index));
             }
             let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
             let is_recent = pass.now.since(task.meta.updated_at) < FAILURES_WINDOW;

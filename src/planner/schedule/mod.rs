@@ -420,6 +420,7 @@ fn rank_node_with(
             fails: counts.nodes[index].failures >= MAX_RECENT_FAILURES,
             unmet: facts.demand.unmet_preferences(&spot),
             of_service: bounded,
+            lacks_images: !counts.prefetched.is_empty() && !counts.prefetched.contains(&node.id),
             load: found.load,
             tasks: found.taken.tasks,
         };

@@ -20,6 +20,8 @@ pub(super) struct NodeScoringInput {
     pub(super) unmet: u32,
     /// The number of the service's tasks on the node.
     pub(super) of_service: u32,
+    /// Whether other nodes have prefetched the task's cluster images, and this one has not.
+    pub(super) lacks_images: bool,
     /// The percentage of the node's CPU or memory capacity that is reserved or in use.
     pub(super) load: u32,
     /// The number of all tasks on the node.
@@ -49,8 +51,9 @@ fn unmet(it: &NodeScoringInput) -> u32 {
     it.unmet
 }
 
+/// Among nodes with equally many of the service's tasks, those that have prefetched its images come first.
 fn of_service(it: &NodeScoringInput) -> u32 {
-    it.of_service
+    it.of_service.saturating_mul(2).saturating_add(it.lacks_images.into())
 }
 
 fn load(it: &NodeScoringInput) -> u32 {

@@ -134,6 +134,21 @@ fn a_node_stores_its_connectivity_failures() {
 }
 
 #[test]
+fn a_node_stores_its_image_prefetches() {
+    let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "node").unwrap();
+    let Object::Node(node) = object else { panic!("not a node") };
+    let service = swarm::domain::ServiceId::from_bytes([1; 16]);
+    let stored = format!(r#"{{"{service}":{{"Version":2,"Error":"the disk is full"}}}}"#);
+    let mut node = (*node).clone();
+    node.description.as_mut().unwrap().image_prefetches = serde_json::from_str(&stored).unwrap();
+    let object = Object::Node(Arc::new(node));
+    let bytes = encode_object(&object);
+    let text = String::from_utf8_lossy(&bytes);
+    assert!(text.contains(&format!(r#""ImagePrefetches":{stored}"#)), "{text}");
+    assert_eq!(decode_object(&bytes), Ok(object));
+}
+
+#[test]
 fn only_a_node_that_stores_its_agents_format_supports_subpaths() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "node").unwrap();
     let Object::Node(node) = object else { panic!("not a node") };
