@@ -8,9 +8,11 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Arguments, Debug};
 use std::io::{self, IsTerminal, Write};
 
+use super::os::MonotonicInstant;
+use super::text::transfer_progress::TransferProgressDisplay;
 use super::{DaemonPaths, os};
 use crate::client::Client;
-use crate::client::observer::{ClientWithOutputObserver, Observer};
+use crate::client::observer::{ByteProgress, ClientWithOutputObserver, Observer};
 
 /// The context that every CLI command runs with: the client of the daemon's API, the output streams and the daemon's
 /// paths.
@@ -41,6 +43,18 @@ impl Observer for OutputStreams {
     fn note(&mut self, text: Arguments<'_>) -> io::Result<()> {
         Self::note(self, text)
     }
+
+    fn transfer(&mut self, progress: ByteProgress<'_>) -> io::Result<()> {
+        let begin = || (MonotonicInstant::now(), TransferProgressDisplay::default());
+        let (begun, display) = self.transfer.get_or_insert_with(begin);
+        let text = display.update(progress, begun.elapsed(), self.screen);
+        text.map_or(Ok(()), |text| self.error_bytes(text.as_bytes()))
+    }
+
+    fn transfer_finished(&mut self) -> io::Result<()> {
+        let text = self.transfer.take().map(|(_, display)| display.finish());
+        text.map_or(Ok(()), |text| self.error_bytes(text.as_bytes()))
+    }
 }
 
 /// The kind of standard output, which decides whether printed lines may be overwritten.
@@ -59,6 +73,8 @@ pub(crate) struct OutputStreams {
     screen: StdoutKind,
     /// The daemon's warnings that this command has already printed, so that each is printed only once.
     warned: BTreeSet<String>,
+    /// The start and the display of the transfer whose progress is being shown on standard error.
+    transfer: Option<(MonotonicInstant, TransferProgressDisplay)>,
 }
 
 impl Debug for OutputStreams {
@@ -82,13 +98,14 @@ impl OutputStreams {
             stderr: os::output_stream(io::stderr()),
             screen,
             warned: BTreeSet::new(),
+            transfer: None,
         }
     }
 
     /// Returns an `OutputStreams` that writes to the given streams, for tests.
     #[cfg(test)]
     pub(crate) fn to(stdout: Box<dyn Write + Send>, stderr: Box<dyn Write + Send>) -> Self {
-        Self { stdout, stderr, screen: StdoutKind::Plain, warned: BTreeSet::new() }
+        Self { stdout, stderr, screen: StdoutKind::Plain, warned: BTreeSet::new(), transfer: None }
     }
 
     /// Returns whether standard output is a terminal, and its width.

@@ -149,7 +149,7 @@ impl ConnectionPool {
                     Err(error) if error.is::<ConnectError>() => return Err(error),
                     Ok(_) | Err(_) => endpoint.skip_current_manager(),
                 }
-                self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
+                self.close_idle();
             }
         }
         self.send_once(request).await
@@ -203,6 +203,11 @@ impl ConnectionPool {
         if connection.is_reusable {
             self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
         }
+    }
+
+    /// Closes the idle connections, so that the next request opens a new one.
+    pub(super) fn close_idle(&self) {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     fn take_idle(&self) -> Option<HttpConnection> {

@@ -42,6 +42,7 @@ pub(crate) mod observer;
 pub(crate) mod os;
 pub(crate) mod progress;
 mod progress_deadline;
+pub(crate) mod push;
 pub(crate) mod reply;
 pub(crate) mod service_actions;
 pub(crate) mod stack;

@@ -25,10 +25,30 @@ pub(crate) trait Observer: Send {
         Ok(())
     }
 
+    /// Reports how far a transfer has come. The observer decides how often it shows that.
+    fn transfer(&mut self, _progress: ByteProgress<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Reports that a transfer has ended, or is paused for other output.
+    fn transfer_finished(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Returns a future that completes when the caller cancels the wait for services, for example with Ctrl-C.
     fn interrupted(&self) -> BoxFuture<'static, ()> {
         Box::pin(pending())
     }
+}
+
+/// The progress of a transfer in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ByteProgress<'a> {
+    /// What is being done, such as `Uploading to shop/web`.
+    pub(crate) label: &'a str,
+    pub(crate) done: u64,
+    /// The size of the transfer, as far as it is known; it may grow.
+    pub(crate) total: u64,
 }
 
 /// A client together with the observer that receives an operation's output.

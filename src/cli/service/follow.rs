@@ -20,7 +20,7 @@ use crate::client::auth;
 use crate::client::follow::{
     self, AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
 };
-use crate::client::observer::Observer;
+use crate::client::observer::{ByteProgress, Observer};
 use crate::client::progress::{self, ServiceProgress};
 use crate::domain::service::Mode;
 use crate::domain::text::duration;
@@ -300,6 +300,14 @@ impl Observer for ConsoleObserver<'_> {
         self.display.finish(self.out)?;
         self.display = ProgressDisplay::new(self.screen);
         Ok(())
+    }
+
+    fn transfer(&mut self, progress: ByteProgress<'_>) -> io::Result<()> {
+        self.screen.map_or(Ok(()), |_| self.out.transfer(progress))
+    }
+
+    fn transfer_finished(&mut self) -> io::Result<()> {
+        self.out.transfer_finished()
     }
 
     fn interrupted(&self) -> BoxFuture<'static, ()> {

@@ -5,5 +5,6 @@ pub(crate) mod list;
 pub(crate) mod report;
 pub(crate) mod rows;
 pub(crate) mod table;
+pub(crate) mod transfer_progress;
 
 pub(crate) use crate::values::units;

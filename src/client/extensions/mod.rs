@@ -3,6 +3,7 @@
 mod accounts;
 pub(crate) mod audit;
 pub(crate) mod cluster_backups;
+pub(crate) mod cluster_images;
 mod images;
 pub(crate) mod map;
 mod network_rules;

@@ -1,0 +1,209 @@
+//! Pushes images to the cluster's own store, and uploads only the layers that the cluster lacks.
+//!
+//! ```text
+//! docker image inspect ─▶ diff IDs ─▶ lookup ─▶ docker save ─▶ extract, gzip ─▶ spool ─▶ upload ─▶ commit
+//! ```
+//!
+//! A thread reads the archive and compresses the missing layers into a temporary file, while earlier layers are uploaded.
+//! No archive is read if the cluster has everything, and reading stops after the last missing blob.
+
+mod archive;
+mod documents;
+mod extract;
+mod generated;
+mod gzip;
+mod legacy_layers;
+pub(crate) mod local_docker;
+mod spool;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context as _;
+use futures::future::try_join;
+use tokio::sync::mpsc;
+
+pub(crate) use self::archive::ImageArchive;
+use self::extract::BlobExtractor;
+pub(crate) use self::generated::GeneratedImage;
+use self::local_docker::LocalDocker;
+use self::spool::SpooledBlob;
+use self::upload::BlobUploader;
+use super::Client;
+use super::observer::ClientWithOutputObserver;
+use crate::api_types::cluster_images::{BlobLookupRequest, CommitImageRequest};
+use crate::domain::Format;
+use crate::domain::cluster_image::{
+    BlobDescriptor, ClusterImageReference, ContentDigest, ImageContent, ImageLayer, ImagePlatform,
+    ImageRepository, PlatformImage,
+};
+
+/// The capacity of the queue from the reading thread to the uploads, which take each blob from it at once.
+const BLOB_QUEUE_CAPACITY: usize = 4;
+
+/// An image that is to be stored in the cluster under a name.
+#[derive(Clone, Debug)]
+pub(crate) struct ImagePush {
+    pub(crate) repository: ImageRepository,
+    pub(crate) tag: Option<String>,
+    /// One image for each platform.
+    pub(crate) platforms: Vec<SourceImage>,
+}
+
+/// An image for one platform that is outside the cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct SourceImage {
+    origin: ImageOrigin,
+    /// The image's ID: the digest of its config, its manifest or its index, depending on the engine's image store.
+    id: ContentDigest,
+    /// The digest that the image's config probably has. The config is read from the origin if the cluster lacks that blob.
+    config_digest: ContentDigest,
+    pub(crate) platform: ImagePlatform,
+    /// The digests of the uncompressed layers, from the base upwards.
+    diff_ids: Vec<ContentDigest>,
+}
+
+/// Where the config and the layers of a [`SourceImage`] are read from.
+#[derive(Clone, Debug)]
+enum ImageOrigin {
+    Engine(LocalDocker),
+    Archive(ImageArchive),
+}
+
+/// The configs and layers that the cluster has, or that are being uploaded.
+#[derive(Debug, Default)]
+struct AvailableBlobs {
+    /// The layers by their diff IDs.
+    layers: BTreeMap<ContentDigest, ImageLayer>,
+    /// The configs by the ID and platform of their images.
+    configs: BTreeMap<(ContentDigest, ImagePlatform), BlobDescriptor>,
+}
+
+impl AvailableBlobs {
+    fn config_of(&self, image: &SourceImage) -> Option<BlobDescriptor> {
+        self.configs.get(&(image.id, image.platform.clone())).copied()
+    }
+
+    fn add_config(&mut self, image: &SourceImage, config: BlobDescriptor) {
+        self.configs.insert((image.id, image.platform.clone()), config);
+    }
+
+    /// Returns the descriptors of an image's blobs; `None` if one of them is not available.
+    fn describe(&self, image: &SourceImage) -> Option<PlatformImage> {
+        let layers = image.diff_ids.iter().map(|diff_id| self.layers.get(diff_id).copied());
+        Some(PlatformImage {
+            platform: image.platform.clone(),
+            config: self.config_of(image)?,
+            layers: layers.collect::<Option<_>>()?,
+        })
+    }
+}
+
+/// Checks that the cluster can store images, so that a command can fail before it builds or reads any.
+///
+/// # Errors
+/// Fails if the daemon is unreachable or the cluster's data format is too old.
+pub(crate) async fn check_cluster_stores_images(client: &Client) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        client.cluster_format().await?.is_none_or(|format| format.has(Format::CLUSTER_IMAGES)),
+        "this cluster's release cannot store images: upgrade all nodes and wait ten minutes, or \
+         push the image to a registry and name it in `image`"
+    );
+    Ok(())
+}
+
+/// Stores images in the cluster, and returns their references with digests, in the same order. All repositories must belong
+/// to the same stack, because the cluster shares blobs only within a stack.
+///
+/// # Errors
+/// Fails if an image cannot be read, the cluster refuses it, or the daemon stays unreachable.
+pub(crate) async fn push_images(
+    session: &mut ClientWithOutputObserver<'_>,
+    pushes: &[ImagePush],
+) -> anyhow::Result<Vec<ClusterImageReference>> {
+    let Some(first) = pushes.first() else { return Ok(Vec::new()) };
+    let images: Vec<SourceImage> = pushes.iter().flat_map(|it| it.platforms.clone()).collect();
+    let available = look_up(session.client, &first.repository, &images).await?;
+    let known_layers = available.layers.len();
+    let uploader = BlobUploader::new(session.client, &first.repository);
+    let (sender, receiver) = mpsc::channel(BLOB_QUEUE_CAPACITY);
+    let push = async {
+        let read = read_missing_blobs(&images, available, sender);
+        let (available, ()) = try_join(read, uploader.upload_all(receiver)).await?;
+        let mut references = Vec::new();
+        for push in pushes {
+            let platforms: Option<_> =
+                push.platforms.iter().map(|image| available.describe(image)).collect();
+            let content = ImageContent { platforms: platforms.context("a blob was not read")? };
+            let (repository, tag) = (push.repository.clone(), push.tag.clone());
+            references
+                .push(uploader.commit(CommitImageRequest { repository, tag, content }).await?);
+        }
+        Ok((references, available.layers.len()))
+    };
+    let (references, layers) = uploader.show_progress(session.out, push).await?;
+    let names: Vec<&str> = pushes.iter().map(|it| it.repository.as_str()).collect();
+    session.out.note(format_args!(
+        "Pushed {}: {} of {layers} layers uploaded, {}",
+        names.join(", "),
+        layers - known_layers,
+        crate::values::units::human_size(uploader.sent_bytes())
+    ))?;
+    Ok(references)
+}
+
+/// Asks the cluster which configs and layers of the images it has.
+async fn look_up(
+    client: &Client,
+    repository: &ImageRepository,
+    images: &[SourceImage],
+) -> anyhow::Result<AvailableBlobs> {
+    let diff_ids: BTreeSet<_> = images.iter().flat_map(|it| it.diff_ids.clone()).collect();
+    let configs: BTreeSet<_> = images.iter().map(|it| it.config_digest).collect();
+    let request = BlobLookupRequest {
+        repository: repository.clone(),
+        diff_ids: diff_ids.into_iter().collect(),
+        configs: configs.into_iter().collect(),
+    };
+    let response = client.look_up_blobs(&request).await?;
+    let layers = response.layers.into_iter().map(|layer| (layer.diff_id, layer)).collect();
+    let mut available = AvailableBlobs { layers, configs: BTreeMap::new() };
+    for image in images {
+        if let Some(config) = response.configs.iter().find(|it| it.digest == image.config_digest) {
+            available.add_config(image, *config);
+        }
+    }
+    Ok(available)
+}
+
+/// Reads the blobs that are not available from the images' origins, and sends them to `uploads`. The images of the local
+/// engine are saved together, so that their common layers are exported once.
+async fn read_missing_blobs(
+    images: &[SourceImage],
+    mut available: AvailableBlobs,
+    uploads: mpsc::Sender<SpooledBlob>,
+) -> anyhow::Result<AvailableBlobs> {
+    for image in images {
+        if available.describe(image).is_some() {
+            continue;
+        }
+        available = match &image.origin {
+            ImageOrigin::Archive(archive) => {
+                let extractor =
+                    BlobExtractor::new(vec![image.clone()], available, uploads.clone())?;
+                archive.extract(extractor).await?
+            }
+            ImageOrigin::Engine(docker) => {
+                let is_wanted = |it: &&SourceImage| {
+                    matches!(it.origin, ImageOrigin::Engine(_)) && available.describe(it).is_none()
+                };
+                let wanted: Vec<_> = images.iter().filter(is_wanted).cloned().collect();
+                let ids = wanted.iter().map(|it| it.id).collect();
+                docker.save(&ids, BlobExtractor::new(wanted, available, uploads.clone())?).await?
+            }
+        };
+    }
+    Ok(available)
+}
