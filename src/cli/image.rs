@@ -1,5 +1,7 @@
 //! `swarm image`: lists and prunes the images on all nodes.
 
+mod push;
+
 use anyhow::bail;
 use clap::{Args, Subcommand};
 
@@ -29,6 +31,8 @@ pub(crate) enum ImageCommand {
 
 Images that a rollback needs and images that were built or loaded on a node are kept.")]
     Prune(PruneImagesArgs),
+    /// Store an image of this machine in the cluster, so that nodes need no registry
+    Push(push::PushImageArgs),
 }
 
 /// The arguments of `swarm image ls`.
@@ -109,6 +113,7 @@ impl ImageCommand {
                 let images = list_images(shell, args.node.as_deref()).await?;
                 query.print(&mut shell.out, images.iter().map(row))
             }
+            Self::Push(args) => args.run(shell).await,
             Self::Prune(args) => prune(shell, &args).await,
         }
     }

@@ -186,6 +186,11 @@ fn has_tag(name: &str) -> bool {
     name.rsplit('/').next().is_some_and(|last| last.contains(':'))
 }
 
+/// Whether a manager can find an image in its registry.
+pub(crate) async fn is_in_registry(client: &Client, image: &str) -> bool {
+    inspect_distribution(client, image, None).await.is_ok()
+}
+
 /// Queries the registry for an image's digest and platforms, through the container engine. Uses the given registry
 /// credentials, or else the user's stored ones. An error message is reduced to a single line.
 async fn inspect_distribution(

@@ -3,6 +3,7 @@
 //! This module does no I/O: [`ClientEnvironment`] provides files and variables. Tree nodes carry their source position,
 //! and [`Diagnostics`] collects all errors, so that the user sees them at once, each with file, line and a caret.
 
+mod build_spec;
 mod compose;
 mod decode;
 mod deploy_hook;
@@ -28,6 +29,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+pub(crate) use build_spec::{BuildContext, BuildSecret, BuildSpec, DockerfileSource};
 #[cfg(test)]
 pub(crate) use compose::fuzz;
 pub(crate) use compose::{StackSecretOrConfig, VariableLookup};
@@ -131,6 +133,9 @@ pub(crate) struct StackService {
     pub(crate) registry_auth: Option<RegistryAuth>,
     /// The services that must be ready before this one starts, by their names in the file.
     pub(crate) depends_on: BTreeMap<String, Dependency>,
+    /// The `build` sections of the service and of its sidecars and init containers, by their names in the file. A container
+    /// that has only a build has an empty image in `spec`.
+    pub(crate) builds: BTreeMap<String, BuildSpec>,
 }
 
 /// A dependency on another service.

@@ -7,11 +7,13 @@ use crate::cli::service::follow::ConsoleObserver;
 use crate::cli::shell::CommandContext;
 use crate::cli::text::report::ReportArgs;
 use crate::client::observer::ClientWithOutputObserver;
+use crate::client::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
 use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use crate::client::stack::plan::OrphanedServicePolicy;
 use crate::client::stack::show;
 use crate::domain::Nanos;
 use crate::domain::text::duration;
+use crate::manifest::Stack;
 
 /// The arguments that `swarm stack deploy` and `swarm stack plan` share: the stack's files, its name, and the options for
 /// pruning services and resolving images.
@@ -28,6 +30,12 @@ struct StackDeployInput {
     /// Query the registry to resolve image digest and supported platforms
     #[arg(long, value_name = "WHEN", default_value = "always")]
     resolve_image: ImageResolutionPolicy,
+    /// Build every service that has `build`, also those that have an `image` to pull
+    #[arg(long)]
+    build: bool,
+    /// Build nothing, and keep the built images that the services run
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
 }
 
 /// When image tags are resolved to digests in the registry.
@@ -44,6 +52,7 @@ enum ImageResolutionPolicy {
 #[derive(Args, Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "one per flag")]
 #[command(after_help = "Examples:
+  swarm stack deploy shop                  uses compose.yaml, and builds its images
   swarm stack deploy -c stack.yml shop
   swarm stack deploy -c stack.yml -c production.yml --prune shop
   swarm stack deploy -c stack.yml --atomic --timeout 10m shop
@@ -115,14 +124,19 @@ impl StackPlanArgs {
 impl StackDeployArgs {
     /// Deploys the stack and waits until its services run.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let planned = self.target.plan(shell).await?;
         if self.dry_run {
+            let planned = self.target.plan(shell).await?;
             return Ok(shell.out.line(show::text(&planned.plan))?);
         }
+        let mut stack = self.target.files.stack(shell, self.target.stack.as_deref())?;
         let Self { detach, atomic, with_registry_auth, .. } = self;
         let screen = (!self.quiet).then(|| shell.out.screen());
         let mut console = ConsoleObserver::new(&mut shell.out, screen);
         let mut session = ClientWithOutputObserver { client: &shell.client, out: &mut console };
+        let output = if self.quiet { BuildOutput::Captured } else { BuildOutput::Shown };
+        let (policy, mut builder) = (self.target.build_policy(), DockerBuilder::new(output));
+        build::build_images(&mut session, &mut stack, policy, &mut builder).await?;
+        let planned = self.target.plan_loaded(&mut session, stack).await?;
         let timeout = self.timeout.map(|it| it.duration()).filter(|it| !it.is_zero());
         let options = DeployOptions { detach, atomic, with_registry_auth, timeout };
         planned.apply(&mut session, options).await
@@ -130,8 +144,26 @@ impl StackDeployArgs {
 }
 
 impl StackDeployInput {
+    const fn build_policy(&self) -> BuildPolicy {
+        match (self.build, self.no_build) {
+            (true, _) => BuildPolicy::Always,
+            (false, true) => BuildPolicy::Never,
+            (false, false) => BuildPolicy::Automatic,
+        }
+    }
+
+    /// Plans a deployment that is only shown, so that nothing is built or pushed.
     async fn plan(&self, shell: &mut CommandContext) -> anyhow::Result<PlannedDeploy> {
-        let stack = self.files.stack(shell, self.stack.as_deref())?;
+        let mut stack = self.files.stack(shell, self.stack.as_deref())?;
+        build::plan_images(&mut shell.session(), &mut stack, self.build_policy()).await?;
+        self.plan_loaded(&mut shell.session(), stack).await
+    }
+
+    async fn plan_loaded(
+        &self,
+        session: &mut ClientWithOutputObserver<'_>,
+        stack: (String, Stack),
+    ) -> anyhow::Result<PlannedDeploy> {
         let lookup = match self.resolve_image {
             ImageResolutionPolicy::Always => ImageResolution::Always,
             ImageResolutionPolicy::Changed => ImageResolution::Changed,
@@ -139,6 +171,6 @@ impl StackDeployInput {
         };
         let leftovers =
             if self.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
-        PlannedDeploy::new(&mut shell.session(), stack, lookup, leftovers).await
+        PlannedDeploy::new(session, stack, lookup, leftovers).await
     }
 }

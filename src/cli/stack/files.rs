@@ -6,6 +6,7 @@ use clap::Args;
 
 use crate::cli::shell::CommandContext;
 use crate::cli::text::report::ReportArgs;
+use crate::client::stack::default_files;
 use crate::client::stack::files::{MergedStackFiles, StackFiles};
 use crate::manifest::{Stack, StackLoadOptions};
 
@@ -13,14 +14,8 @@ use crate::manifest::{Stack, StackLoadOptions};
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct StackFileFlags {
     /// Path to a Compose file, a Kubernetes manifest or a directory of manifests, or "-" for standard input. Later
-    /// Compose files override earlier ones
-    #[arg(
-        short = 'c',
-        long = "compose-file",
-        value_name = "FILE",
-        required = true,
-        value_delimiter = ','
-    )]
+    /// Compose files override earlier ones [default: compose.yaml or docker-compose.yml, and its override file]
+    #[arg(short = 'c', long = "compose-file", value_name = "FILE", value_delimiter = ',')]
     files: Vec<PathBuf>,
     /// Read variables from this file [default: .env next to the first stack file]
     #[arg(long = "env-file", value_name = "FILE")]
@@ -52,7 +47,8 @@ pub(crate) struct StackConfigArgs {
 impl StackConfigArgs {
     /// Prints the stack's files merged into one.
     pub(crate) fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let MergedStackFiles { yaml, json } = self.files.to_stack_files().merged(&mut shell.out)?;
+        let MergedStackFiles { yaml, json } =
+            self.files.to_stack_files(shell)?.merged(&mut shell.out)?;
         match self.report.format() {
             None | Some("yaml") => Ok(shell.out.text(yaml)?),
             Some(_) => self.report.print(&mut shell.out, &json, String::new),
@@ -61,10 +57,15 @@ impl StackConfigArgs {
 }
 
 impl StackFileFlags {
-    fn to_stack_files(&self) -> StackFiles {
-        let Self { files, env_files, profiles, traefik_file, strict } = self.clone();
+    fn to_stack_files(&self, shell: &mut CommandContext) -> anyhow::Result<StackFiles> {
+        let Self { mut files, env_files, profiles, traefik_file, strict } = self.clone();
+        if files.is_empty() {
+            files = default_files::find()?;
+            let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
+            shell.out.note(format_args!("Using {}", names.join(" and ")))?;
+        }
         let request = StackLoadOptions { files, env_files, profiles };
-        StackFiles { request, traefik_files: traefik_file, strict, fallback: None }
+        Ok(StackFiles { request, traefik_files: traefik_file, strict, fallback: None })
     }
 
     /// Loads the stack, and returns it with its name: the given name, or else the name in the files.
@@ -76,6 +77,6 @@ impl StackFileFlags {
         shell: &mut CommandContext,
         given: Option<&str>,
     ) -> anyhow::Result<(String, Stack)> {
-        self.to_stack_files().stack(&mut shell.out, given)
+        self.to_stack_files(shell)?.stack(&mut shell.out, given)
     }
 }

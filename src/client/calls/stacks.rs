@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::client::engine_api::payloads::SecretOrConfigKind;
 use crate::client::observer::{ClientWithOutputObserver, Observer};
+use crate::client::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
 use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use crate::client::stack::files::StackFiles;
 use crate::client::stack::plan::OrphanedServicePolicy;
@@ -75,7 +76,8 @@ impl Observer for DeployReport {
 }
 
 impl Client {
-    /// Creates or updates a stack from its files, and waits until its services converge.
+    /// Creates or updates a stack from its files, and waits until its services converge. The images of services with
+    /// `build` are built with the `docker` program and pushed to the cluster first, as by `swarm stack deploy`.
     ///
     /// # Errors
     /// Returns [`Error::Invalid`] with all errors in the files, each with its line number.
@@ -86,8 +88,10 @@ impl Client {
         let fallback = stack.files.first().and_then(|file| name_from_directory(file));
         let files = StackFiles { request, fallback, ..StackFiles::default() };
         let read = files.stack(&mut report, stack.name.as_deref());
-        let read = read.map_err(|error| Error::invalid(&error))?;
+        let mut read = read.map_err(|error| Error::invalid(&error))?;
         let mut session = ClientWithOutputObserver { client: self, out: &mut report };
+        let mut builder = DockerBuilder::new(BuildOutput::Captured);
+        build::build_images(&mut session, &mut read, BuildPolicy::Automatic, &mut builder).await?;
         let lookup = if stack.keep_tags { ImageResolution::Never } else { ImageResolution::Always };
         let leftovers =
             if stack.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };

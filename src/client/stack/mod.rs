@@ -8,10 +8,12 @@
 //! Every object of a stack has the stack's name in a label, as with Docker's client, so either
 //! client can continue the other's work.
 
+pub(crate) mod build;
 mod canaries;
 mod changes;
 mod checks;
 mod current_state;
+pub(crate) mod default_files;
 pub(crate) mod deploy;
 pub(crate) mod diff;
 mod dry_run;

@@ -20,7 +20,7 @@ use crate::domain::SpecPolicy;
 use crate::domain::text::base64;
 use crate::manifest::{self, ClientEnvironment, Diagnostics, Stack, StackLoadOptions};
 
-fn stack(text: &str) -> Stack {
+pub(super) fn stack(text: &str) -> Stack {
     let read = |path: &Path, _: usize| -> io::Result<Vec<u8>> {
         let is_there = path == Path::new("-");
         is_there.then(|| text.as_bytes().to_vec()).ok_or_else(|| io::ErrorKind::NotFound.into())

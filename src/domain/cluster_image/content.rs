@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::ContentDigest;
+use crate::domain::service::placement::normal_arch;
 
 /// The media type of an OCI image index.
 pub const INDEX_MEDIA_TYPE: &str = "application/vnd.oci.image.index.v1+json";
@@ -50,6 +51,23 @@ pub struct ImagePlatform {
     /// The variant of the architecture, such as `v7`; empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub variant: String,
+}
+
+impl ImagePlatform {
+    /// Returns the platform for an architecture that may have the kernel's name, such as `x86_64` or `armv7l`.
+    #[must_use]
+    pub fn normalized(os: &str, architecture: &str, variant: &str) -> Self {
+        let (architecture, variant) = match (architecture, variant) {
+            ("armv6l", "") => ("arm", "v6"),
+            ("armv7l" | "armhf", "") => ("arm", "v7"),
+            _ => (normal_arch(architecture), variant),
+        };
+        Self {
+            os: os.to_owned(),
+            architecture: architecture.to_owned(),
+            variant: variant.to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for ImagePlatform {

@@ -93,6 +93,7 @@ pub(super) fn attach_to_main_services(
         for (other, needed) in outside {
             owner.depends_on.entry(other).or_insert(needed);
         }
+        owner.builds.extend(service.builds);
         let task = service.spec.task_template;
         owner.spec.task_template.companions.push(Companion {
             name: name.clone(),

@@ -46,6 +46,7 @@ fn section_values<'a>(
 /// form, so that the service can be merged with others.
 pub(super) fn normalize_service(service: &mut YamlNode, log: &Diagnostics) {
     KEY_VALUE_KEYS.iter().for_each(|name| list_to_mapping(service, name, log));
+    super::build::normalize(service, log);
     if let Some(deploy) = service.get_mut("deploy") {
         list_to_mapping(deploy, "labels", log);
     }
@@ -78,7 +79,7 @@ pub(super) fn normalize_service(service: &mut YamlNode, log: &Diagnostics) {
 }
 
 /// Converts a list to a mapping: `- KEY=value` to `KEY: value`, and `- KEY` to `KEY:`.
-fn list_to_mapping(parent: &mut YamlNode, name: &str, log: &Diagnostics) {
+pub(super) fn list_to_mapping(parent: &mut YamlNode, name: &str, log: &Diagnostics) {
     let Some(node) = parent.get_mut(name) else { return };
     let YamlValue::List(list) = &node.value else { return };
     let mut map = Map::new();

@@ -5,6 +5,7 @@
 //! ```
 
 mod auxiliary_containers;
+mod build;
 mod deploy;
 mod dotenv;
 #[cfg(test)]
@@ -40,6 +41,7 @@ use crate::domain::service::policy::{RestartCondition, RestartPolicy};
 /// Returns the merged files in a form that Docker's client also accepts.
 pub(super) fn portable(root: &YamlNode, outside: &ClientEnvironment<'_>) -> YamlNode {
     let mut root = root.clone();
+    build::shorten(&mut root);
     portable::rewrite(&mut root, outside);
     root
 }
@@ -52,7 +54,7 @@ pub(super) fn stack(
     log: &Diagnostics,
 ) -> Stack {
     let file = YamlMappingReader::new(root, String::new(), log);
-    let objects = objects::DeclaredObjects::read(&file, name, outside);
+    let mut objects = objects::DeclaredObjects::read(&file, name, outside);
     let mut services: BTreeMap<String, StackService> = file
         .entries("services")
         .map(|(key, member)| {
@@ -75,6 +77,7 @@ pub(super) fn stack(
             log.ignored(member.key, "restart");
         }
     }
+    build::remove_build_only_secrets(root, &mut objects);
     Stack {
         networks: objects.used_networks(name),
         secrets: by_name(objects.secrets),

@@ -35,8 +35,7 @@ const KEYS_NEWER_THAN_VERSION: [&str; 4] = [
 ];
 
 /// Keys that have no effect in a swarm, but that Docker's client accepts.
-const KEYS_ACCEPTED_BY_DOCKER: [&str; 17] = [
-    "build",
+const KEYS_ACCEPTED_BY_DOCKER: [&str; 16] = [
     "cgroup_parent",
     "cgroupns_mode",
     "container_name",

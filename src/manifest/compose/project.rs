@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
-use super::{dotenv, merge, portable, ports};
+use super::{build, dotenv, merge, portable, ports};
 use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
 use crate::manifest::fields::YamlMappingReader;
 use crate::manifest::tree::{Map, YamlMergeMode, YamlNode, YamlValue};
@@ -55,6 +55,7 @@ pub(in crate::manifest) fn load(
     for path in &request.files {
         merge::merge(&mut root, reader.load_file(path, &scope, 0));
     }
+    build::set_default_context(&mut root, &scope.dir.display().to_string());
     let from_environment = || reader.variable(&scope, "COMPOSE_PROFILES").unwrap_or_default();
     let profiles = if request.profiles.is_empty() {
         from_environment().split(',').map(|profile| profile.trim().to_owned()).collect()
@@ -240,6 +241,7 @@ impl ComposeProjectReader<'_> {
         for path in &paths {
             merge::merge(base, self.load_file(path, &inner, depth + 1));
         }
+        build::set_default_context(base, &inner.dir.display().to_string());
     }
 
     /// Merges a service over the service that it extends.
@@ -349,6 +351,8 @@ impl ComposeProjectReader<'_> {
             }
             merge::normalize(&mut document, self.log);
             self.resolve_paths(&mut document, &scope.dir);
+            let absolute = |path: &str| self.absolute(path, &scope.dir);
+            build::resolve(&mut document, &absolute, &|name| self.variable(scope, name));
             merge::merge(&mut whole, document);
         }
         whole

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::objects::{DeclaredObjects, with_stack_label};
 use super::references::references;
-use super::{auxiliary_containers, deploy, hooks, mounts, portable};
+use super::{auxiliary_containers, build, deploy, hooks, mounts, portable};
 use crate::domain::ServiceSpec;
 use crate::domain::access::swarm_api::{LABEL_API, SOCKET, is_socket};
 use crate::domain::container::{ContainerSpec, DnsConfig, Healthcheck, HostDevice, Ulimit};
@@ -30,14 +30,11 @@ pub(super) fn read(
 ) -> StackService {
     let fields = YamlMappingReader::new(node, format!("services.{name}"), file.log);
     let image = fields.text("image").unwrap_or_default();
-    if image.is_empty() {
-        let hint = if fields.get("build").is_some() {
-            ": build the image, push it to a registry that all nodes can reach, and set `image`"
-        } else {
-            ""
-        };
-        let message =
-            format!("invalid image reference for service {name}: no image specified{hint}");
+    let build = build::read(&fields, file, objects);
+    if image.is_empty() && build.is_none() {
+        let message = format!(
+            "invalid image reference for service {name}: no image specified: set `image` or `build`"
+        );
         fields.log.error(fields.position, message);
     }
     let mut spec = ServiceSpec { name: format!("{stack}_{name}"), ..ServiceSpec::default() };
@@ -79,6 +76,7 @@ pub(super) fn read(
         depends_on: dependencies(&fields),
         autoscale: deploy::autoscale(&fields, &spec),
         registry_auth: None,
+        builds: build.map(|build| (name.to_owned(), build)).into_iter().collect(),
         spec,
     };
     if is_auxiliary {
@@ -285,7 +283,7 @@ fn healthcheck(fields: &YamlMappingReader<'_>) -> Healthcheck {
 }
 
 /// Reads host entries: `name:ip`, `name=ip`, or a mapping of names to one or more addresses.
-fn hosts(fields: &YamlMappingReader<'_>) -> Vec<String> {
+pub(super) fn hosts(fields: &YamlMappingReader<'_>) -> Vec<String> {
     let Some(node) = fields.get("extra_hosts") else { return Vec::new() };
     let Some(map) = node.map() else { return fields.parsed_list("extra_hosts", env::host_entry) };
     let mut entries = Vec::new();

@@ -1,6 +1,7 @@
 //! Tests of typical stack files and the specs that result.
 
 mod auxiliary_containers;
+mod build;
 mod docker;
 mod mounts;
 
@@ -388,8 +389,8 @@ fn each_invalid_file_has_a_specific_error() {
             "invalid interpolation format for services.web.command.[]: \"echo 5$\"",
         ),
         (
-            "services: {web: {build: .}}",
-            "invalid image reference for service web: no image specified: build the image",
+            "services: {web: {user: a}}",
+            "invalid image reference for service web: no image specified: set `image` or `build`",
         ),
         (
             "services: {web: {image: a, deploy: {mode: global, replicas: 2}}}",
@@ -450,7 +451,7 @@ fn ignored_keys_are_reported_once() {
   a: {image: a, container_name: x, build: ., x-mine: 1, expose: [80]}
   b: {image: b, build: ., privileged: true, environment: {A: $NONE}}";
     let (_, notes) = world([("/app/stack.yml", text)]).stack(&["stack.yml"]).unwrap();
-    let ignored = "ignored, since it has no effect in a swarm: build, container_name, privileged";
+    let ignored = "ignored, since it has no effect in a swarm: container_name, privileged";
     assert_eq!(notes, ["the variable NONE is not set: using an empty string", ignored]);
 }
 

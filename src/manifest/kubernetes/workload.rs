@@ -112,6 +112,7 @@ pub(super) fn read<'a>(object: &KubeObject<'a>, store: &ObjectStore<'_>) -> Opti
         topology_rules: pod.topology_rules,
         position: object.fields.position,
         service: StackService {
+            builds: BTreeMap::new(),
             spec,
             secrets: pod.secrets,
             configs: pod.configs,

@@ -17,7 +17,6 @@ pub(in crate::manifest) const SERVICE: &[UnconvertedField] = &[
     ignored("annotations"),
     harmless("attach", "it only selects the logs that `docker compose up` shows"),
     ignored("blkio_config"),
-    ignored("build"),
     ignored_unless("cgroup", &["private"]),
     ignored("cgroup_parent"),
     ignored_unless("cgroupns_mode", &["private"]),
@@ -61,6 +60,17 @@ pub(in crate::manifest) const SERVICE: &[UnconvertedField] = &[
     ignored("userns_mode"),
     ignored("uts"),
     ignored("volumes_from"),
+];
+
+pub(in crate::manifest) const BUILD: &[UnconvertedField] = &[
+    ignored("build.cache_to"),
+    ignored("build.entitlements"),
+    ignored_unless("build.isolation", &["default"]),
+    ignored_unless("build.privileged", &["false"]),
+    ignored_unless("build.provenance", &["false"]),
+    ignored_unless("build.sbom", &["false"]),
+    ignored("build.tags"),
+    ignored("build.ulimits"),
 ];
 
 /// The service-level Compose keys for resources that are ignored if the service has `deploy.resources`, which replaces

@@ -1,0 +1,166 @@
+//! Builds the images of a stack's services, pushes them to the cluster, and puts their references into the specs.
+//!
+//! All images are built before any is pushed, and all of this happens before the deployment is planned. A failure therefore
+//! changes nothing that runs.
+
+mod docker_builder;
+pub(crate) mod platforms;
+mod selection;
+#[cfg(test)]
+mod tests;
+
+use anyhow::{Context as _, bail};
+use futures::future::{BoxFuture, try_join};
+
+pub(crate) use self::docker_builder::{BuildOutput, DockerBuilder};
+pub(crate) use self::selection::BuildPolicy;
+use self::selection::BuiltContainer;
+use crate::client::filters::FilterArgs;
+use crate::client::observer::ClientWithOutputObserver;
+use crate::client::push::{self, ImagePush, SourceImage};
+use crate::domain::cluster_image::{
+    ClusterImageReference, ContentDigest, ImagePlatform, ImageRepository,
+};
+use crate::manifest::{BuildSpec, IMAGE, Stack};
+
+/// The tag that a plan shows for an image that has never been built.
+const NOT_BUILT_TAG: &str = "not-built-yet";
+
+/// One build of an image for one platform.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BuildRequest<'a> {
+    /// The repository of the first service that needs the image.
+    pub(crate) repository: &'a ImageRepository,
+    pub(crate) spec: &'a BuildSpec,
+    pub(crate) platform: &'a ImagePlatform,
+}
+
+/// Something that builds images, such as the user's Docker Engine.
+pub(crate) trait ImageBuilder: Send {
+    /// Builds an image, and returns where it can be read for the push.
+    fn build<'a>(
+        &'a mut self,
+        session: &'a mut ClientWithOutputObserver<'_>,
+        request: BuildRequest<'a>,
+    ) -> BoxFuture<'a, anyhow::Result<SourceImage>>;
+}
+
+/// Builds and pushes the images that the policy selects, and sets them in the stack's specs.
+///
+/// # Errors
+/// Fails if a build or a push fails, the cluster cannot store images, or `--no-build` leaves a service without an image.
+pub(crate) async fn build_images(
+    session: &mut ClientWithOutputObserver<'_>,
+    (name, stack): &mut (String, Stack),
+    policy: BuildPolicy,
+    builder: &mut dyn ImageBuilder,
+) -> anyhow::Result<()> {
+    let containers = selection::select(session, name, stack, policy).await?;
+    if containers.is_empty() || policy == BuildPolicy::Never {
+        keep_running_images(stack, &containers);
+        return Ok(());
+    }
+    let all_nodes = FilterArgs::default();
+    let supported = push::check_cluster_stores_images(session.client);
+    let ((), nodes) = try_join(supported, session.client.list_nodes(&all_nodes)).await?;
+    let mut built: Vec<(&BuildSpec, ImagePlatform, SourceImage)> = Vec::new();
+    let mut pushes = Vec::new();
+    for container in &containers {
+        let (spec, repository) = (&container.build, &container.repository);
+        let service = stack.services.get(&container.service).map(|it| &it.spec.task_template);
+        let mut wanted = spec.platforms.clone();
+        if wanted.is_empty() {
+            wanted = platforms::of_nodes(&nodes, service.and_then(|it| it.placement.as_ref()))?;
+        }
+        let mut platforms = Vec::new();
+        for platform in wanted {
+            if let Some((.., image)) = built.iter().find(|it| it.0 == spec && it.1 == platform) {
+                platforms.push(image.clone());
+                continue;
+            }
+            let image =
+                builder.build(session, BuildRequest { repository, spec, platform: &platform });
+            let image = image.await.with_context(|| container.build_failed())?;
+            platforms.push(image.clone());
+            built.push((spec, platform, image));
+        }
+        pushes.push(ImagePush { repository: repository.clone(), tag: None, platforms });
+    }
+    let references = push::push_images(session, &pushes).await;
+    let references = references.context("cannot push the images, and nothing was changed")?;
+    for (container, reference) in containers.iter().zip(references) {
+        set_image(stack, container, reference.to_string());
+    }
+    Ok(())
+}
+
+/// Prepares a stack for a plan: builds nothing, keeps the running images, and says which ones a deployment would build.
+///
+/// # Errors
+/// Fails if a build could not run, or `--no-build` leaves a service without an image.
+pub(crate) async fn plan_images(
+    session: &mut ClientWithOutputObserver<'_>,
+    (name, stack): &mut (String, Stack),
+    policy: BuildPolicy,
+) -> anyhow::Result<()> {
+    let containers = selection::select(session, name, stack, policy).await?;
+    if !containers.is_empty() && policy != BuildPolicy::Never {
+        push::check_cluster_stores_images(session.client).await?;
+        let names: Vec<&str> = containers.iter().map(|it| it.name.as_str()).collect();
+        session.out.note(format_args!(
+            "a deploy builds the images of {} first, and they may change; the plan does not show that",
+            names.join(", ")
+        ))?;
+    }
+    keep_running_images(stack, &containers);
+    Ok(())
+}
+
+/// Gives each container the built image that it runs, or a name that stands for its first build.
+fn keep_running_images(stack: &mut Stack, containers: &[BuiltContainer]) {
+    for container in containers {
+        // The dry run assumes that an unknown image with a digest will have been pushed.
+        let first_build = ClusterImageReference {
+            repository: container.repository.clone(),
+            tag: Some(NOT_BUILT_TAG.to_owned()),
+            digest: Some(ContentDigest([0; 32])),
+        };
+        let image = container.running_build.clone().unwrap_or_else(|| first_build.to_string());
+        set_image(stack, container, image);
+    }
+}
+
+fn set_image(stack: &mut Stack, container: &BuiltContainer, image: String) {
+    let Some(service) = stack.services.get_mut(&container.service) else { return };
+    let spec = &mut service.spec;
+    let mut companions = spec.task_template.companions.iter_mut();
+    if let Some(companion) = companions.find(|it| it.name == container.name) {
+        companion.container_spec.image = image;
+        return;
+    }
+    if container.image_in_file.is_empty() {
+        let name = image.split(['@', ':']).next().unwrap_or_default();
+        spec.labels.insert(IMAGE.to_owned(), name.to_owned());
+    }
+    spec.task_template.container_spec.image = image;
+}
+
+/// Checks the selected containers before anything is built.
+fn check_selection(containers: &[BuiltContainer], policy: BuildPolicy) -> anyhow::Result<()> {
+    for container in containers {
+        let name = &container.name;
+        match policy {
+            BuildPolicy::Never if container.running_build.is_none() => bail!(
+                "service {name} runs no built image that --no-build could keep: deploy without \
+                 --no-build"
+            ),
+            BuildPolicy::Automatic | BuildPolicy::Always
+                if !container.build.obstacles.is_empty() =>
+            {
+                bail!("services.{name}.build: {}", container.build.obstacles.join("; "))
+            }
+            BuildPolicy::Automatic | BuildPolicy::Always | BuildPolicy::Never => {}
+        }
+    }
+    Ok(())
+}
