@@ -57,6 +57,7 @@ mod secret_leaks;
 mod segments;
 #[path = "../support/skip.rs"]
 mod skip;
+mod stack_history;
 mod stacks;
 mod storm;
 mod story;

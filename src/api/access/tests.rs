@@ -100,6 +100,7 @@ fn who_may_make_which_call() {
             PermissionScope::One(ResourceKind::Config) => "config1".to_owned(),
             PermissionScope::One(ResourceKind::Network) => "net2".to_owned(),
             PermissionScope::Volume(_) => "shop_data".to_owned(),
+            PermissionScope::Stack => "shop".to_owned(),
             _ => "shop_web".to_owned(),
         };
         for (_, account) in &callers {

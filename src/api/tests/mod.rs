@@ -25,6 +25,7 @@ mod serving;
 #[path = "../../../tests/support/skip.rs"]
 mod skip;
 mod stack_accounts;
+mod stack_history;
 mod stack_limits;
 mod streams;
 mod swarm;

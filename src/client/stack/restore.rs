@@ -92,7 +92,7 @@ async fn missing_images(
 }
 
 /// Computes the steps that lead from the stack as it is now to a recorded snapshot.
-fn restore_plan(
+pub(crate) fn restore_plan(
     target: &StackSnapshot,
     current: &StackSnapshot,
     present: &DeployedStackState,

@@ -30,6 +30,7 @@ impl Action {
         match self {
             Self::Plain(Command::Prune) => "prune",
             Self::Plain(Command::Canary(_)) => "canary",
+            Self::Plain(Command::RollbackTo(_)) => "rollback",
             Self::Plain(Command::RunLike(..)) => "run",
             Self::Plain(_) | Self::RemoveConstraint(..) | Self::RemoveMount(..) => "other",
             Self::Transfer { purpose: VolumeTransferMode::Move, .. } => "move",
@@ -43,7 +44,7 @@ impl Action {
     }
 
     pub(super) fn is_about_volumes(&self) -> bool {
-        !matches!(self.kind(), "other" | "canary" | "run")
+        !matches!(self.kind(), "other" | "canary" | "run" | "rollback")
     }
 
     /// The volumes of which a person chooses the data.

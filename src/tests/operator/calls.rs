@@ -104,7 +104,7 @@ impl Operator {
         }
     }
 
-    async fn call_plain(&self, command: &Command) -> Result<(), Error> {
+    pub(super) async fn call_plain(&self, command: &Command) -> Result<(), Error> {
         let cluster = &self.cluster;
         match command {
             Command::Deploy(file) => {
@@ -112,6 +112,8 @@ impl Operator {
                 return self.deploy().await;
             }
             Command::Redeploy => return self.deploy().await,
+            Command::RecordedDeploy(file) => return self.deploy_recorded(file).await,
+            Command::RollbackTo(index) => return self.roll_back_to(*index).await,
             Command::RemoveStack => return self.remove_services(|_| true).await,
             Command::Update(service, change) => {
                 return self.edit(service, |spec| apply(change, spec)).await;
@@ -138,7 +140,7 @@ impl Operator {
     }
 
     /// Deploys as Docker's client does with `--prune`: one service after the other.
-    async fn deploy(&self) -> Result<(), Error> {
+    pub(super) async fn deploy(&self) -> Result<(), Error> {
         let file = self.file.lock().unwrap().clone();
         self.remove_services(|name| !file.iter().any(|it| name == it.name)).await?;
         // Which service comes first is chance.
@@ -150,7 +152,7 @@ impl Operator {
         Ok(())
     }
 
-    async fn put(&self, spec: ServiceSpec) -> Result<(), Error> {
+    pub(super) async fn put(&self, spec: ServiceSpec) -> Result<(), Error> {
         spec.validate().map_err(|error| Error::invalid(error.to_string()))?;
         let (app, view) = (&self.cluster.app(), self.cluster.view());
         let Some(service) = view.service_named(&spec.name).filter(|it| !it.removing) else {

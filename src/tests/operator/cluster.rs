@@ -160,6 +160,9 @@ impl TestCluster {
         let app = app_without_engine(&self.env, (&self.store, dispatcher), host_id(host), &scope);
         duties::start_volumes(&app);
         duties::start_one_off_cleanup(&app);
+        if !self.view().stacks.is_empty() {
+            duties::start_stack_history(&app);
+        }
         let control_loop = ControlLoop {
             env: self.env.clone(),
             store: self.store.clone(),

@@ -37,6 +37,10 @@ pub(super) enum Command {
     Deploy(Vec<ServiceFile>),
     /// Deploys the unchanged file.
     Redeploy,
+    /// Deploys a file as `swarm stack deploy` does, with an entry in the stack's history.
+    RecordedDeploy(Vec<ServiceFile>),
+    /// `swarm stack rollback --to`, with the index of a recorded deployment.
+    RollbackTo(usize),
     RemoveStack,
     Update(&'static str, ServiceChange),
     Rollback(&'static str),

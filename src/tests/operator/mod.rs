@@ -18,6 +18,7 @@ mod oracle;
 mod player;
 mod rules;
 mod stack;
+mod stack_history;
 mod transfers;
 
 use std::collections::BTreeMap;

@@ -41,6 +41,7 @@ impl Operator {
                 _ => drop(self.step(self.resolve(command)).await?),
             }
         }
+        self.check_stack_history()?;
         self.check_one_offs_are_removed().await?;
         self.follow_advice().await
     }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use swarm::domain::cluster_image::{ClusterImage, ContentDigest};
+use swarm::domain::stack::{Stack, StackContent};
 use swarm::domain::task::eviction::EvictionReason;
 use swarm::domain::volume::claim::{
     MaintenanceOperation, SupersededCopy, VolumeClaimRole, VolumeExistenceCertainty,
     VolumeMaintenance,
 };
 use swarm::domain::volume::data_set::{TaskVolume, VolumeDataSetId};
-use swarm::domain::{NodeId, Task, TaskId, Timestamp, VolumeClaim};
+use swarm::domain::{NodeId, StackContentId, Task, TaskId, Timestamp, VolumeClaim};
 use swarm::state::Object;
 use swarm::wire::object::{decode_object, encode_object};
 
@@ -160,4 +161,27 @@ fn only_a_node_that_stores_its_agents_format_supports_subpaths() {
     let bytes = encode_object(&object);
     assert!(String::from_utf8_lossy(&bytes).contains(r#""AgentFormat":5"#));
     assert_eq!(decode_object(&bytes), Ok(object));
+}
+
+#[test]
+fn a_stack_stores_its_deployments_and_their_contents_as_json() {
+    let content = StackContentId::from_bytes([1; 16]);
+    let deploys = format!(
+        r#"[{{"Number":2,"Author":"ci","StartedAt":3,"FinishedAt":4,"Source":{{"Kind":"git","Url":"https://a/b","Commit":"c"}},"Files":"TooLarge","Snapshot":{{"Stored":"{content}"}},"Changes":{{"Created":["a"],"Updated":[],"Removed":[],"Omitted":0}},"Outcome":"rolled-back","Reason":"r","LeaseExpiresAt":null}}]"#
+    );
+    let stack = Stack { deploys: serde_json::from_str(&deploys).unwrap(), ..Stack::new("shop") };
+    assert_eq!(stack.id.to_bytes()[..4], [0x8d, 0x90, 0x01, 0xd3]);
+    assert_ends_with(Object::Stack(Arc::new(stack.clone())), deploys.as_bytes());
+    let network = r#"{"Name":"n","Labels":{},"Options":{},"Internal":true,"Attachable":false,"DualStack":false}"#;
+    let spec = serde_json::to_string(&swarm::domain::ServiceSpec::default()).unwrap();
+    for body in [
+        r#"{"Files":[{"Name":"compose.yaml","Text":"services:"}]}"#.to_owned(),
+        format!(r#"{{"Index":{{"Services":["{content}"],"Networks":[{network}]}}}}"#),
+        format!(
+            r#"{{"Service":{{"Spec":{spec},"Autoscale":null,"ManualRules":[],"RunsOnce":true}}}}"#
+        ),
+    ] {
+        let (stored, _) = StackContent::with_size(stack.id, serde_json::from_str(&body).unwrap());
+        assert_ends_with(Object::StackContent(Arc::new(stored)), body.as_bytes());
+    }
 }

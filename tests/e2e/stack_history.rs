@@ -1,0 +1,56 @@
+//! The history of a stack, and a rollback that needs no file and keeps the data in volumes.
+
+use crate::lab::{IMAGE, Lab};
+
+/// A service that appends its version and its secret to a file in a volume, and prints the file.
+const SHOP: &str = "
+services:
+  db:
+    image: IMAGE
+    command: [sh, -c, 'echo $$VERSION-$$(cat /run/secrets/key) >> /data/starts; echo $$(cat /data/starts); exec sleep 1000']
+    environment: {VERSION: '${EDITION}'}
+    secrets: [key]
+    volumes: ['data:/data']
+    stop_grace_period: 1s
+    deploy: {update_config: {monitor: 1s}}
+volumes: {data: }
+secrets: {key: {file: ./key.txt}}
+";
+
+#[test]
+fn a_rollback_without_files_restores_a_removed_service_on_its_data() {
+    let lab = Lab::cluster(1, 1);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("stack.yml").display().to_string();
+    let deploy = |text: &str, edition: &str| {
+        let variables = format!("EDITION={edition}");
+        for (name, text) in [("stack.yml", text), (".env", &variables), ("key.txt", edition)] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        lab.swarm(
+            1,
+            &["stack", "deploy", "--prune", "--resolve-image", "never", "-c", &file, "shop"],
+        );
+    };
+    let shop = SHOP.replace("IMAGE", IMAGE);
+    deploy(&shop, "one");
+    deploy(&shop, "two");
+    deploy(&format!("services: {{idle: {{image: '{IMAGE}', deploy: {{replicas: 0}}}}}}"), "three");
+    drop(folder);
+
+    assert_eq!(lab.swarm(1, &["stack", "history", "--files", "shop", "1"]), shop.trim());
+    let changes = lab.swarm(1, &["stack", "diff", "shop", "1", "2"]);
+    assert!(changes.contains("Env.VERSION: one → two"), "{changes}");
+    lab.swarm(1, &["stack", "rollback", "--yes", "--to", "1", "shop"]);
+    let logs = lab.swarm(1, &["service", "logs", "--raw", "shop_db"]);
+    assert!(logs.contains("one-one two-two one-one"), "{logs}");
+    let format = "{{.Number}} {{.Author}} {{.Source}} {{.Outcome}} {{.Changes}}";
+    assert_eq!(
+        lab.swarm(1, &["stack", "history", "--format", format, "shop"]),
+        "1 root command line succeeded +shop_db\n\
+         2 root command line succeeded ~shop_db\n\
+         3 root command line succeeded +shop_idle -shop_db\n\
+         4 root rollback to 1 succeeded +shop_db -shop_idle"
+    );
+    assert_eq!(lab.swarm(1, &["stack", "diff", "--exit-code", "shop"]), "no differences");
+}
