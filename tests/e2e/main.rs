@@ -15,6 +15,7 @@ mod browser;
 mod canaries;
 mod chaos;
 mod clients;
+mod cluster_images;
 mod compose;
 mod connectivity;
 mod containers;
