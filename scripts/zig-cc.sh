@@ -8,13 +8,14 @@ while [ $# -gt 0 ]; do
     -arch | -isysroot) shift ;;
     --target=* | -mmacosx-version-min=* | -liconv) ;;
     /OUT:*)
-        # Microsoft's C runtime has these two symbols, and MinGW's does not. Nothing is read through the first one.
-        printf '%s\n' 'void *type_info __asm__("\"??_7type_info@@6B@\"");' \
-            '__asm__(".globl __chkstk\n__chkstk: jmp ___chkstk_ms");' | tr -d '\r' | sed '1s/\\"//g' >"${1#/OUT:}.c"
+        # Microsoft's C runtime has these three symbols, and MinGW's does not. Nothing reads the two variables.
+        printf '%s\n' 'void *type_info __asm__("??_7type_info@@6B@");' 'int _fltused;' \
+            '__asm__(".globl __chkstk\n__chkstk: jmp ___chkstk_ms");' >"${1#/OUT:}.c"
         arguments+=(-o "${1#/OUT:}" "${1#/OUT:}.c") ;;
     /STACK:*) arguments+=("-Wl,--stack,${1#/STACK:}") ;;
     /LIBPATH:*) arguments+=("-L${1#/LIBPATH:}") ;;
     /NOLOGO | /NXCOMPAT | /DEBUG* | /OPT:* | /PDBALTPATH:* | /NATVIS:* | /defaultlib:* | legacy_stdio_definitions.lib) ;;
+    synchronization.lib) arguments+=(-lapi-ms-win-core-synch-l1-2-0) ;;
     /*) arguments+=("$1") ;;
     *.lib) arguments+=("-l${1%.lib}") ;;
     *) arguments+=("$1") ;;
