@@ -72,7 +72,7 @@ Architecture: $architecture
 Maintainer: The swarm project
 Installed-Size: $(du --summarize --apparent-size --block-size=1024 "$root" | cut -f1)
 Depends: docker.io | docker-ce | moby-engine, nftables, passwd${libc:+, libc6 (>= ${libc#GLIBC_}), libgcc-s1}
-Recommends: ca-certificates, tzdata
+Recommends: ca-certificates, git, openssh-client, tzdata
 Conflicts: swarm
 Section: admin
 Priority: optional

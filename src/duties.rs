@@ -5,6 +5,10 @@
 //! - A webhook request and a standby copy run to their end, so that their outcome is recorded.
 //! - Quorum tracking, volume maintenance and the cleanup of one-off tasks have work on every manager.
 
+use std::sync::Arc;
+
+use crate::app::git_sources::job::GitJobRunner;
+use crate::app::git_sources::poller;
 use crate::app::volumes::{maintenance, standby};
 use crate::app::{App, UseCases, full_disks, one_off, rebalance, stack_history};
 use crate::dispatcher::{Dispatcher, hosts, loads};
@@ -74,4 +78,9 @@ pub(crate) fn start_stack_history(app: &App) {
 /// Starts the duty that removes one-off tasks whose client or manager is gone.
 pub(crate) fn start_one_off_cleanup(app: &App) {
     app.scope.spawn("one-off-cleanup", one_off::run_cleanup(app.clone()));
+}
+
+/// Starts the duty that polls the git repositories which stacks follow, and deploys their new commits.
+pub(crate) fn start_git_polling(use_cases: &UseCases, runner: Arc<dyn GitJobRunner>) {
+    use_cases.app.scope.spawn("git-polling", poller::run(use_cases.app.clone(), runner));
 }

@@ -90,6 +90,9 @@ pub mod duties;
 pub mod env;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
+pub mod git;
+#[cfg(feature = "daemon")]
+#[doc(hidden)]
 pub mod health;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]

@@ -38,6 +38,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("app", &["domain", "state", "health", "env", "raft", "dispatcher"]),
     ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app"]),
     ("duties", &["domain", "env", "raft", "leader", "dispatcher", "acme", "alerts", "app"]),
+    ("git", &["domain", "api_types", "env", "app", "api"]),
     ("values", &["domain"]),
     ("manifest", &["domain", "values"]),
     ("client", &["domain", "api_types", "values", "manifest"]),
@@ -67,8 +68,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "duties",
         ],
     ),
-    ("daemon", &["domain", "env", "api", "duties", "node"]),
-    ("main", &["cli", "daemon", "node", "reverse_proxy", "overlay"]),
+    ("daemon", &["domain", "env", "api", "duties", "git", "node"]),
+    ("main", &["cli", "daemon", "git", "node", "reverse_proxy", "overlay"]),
     // Tests of input from outside, such as the fuzz targets; they are compiled with the other tests
     // only.
     ("tests", &[]),
@@ -126,6 +127,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "cli/access/bundle.rs",
             "cli/container/copy",
             "client/push",
+            "client/stack/build/cluster_builder",
             "runtime/pause.rs",
         ],
     ),

@@ -37,6 +37,8 @@ pub(super) struct HandlerContext {
     pub(super) maps: RecentStateSnapshots,
     pub(super) execs: ExecSessions,
     pub(super) rate_limiters: RateLimiters,
+    /// The lock that is held while an image is built for a deployment from git.
+    pub(super) build_lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) scope: AsyncTaskScope,
 }
 
@@ -70,8 +72,19 @@ impl HandlerContext {
         };
         let (execs, rate_limiters) =
             (ExecSessions::default(), RateLimiters::new(Arc::clone(&deps.env.clock)));
-        let ctx =
-            Self { app, deps, engine, engines, events, alarms, maps, execs, rate_limiters, scope };
+        let ctx = Self {
+            app,
+            deps,
+            engine,
+            engines,
+            events,
+            alarms,
+            maps,
+            execs,
+            rate_limiters,
+            build_lock: Arc::default(),
+            scope,
+        };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
         ctx
     }

@@ -57,6 +57,19 @@ impl AllNodesEngineClient {
         head: http::request::Builder,
         body: Body,
     ) -> Result<Value, Error> {
+        let response = self.send(node, head, body).await?;
+        let bytes = axum::body::to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await;
+        let bytes = bytes.map_err(|error| Error::bad_gateway(&error))?;
+        serde_json::from_slice(&bytes).map_err(|error| Error::bad_gateway(&error))
+    }
+
+    /// Sends a request to a node's engine, and returns a successful response with its body unread.
+    pub(super) async fn send(
+        &self,
+        node: NodeId,
+        head: http::request::Builder,
+        body: Body,
+    ) -> Result<axum::response::Response, Error> {
         let request = head.body(body).map_err(|error| Error::internal(error.to_string()))?;
         let is_here = self.deps.control.state().node == Some(node);
         let response = match is_here {
@@ -71,9 +84,7 @@ impl AllNodesEngineClient {
         if !response.status().is_success() {
             return Err(engine_error(response).await);
         }
-        let bytes = axum::body::to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await;
-        let bytes = bytes.map_err(|error| Error::bad_gateway(&error))?;
-        serde_json::from_slice(&bytes).map_err(|error| Error::bad_gateway(&error))
+        Ok(response)
     }
 }
 

@@ -36,6 +36,8 @@ mod extract;
 mod filter;
 #[cfg(test)]
 pub(crate) mod fuzz;
+mod git_builds;
+mod git_sources;
 mod images;
 mod instances;
 mod json_response;

@@ -31,6 +31,9 @@ const ACCOUNT_LIMIT: RateLimit =
 /// The limit on failed authentication attempts for each client address.
 const AUTH_FAILURE_LIMIT: RateLimit =
     RateLimit { interval: Duration::from_secs(3), burst: 20, max_queued: 3 };
+/// The limit on authentic webhook requests for each stack, each of which is a write to the cluster state.
+const WEBHOOK_LIMIT: RateLimit =
+    RateLimit { interval: Duration::from_secs(2), burst: 10, max_queued: 0 };
 /// The maximum number of open streams per account.
 const MAX_STREAMS: usize = 64;
 /// The routes with streaming responses.
@@ -109,6 +112,16 @@ impl RateLimiters {
         if !wait.is_zero() {
             clock.sleep(wait).await;
         }
+    }
+
+    /// Counts a webhook request for a stack, and returns the response 429 if the request exceeds the rate limit.
+    pub(super) fn limit_webhook(&self, stack: &str) -> Option<Response> {
+        let now = self.clock.instant();
+        let wait =
+            self.with_limiter(&format!("webhook {stack}"), now, |it| it.next(WEBHOOK_LIMIT, now));
+        wait.is_none().then(|| {
+            too_many_requests(format!("the webhook of stack {stack} exceeds its rate limit: the next poll finds the commit"))
+        })
     }
 
     /// Counts a streaming response against the account's stream limit; other responses pass unchanged.

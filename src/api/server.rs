@@ -23,6 +23,7 @@ use super::error::Error;
 use super::router::ApiHttpService;
 use super::{ApiDependencies, ApiSettings};
 use crate::app::UseCases;
+use crate::app::git_sources::job::GitDeployJob;
 use crate::domain::access::AccessRole;
 use crate::env::{AsyncTaskScope, Clock, LogThrottle};
 
@@ -123,6 +124,12 @@ impl RemoteApi {
         let (api, scope) = (self.api.clone(), self.scope.clone());
         self.scope
             .spawn("container", connection(stream, api, scope, RequestSource::Container(role)));
+    }
+
+    /// Serves an API connection from the process that deploys a commit. It has a deployer's rights for the job's stack.
+    pub(crate) fn serve_git_job(&self, stream: UnixStream, job: Arc<GitDeployJob>) {
+        let (api, scope) = (self.api.clone(), self.scope.clone());
+        self.scope.spawn("git job", connection(stream, api, scope, RequestSource::GitJob(job)));
     }
 
     /// Serves a connection from a remote client. `certificate` is the client's verified certificate, in DER. `token` is

@@ -12,11 +12,12 @@ use super::rest::{self, containers, document, example, policies};
 use super::route_entry::{ApiRoute, RouteAccessRule, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
-    attachments, autoscale, backups, capacity, dashboard, deploy_check, events, explain, images,
-    instances, map, metrics, network_rules, networks, nodes, one_off, payloads, ports, rebalance,
-    recovery, registry_auth, remote, routes, service_logs, services, stack_history, status, swarm,
-    system, tasks, usage,
+    attachments, autoscale, backups, capacity, dashboard, deploy_check, events, explain,
+    git_builds, git_sources, images, instances, map, metrics, network_rules, networks, nodes,
+    one_off, payloads, ports, rebalance, recovery, registry_auth, remote, routes, service_logs,
+    services, stack_history, status, swarm, system, tasks, usage,
 };
+use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
 use crate::api_types::stacks::MAX_CHECK_BYTES;
 use crate::app::authorization::PermissionScope::{
     Each, Filtered, One, OneOffTask, Stack, Swarm, Volume,
@@ -173,6 +174,31 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/stacks/{name}/deploy", stack_history::begin, Deploy, Stack),
     route!(POST, "/x/v1/stacks/{name}/history/{number}", stack_history::report, Deploy, Stack),
     route!(DELETE, "/x/v1/stacks/{name}/history", stack_history::remove, Deploy, Stack),
+    route!(GET, "/x/v1/git-sources", git_sources::list, See, Filtered),
+    route!(GET, "/x/v1/git-sources/{name}", git_sources::inspect, See, Stack),
+    route!(POST, "/x/v1/git-sources/{name}", git_sources::follow, Deploy, Stack),
+    route!(DELETE, "/x/v1/git-sources/{name}", git_sources::unfollow, Deploy, Stack),
+    route!(POST, "/x/v1/git-sources/{name}/pause", git_sources::pause, Deploy, Stack),
+    route!(POST, "/x/v1/git-sources/{name}/resume", git_sources::resume, Deploy, Stack),
+    route!(POST, "/x/v1/git-sources/{name}/check", git_sources::check, Deploy, Stack),
+    route!(
+        POST,
+        "/x/v1/git-sources/{name}/webhook-secret",
+        git_sources::enable_webhook,
+        Deploy,
+        Stack
+    ),
+    route!(
+        DELETE,
+        "/x/v1/git-sources/{name}/webhook-secret",
+        git_sources::disable_webhook,
+        Deploy,
+        Stack
+    ),
+    route!(POST, "/x/v1/git-sources/{name}/build", git_builds::build, Deploy, Stack),
+    // The handler checks the request's signature.
+    route!(POST, "/x/v1/git-sources/{name}/webhook", git_sources::receive_webhook, Ask, Swarm)
+        .body_limit(MAX_WEBHOOK_BYTES),
     route!(POST, "/secrets/create", payloads::create_secret, Deploy, Each(Secret)),
     route!(POST, "/secrets/{id}/update", payloads::update_secret, Deploy, One(Secret)),
     route!(DELETE, "/secrets/{id}", payloads::remove_secret, Deploy, One(Secret)),

@@ -7,6 +7,7 @@ pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod cluster_backups;
 pub(crate) mod cluster_images;
+pub(crate) mod git_sources;
 pub(crate) mod images;
 pub(crate) mod login;
 pub(crate) mod map;

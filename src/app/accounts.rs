@@ -232,6 +232,13 @@ impl RemoteApiConnectionInfo {
     }
 }
 
+/// Creates the CA of the managers' TLS API port if there is none yet, and returns the managers' addresses.
+pub(super) async fn prepare_remote_api(app: &App) -> Result<Vec<IpAddr>, Error> {
+    let port = RemoteApiConnectionInfo::load_or_create(app, &app.read_to_change().await?, None)?;
+    change(app, &ChangeOrigin::daemon(), |access| port.write(access)).await?;
+    Ok(port.managers)
+}
+
 /// Whether `text` is valid as a host name or IP address in a certificate.
 fn is_host(text: &str) -> bool {
     let is_part = |part: &str| {

@@ -19,6 +19,7 @@ mod dry_run;
 mod encryption;
 mod error;
 pub(crate) mod full_disks;
+pub(crate) mod git_sources;
 mod image_volumes;
 pub(crate) mod images;
 pub(crate) mod instances;

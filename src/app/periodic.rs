@@ -23,12 +23,20 @@ impl App {
                 clock.sleep(interval).await;
             }
         };
+        self.run_while_leading(repeat).await;
+    }
+
+    /// Starts `duty` whenever this node becomes the Raft leader, and cancels it when the leadership ends.
+    pub(super) async fn run_while_leading<F: Future<Output = ()>>(
+        &self,
+        duty: impl Fn(Store) -> F,
+    ) {
         let mut stores = self.store.clone();
         loop {
             let store = stores.borrow_and_update().clone();
             let as_manager = async {
                 if let Some(store) = &store {
-                    while_leading(store, |_| repeat(store.clone())).await;
+                    while_leading(store, |_| duty(store.clone())).await;
                 }
             };
             tokio::select! {

@@ -70,6 +70,7 @@ use route::RouteCommand;
 use service::ServiceCommand;
 use shell::{CommandContext, OutputStreams};
 use stack::StackCommand;
+pub use stack::deploy_checkout;
 use swarm::recovery::{BackupCommand, VerifyBackupArgs};
 use system::SystemCommand;
 use usage_error::is_usage_error;
@@ -93,6 +94,8 @@ pub enum ProgramMode {
     Daemon(Vec<OsString>),
     /// `swarm front`, which the daemon runs to start the reverse proxy process.
     ReverseProxy,
+    /// `swarm git-job`, which the daemon runs to read a git repository and deploy a commit.
+    GitJob,
     /// `swarm tunnel`, which the daemon runs to start the process that encrypts overlay networks.
     Tunnel,
     /// `swarm tunnel-relay`, which the daemon runs to start the relay for nodes behind NAT.
@@ -126,20 +129,14 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
         let rest = arguments.into_iter().enumerate().filter(|(index, _)| *index != 1);
         return Ok(ProgramMode::Daemon(rest.map(|(_, word)| word).collect()));
     }
-    if arguments.len() == 2 && arguments[1] == "front" {
-        return Ok(ProgramMode::ReverseProxy);
-    }
-    if arguments.len() == 2 && arguments[1] == "tunnel" {
-        return Ok(ProgramMode::Tunnel);
-    }
-    if arguments.len() == 2 && arguments[1] == "tunnel-relay" {
-        return Ok(ProgramMode::TunnelRelay);
-    }
-    if arguments.len() == 2 && arguments[1] == "port-proxy" {
-        return Ok(ProgramMode::PortProxy);
-    }
-    if arguments.len() == 3 && arguments[1] == "relay" {
-        return Ok(ProgramMode::Relay(arguments[2].clone()));
+    match (arguments.get(1).and_then(|word| word.to_str()), arguments.get(2..)) {
+        (Some("front"), Some([])) => return Ok(ProgramMode::ReverseProxy),
+        (Some("git-job"), Some([])) => return Ok(ProgramMode::GitJob),
+        (Some("tunnel"), Some([])) => return Ok(ProgramMode::Tunnel),
+        (Some("tunnel-relay"), Some([])) => return Ok(ProgramMode::TunnelRelay),
+        (Some("port-proxy"), Some([])) => return Ok(ProgramMode::PortProxy),
+        (Some("relay"), Some([socket])) => return Ok(ProgramMode::Relay(socket.clone())),
+        _ => {}
     }
     let matches = matches(&arguments).map_err(tips::add)?;
     let mut cli = Cli::from_arg_matches(&matches)?;

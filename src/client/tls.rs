@@ -24,7 +24,7 @@ use super::os;
 use crate::values::UsageError;
 
 /// The default port of the managers' remote API.
-const DEFAULT_API_PORT: u16 = 2376;
+pub(crate) const DEFAULT_API_PORT: u16 = 2376;
 /// How long a connection attempt runs alone before the next address is also tried (RFC 8305).
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// The timeout for connecting to one manager, including the TLS handshake.

@@ -26,6 +26,7 @@ use crate::duties;
 use crate::env::{
     AsyncTaskScope, Env, Failpoints, FileSystemStorage, ForwardProxySettings, InjectedFaults, files,
 };
+use crate::git::GitProcessRunner;
 use crate::node::{self, ShutdownKind, alarm_reports, logs, remote_api, swarm_api};
 use settings::Settings;
 
@@ -126,6 +127,9 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     };
     let server = api::serve(listen, deps, &scope).await?;
     duties::start_use_cases(server.use_cases());
+    let git =
+        GitProcessRunner::new(env.clone(), server.remote(), &settings.run_dir, &settings.state_dir);
+    duties::start_git_polling(&server.use_cases(), Arc::new(git));
     let sockets = swarm_api::ContainerApiSockets {
         node: node.clone(),
         api: server.remote(),

@@ -141,6 +141,8 @@ pub enum AccountOrigin {
     Provider(String),
     /// An account that stands for the containers of a service which has been given a role for calling the cluster API.
     Containers,
+    /// The account with which the commits of a followed git repository are deployed.
+    GitSource,
 }
 
 /// A user or service account for remote API access. A new account has no permissions.
@@ -211,6 +213,9 @@ impl fmt::Display for PermissionDenied {
             AccountOrigin::Stored => write!(f, "it requires `swarm grant {account} {grant}`"),
             AccountOrigin::Provider(name) => {
                 write!(f, "it requires `swarm grant {name} {grant} --claim NAME=VALUE`")
+            }
+            AccountOrigin::GitSource => {
+                f.write_str("a deployment from git has only a deployer's rights for its own stack")
             }
             AccountOrigin::Containers if role == AccessRole::Admin => {
                 f.write_str("containers cannot have admin permissions, whatever their role")
@@ -419,7 +424,7 @@ impl AccessSpec {
 }
 
 /// Validates an account or stack name. These names appear in commands and file names.
-fn check_name(field: &str, name: &str) -> Result<(), String> {
+pub(crate) fn check_name(field: &str, name: &str) -> Result<(), String> {
     let is_plain = |it: char| it.is_ascii_alphanumeric();
     let begins = name.chars().next().is_some_and(is_plain);
     let fits =

@@ -119,6 +119,8 @@ ids! {
     ClusterImageId;
     /// The ID of a config.
     ConfigId;
+    /// The ID of a git source. It is derived from the name of the stack that follows the repository.
+    GitSourceId;
     /// The ID of a cluster network.
     NetworkId;
     /// The ID of a node. It is not a Raft ID, and a machine that leaves and joins again gets a new one.

@@ -136,6 +136,12 @@ names! {
     VolumeBackup = "volume-backup", Warning, 0;
     /// A run of a cron job has failed, hangs or has not started.
     JobFailed = "job-failed", Warning, 0;
+    /// The newest commit of a followed git repository has failed to deploy.
+    GitDeployFailed = "git-deploy-failed", Warning, 0;
+    /// The leader cannot read a followed git repository. The delay allows for a restart of the git server.
+    GitUnreachable = "git-unreachable", Warning, 60;
+    /// A stack no longer follows its git repository, because the cluster was restored or the owner has lost the right to it.
+    GitSuspended = "git-suspended", Warning, 0;
     /// The standby copy of a volume (a regularly refreshed copy on another node) is out of date.
     CopyOld = "copy-old", Warning, 0;
     /// A registry rejects the credentials with which nodes pull images.
@@ -181,6 +187,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(super::data::alarms(state));
         found.extend(super::copies::alarms(state, facts.now, &facts.local.time_zones));
         found.extend(super::jobs::alarms(state, facts.now, &facts.local.time_zones));
+        found.extend(super::git_sources::alarms(state));
         found.extend(even_managers(state));
         found.extend(super::registries::alarms(state));
         found.extend(super::routes::alarms(state, facts.now));

@@ -21,6 +21,10 @@ impl Alarm {
             AlarmName::VolumeBackup | AlarmName::CopyOld => {
                 state.service_mounting(self.subject.rsplit_once('/')?.1)
             }
+            AlarmName::GitDeployFailed | AlarmName::GitUnreachable | AlarmName::GitSuspended => {
+                let mut services = state.user_services().map(|service| service.id);
+                services.find(|service| state.stack_of_service(*service) == self.subject)
+            }
             AlarmName::CertificateMissing => {
                 let table = state.routes();
                 named(&table.routes.iter().find(|it| it.names.join(", ") == self.subject)?.service)

@@ -14,6 +14,7 @@ pub mod data;
 mod deploy_outcome;
 mod disks;
 pub mod facts;
+pub(crate) mod git_sources;
 mod hints;
 mod image_volumes;
 pub mod images;

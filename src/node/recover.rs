@@ -25,6 +25,7 @@ use crate::api::{
 };
 use crate::domain::access::AccountSuspensionAfterRestore;
 use crate::domain::cluster::{Cluster, FormerManager};
+use crate::domain::git_source::GitPauseReason;
 use crate::domain::node::{ManagerStatus, Membership, NodeSpec, Role};
 use crate::domain::{Node as Machine, NodeId, RaftId, Timestamp};
 use crate::health::REMOVED;
@@ -68,6 +69,7 @@ impl NodeHandle {
         let renewed = Cluster { worker_token: epoch.0, manager_token: epoch.0, ..known };
         let object = Object::Cluster(Arc::new(with_recovered_access(renewed, access)));
         changes.push(Change::Put { object, expect: Precondition::Any });
+        changes.extend(paused_git_sources(&state));
         let mut record = MembershipRecord::new(cluster.id, identity.node, advertise, listen);
         record.managers = vec![advertise];
         tracing::info!(cluster = %cluster.id, index = summary.index, "restoring a backup");
@@ -133,6 +135,9 @@ impl NodeHandle {
             let known = with_former_managers(&salvaged.view, cluster, (running.record.node, now));
             let object = Object::Cluster(Arc::new(with_recovered_access(known, access)));
             changes.push(Change::Put { object, expect: Precondition::Any });
+        }
+        if !report.removed.is_empty() {
+            changes.extend(paused_git_sources(&salvaged.view));
         }
         if request.run == ExecuteOrDryRun::Dry {
             self.restart_manager(running).await;
@@ -335,6 +340,16 @@ fn with_recovered_access(mut cluster: Cluster, choice: AccountSuspensionAfterRes
         access.suspend();
     }
     cluster
+}
+
+/// Returns the changes that pause all git sources. The restored state may predate a pause, a rollback or the removal of a
+/// stack, and the branch may be far ahead of the restored volumes.
+fn paused_git_sources(state: &State) -> impl Iterator<Item = Change> {
+    state.git_sources.values().map(|source| {
+        let mut source = Arc::clone(source);
+        Arc::make_mut(&mut source).status.pause(GitPauseReason::Restore);
+        Change::Put { object: Object::GitSource(source), expect: Precondition::Any }
+    })
 }
 
 fn report(

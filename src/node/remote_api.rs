@@ -1,5 +1,5 @@
 //! The TLS port for remote API clients. It is open only while this node is a manager and at least one account can sign
-//! in.
+//! in or a git webhook is enabled.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -58,7 +58,8 @@ pub(crate) struct RemoteApiPort {
 
 fn desired_spec(view: &View, now: Timestamp) -> Option<RemoteApiTlsSpec> {
     let access = view.cluster.as_ref()?.spec.access.as_ref()?;
-    if !access.is_used(now) || access.root_pem.is_empty() {
+    let has_webhook = view.git_sources.values().any(|it| it.webhook_secret.is_some());
+    if !(access.is_used(now) || has_webhook) || access.root_pem.is_empty() {
         return None;
     }
     let managers = view.managers().map(|(node, _)| node);

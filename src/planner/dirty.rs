@@ -81,6 +81,7 @@ impl ObjectsToReplan {
             // A volume claim's key does not identify its service; `from_events` marks the service instead.
             ObjectKey::Claim(_) => *self = Self::All,
             ObjectKey::Secret(_)
+            | ObjectKey::GitSource(_)
             | ObjectKey::Config(_)
             | ObjectKey::ClusterImage(_)
             | ObjectKey::Stack(_)

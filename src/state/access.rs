@@ -3,6 +3,7 @@
 mod by_label;
 mod canary;
 mod exec;
+mod git_sources;
 mod network_rules;
 mod revocation;
 mod routes;
@@ -120,13 +121,14 @@ impl Authorizer<'_> {
                 )?;
                 if before.is_none() { self.check_subnets(new) } else { Ok(()) }
             }
+            Object::GitSource(new) => self.git_source(new),
             Object::Task(new) => {
                 self.require(Permission::Deploy, Some(state.labels_of_service(new.service)), None)
             }
             Object::Node(new) => {
-                let role = state.node(new.id).map(|it| it.spec.role);
-                let right =
-                    if role == Some(new.spec.role) { Permission::Run } else { Permission::Admin };
+                let before = state.node(new.id).map(|it| (it.spec.role, it.build_network()));
+                let is_same = before == Some((new.spec.role, new.build_network()));
+                let right = if is_same { Permission::Run } else { Permission::Admin };
                 self.require(right, None, None)
             }
             Object::Cluster(_)
@@ -147,6 +149,7 @@ impl Authorizer<'_> {
                 state.secrets.get(id).map(|it| &it.spec.labels)
             }
             ObjectKey::Config(id) => state.configs.get(id).map(|it| &it.spec.labels),
+            ObjectKey::GitSource(id) => return self.git_source_removal(*id),
             ObjectKey::Node(_) => return self.require(Permission::Run, None, None),
             ObjectKey::Cluster
             | ObjectKey::Service(_)

@@ -114,6 +114,17 @@ impl AuditEventBuilder<'_> {
                 };
                 event(action, "network", &new.name, stack_of(&new.labels))
             }
+            Object::GitSource(new) => {
+                let action = match state.git_sources.get(&new.id) {
+                    Some(old) if (&old.spec, &old.owner) != (&new.spec, &new.owner) => "follow",
+                    Some(old) if old.webhook_secret != new.webhook_secret => "webhook",
+                    Some(_) if new.status.paused.is_some() => "pause",
+                    Some(old) if old.status.paused.is_some() => "resume",
+                    Some(_) => "check",
+                    None => "follow",
+                };
+                event(action, "git-source", &new.stack, &new.stack)
+            }
             Object::Task(new) => {
                 let service = self.name_of(new.service);
                 let name = format!("{service}.{}", new.slot);
@@ -143,6 +154,10 @@ impl AuditEventBuilder<'_> {
             ObjectKey::Node(id) => event("remove", "node", &state.node(*id)?.title(), ""),
             ObjectKey::Service(id) => {
                 event("remove", "service", &self.name_of(*id), state.stack_of_service(*id))
+            }
+            ObjectKey::GitSource(id) => {
+                let stack = &state.git_sources.get(id)?.stack;
+                event("remove", "git-source", stack, stack)
             }
             ObjectKey::Network(id) => {
                 let network = state.networks.get(id)?;

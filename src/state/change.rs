@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use crate::domain::access::audit::AuditRecord;
 use crate::domain::cluster_image::ClusterImage;
+use crate::domain::git_source::GitSource;
 use crate::domain::node::Description;
 use crate::domain::service::VersionNumber;
 use crate::domain::stack::{Stack, StackContent};
 use crate::domain::{
-    ClaimId, Cluster, ClusterImageId, Config, ConfigId, Network, NetworkId, NetworkNode, Node,
-    NodeId, RequestId, Revision, Secret, SecretId, Service, ServiceId, SpecVersion, StackContentId,
-    StackId, Task, TaskId, TaskStatus, Timestamp, VolumeClaim,
+    ClaimId, Cluster, ClusterImageId, Config, ConfigId, GitSourceId, Network, NetworkId,
+    NetworkNode, Node, NodeId, RequestId, Revision, Secret, SecretId, Service, ServiceId,
+    SpecVersion, StackContentId, StackId, Task, TaskId, TaskStatus, Timestamp, VolumeClaim,
 };
 
 /// A command in the Raft log: a list of changes that are applied atomically. The leader sets the command's timestamp when
@@ -106,6 +107,8 @@ pub enum Object {
     Network(Arc<Network>),
     /// A node's membership in an overlay network, with its gateway address there.
     NetworkNode(Arc<NetworkNode>),
+    /// The record that a stack follows a git repository.
+    GitSource(Arc<GitSource>),
     /// A secret.
     Secret(Arc<Secret>),
     /// A config.
@@ -139,6 +142,8 @@ pub enum ObjectKey {
     Network(NetworkId),
     /// The key of a node's membership in an overlay network.
     NetworkNode(NetworkId, NodeId),
+    /// The key of the record that a stack follows a git repository.
+    GitSource(GitSourceId),
     /// The key of a secret.
     Secret(SecretId),
     /// The key of a config.
@@ -167,6 +172,7 @@ impl Object {
             Self::Task(task) => ObjectKey::Task(task.id),
             Self::Network(network) => ObjectKey::Network(network.id),
             Self::NetworkNode(part) => ObjectKey::NetworkNode(part.network, part.node),
+            Self::GitSource(source) => ObjectKey::GitSource(source.id),
             Self::Secret(secret) => ObjectKey::Secret(secret.id),
             Self::Config(config) => ObjectKey::Config(config.id),
             Self::Claim(claim) => ObjectKey::Claim(claim.id),

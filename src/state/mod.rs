@@ -14,6 +14,7 @@ pub mod assignment;
 mod audit;
 mod audit_events;
 mod authorship;
+mod builders;
 pub(crate) mod canary;
 mod certificates;
 mod change;
@@ -46,6 +47,7 @@ mod view;
 pub use access::VolumeOperation;
 pub use addresses::IpAddressOwner;
 pub use apply::apply;
+pub use builders::{BuildNetwork, BuilderNode};
 pub use change::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection,
 };
@@ -61,12 +63,13 @@ use std::sync::Arc;
 
 use crate::domain::access::audit::AuditRecord;
 use crate::domain::cluster_image::ClusterImage;
+use crate::domain::git_source::GitSource;
 use crate::domain::service::{Protocol, VersionNumber};
 use crate::domain::stack::{Stack, StackContent};
 use crate::domain::{
-    ClaimId, Cluster, ClusterImageId, Config, ConfigId, Network, NetworkId, NetworkNode, Node,
-    NodeId, Position, Secret, SecretId, Service, ServiceId, SpecVersion, StackContentId, StackId,
-    Task, TaskId, Timestamp, VolumeClaim,
+    ClaimId, Cluster, ClusterImageId, Config, ConfigId, GitSourceId, Network, NetworkId,
+    NetworkNode, Node, NodeId, Position, Secret, SecretId, Service, ServiceId, SpecVersion,
+    StackContentId, StackId, Task, TaskId, Timestamp, VolumeClaim,
 };
 
 /// The replicated cluster state: the data that all managers agree on through Raft. Cloning is O(1), because the tables
@@ -92,6 +95,8 @@ pub struct State {
     pub networks: Table<NetworkId, Network>,
     /// The nodes that take part in a network, each with its gateway address there.
     pub network_nodes: Table<(NetworkId, NodeId), NetworkNode>,
+    /// The records of the stacks that follow a git repository.
+    pub git_sources: Table<GitSourceId, GitSource>,
     /// All secrets of the cluster, by ID.
     pub secrets: Table<SecretId, Secret>,
     /// All configs of the cluster, by ID.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{Object, ObjectKey};
 use crate::domain::cluster_image::ClusterImage;
+use crate::domain::git_source::GitSource;
 use crate::domain::stack::Stack;
 use crate::domain::{
     Cluster, Config, Meta, Network, NetworkNode, Node, Secret, Service, Task, VolumeClaim,
@@ -23,6 +24,7 @@ impl ObjectKey {
             Self::Task(_) => "task",
             Self::Network(_) => "network",
             Self::NetworkNode(..) => "network node",
+            Self::GitSource(_) => "git source",
             Self::Secret(_) => "secret",
             Self::Config(_) => "config",
             Self::Claim(_) => "claim",
@@ -44,6 +46,7 @@ impl ObjectKey {
             Self::Task(id) => id.to_string(),
             Self::Network(id) => id.to_string(),
             Self::NetworkNode(network, node) => format!("{network}:{node}"),
+            Self::GitSource(id) => id.to_string(),
             Self::Secret(id) => id.to_string(),
             Self::Config(id) => id.to_string(),
             Self::Claim(id) => id.to_string(),
@@ -68,6 +71,7 @@ impl Object {
             Self::Task(it) => Some(it.meta),
             Self::Network(it) => Some(it.meta),
             Self::NetworkNode(it) => Some(it.meta),
+            Self::GitSource(it) => Some(it.meta),
             Self::Secret(it) => Some(it.meta),
             Self::Config(it) => Some(it.meta),
             Self::Claim(it) => Some(it.meta),
@@ -89,6 +93,7 @@ impl Object {
             Self::NetworkNode(it) => {
                 Self::NetworkNode(Arc::new(NetworkNode { meta, ..(**it).clone() }))
             }
+            Self::GitSource(it) => Self::GitSource(Arc::new(GitSource { meta, ..(**it).clone() })),
             Self::Secret(it) => Self::Secret(Arc::new(Secret { meta, ..(**it).clone() })),
             Self::Config(it) => Self::Config(Arc::new(Config { meta, ..(**it).clone() })),
             Self::Claim(it) => Self::Claim(Arc::new(VolumeClaim { meta, ..(**it).clone() })),
@@ -111,6 +116,7 @@ impl Object {
             (Self::Network(a), Self::Network(b)) => {
                 (a.removing, &a.name, &a.labels) != (b.removing, &b.name, &b.labels)
             }
+            (Self::GitSource(a), Self::GitSource(b)) => (&a.spec, &a.owner) != (&b.spec, &b.owner),
             (Self::Secret(a), Self::Secret(b)) => a.spec != b.spec,
             (Self::Config(a), Self::Config(b)) => a.spec != b.spec,
             (Self::Task(_), Self::Task(_))

@@ -43,6 +43,7 @@ impl State {
             .chain(self.tasks.values().cloned().map(Object::Task))
             .chain(self.networks.values().cloned().map(Object::Network))
             .chain(self.network_nodes.values().cloned().map(Object::NetworkNode))
+            .chain(self.git_sources.values().cloned().map(Object::GitSource))
             .chain(self.secrets.values().cloned().map(Object::Secret))
             .chain(self.configs.values().cloned().map(Object::Config))
             .chain(self.claims.values().cloned().map(Object::Claim))
@@ -67,6 +68,7 @@ impl State {
             ObjectKey::NetworkNode(network, node) => {
                 self.network_nodes.get(&(*network, *node)).cloned().map(Object::NetworkNode)
             }
+            ObjectKey::GitSource(id) => self.git_sources.get(id).cloned().map(Object::GitSource),
             ObjectKey::Secret(id) => self.secrets.get(id).cloned().map(Object::Secret),
             ObjectKey::Config(id) => self.configs.get(id).cloned().map(Object::Config),
             ObjectKey::Claim(id) => self.claims.get(id).cloned().map(Object::Claim),
@@ -124,6 +126,9 @@ impl State {
                 let owner = Arc::new(IpAddressOwner::Gateway(row.node));
                 self.addresses.insert((row.network, IpAddr::V4(row.gateway)), owner);
                 self.network_nodes.insert((row.network, row.node), row);
+            }
+            Object::GitSource(row) => {
+                self.git_sources.insert(row.id, row);
             }
             Object::Secret(row) => {
                 let (id, name) = (row.id, row.spec.name.clone());
@@ -188,6 +193,9 @@ impl State {
                 if let Some(old) = self.network_nodes.remove(&(*network, *node)) {
                     self.addresses.remove(&(*network, IpAddr::V4(old.gateway)));
                 }
+            }
+            ObjectKey::GitSource(id) => {
+                self.git_sources.remove(id);
             }
             ObjectKey::Secret(id) => {
                 if let Some(old) = self.secrets.remove(id) {

@@ -51,7 +51,7 @@ pub(super) fn check(
         (Object::Node(new), Some(Object::Node(old))) => node(state, new, Some(old)),
         (Object::Node(new), _) => node(state, new, None),
         (Object::Claim(new), old) => claim(state, new, old),
-        (Object::Stack(_) | Object::StackContent(_), _) => Ok(()),
+        (Object::Stack(_) | Object::StackContent(_) | Object::GitSource(_), _) => Ok(()),
         (Object::Audit(_), _) => broken("audit records cannot be written directly"),
         (Object::Cluster(_) | Object::SpecVersion(_) | Object::ClusterImage(_), _) => Ok(()),
     }

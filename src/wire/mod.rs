@@ -8,6 +8,7 @@ mod attachment;
 mod audit;
 pub(crate) mod cluster;
 mod cluster_image;
+mod git_source;
 mod log_filter;
 mod network;
 pub mod object;

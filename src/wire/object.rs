@@ -9,8 +9,8 @@ use super::parts::{
 };
 use super::{DecodeError, types};
 use crate::domain::{
-    ClaimId, ClusterImageId, ConfigId, NetworkId, NodeId, Revision, SecretId, ServiceId,
-    StackContentId, StackId, TaskId,
+    ClaimId, ClusterImageId, ConfigId, GitSourceId, NetworkId, NodeId, Revision, SecretId,
+    ServiceId, StackContentId, StackId, TaskId,
 };
 use crate::state::{Change, Object, ObjectKey, Precondition, Rejection};
 
@@ -55,6 +55,7 @@ impl From<&Object> for types::Object {
             Object::Task(it) => Kind::Task((&**it).into()),
             Object::Network(it) => Kind::Network((&**it).into()),
             Object::NetworkNode(it) => Kind::NetworkNode((&**it).into()),
+            Object::GitSource(it) => Kind::GitSource((&**it).into()),
             Object::Secret(it) => Kind::Secret((&**it).into()),
             Object::Config(it) => Kind::Config((&**it).into()),
             Object::Claim(it) => Kind::Claim((&**it).into()),
@@ -80,6 +81,7 @@ impl TryFrom<types::Object> for Object {
             Kind::Task(it) => Self::Task(Arc::new(it.try_into()?)),
             Kind::Network(it) => Self::Network(Arc::new(it.try_into()?)),
             Kind::NetworkNode(it) => Self::NetworkNode(Arc::new(it.try_into()?)),
+            Kind::GitSource(it) => Self::GitSource(Arc::new(it.try_into()?)),
             Kind::Secret(it) => Self::Secret(Arc::new(it.try_into()?)),
             Kind::Config(it) => Self::Config(Arc::new(it.try_into()?)),
             Kind::Claim(it) => Self::Claim(Arc::new(it.try_into()?)),
@@ -111,6 +113,7 @@ impl From<&ObjectKey> for types::ObjectKey {
             ObjectKey::StackContent(stack, id) => {
                 (13, Some(stack.to_bytes()), Some(id.to_bytes()), 0)
             }
+            ObjectKey::GitSource(id) => (14, Some(id.to_bytes()), None, 0),
             ObjectKey::Audit(number) => (60, None, None, *number),
         };
         let bytes = |id: Option<[u8; 16]>| id.map(encode_id).unwrap_or_default();
@@ -142,6 +145,7 @@ impl TryFrom<types::ObjectKey> for ObjectKey {
                 let content = id("second", &it.second, StackContentId::from_slice)?;
                 Self::StackContent(id("id", &it.id, StackId::from_slice)?, content)
             }
+            14 => Self::GitSource(id("id", &it.id, GitSourceId::from_slice)?),
             60 => Self::Audit(it.number),
             other => return Err(invalid_field("kind", format!("unknown object kind {other}"))),
         })
@@ -250,7 +254,7 @@ impl TryFrom<types::Change> for Change {
 }
 
 /// The kinds of cluster objects that the error for a rejected Raft proposal can name.
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 12] = [
     "cluster",
     "node",
     "service",
@@ -258,6 +262,7 @@ const KINDS: [&str; 11] = [
     "task",
     "network",
     "network node",
+    "git source",
     "secret",
     "config",
     "claim",

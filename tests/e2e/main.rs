@@ -30,6 +30,7 @@ mod external;
 mod faults;
 mod flood;
 mod front;
+mod git;
 mod hosts;
 mod images;
 mod input;

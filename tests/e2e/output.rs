@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use crate::git::server::GitServer;
 use crate::lab::{IMAGE, Lab, disk};
 
 const COMMANDS: &str = include_str!("../../src/cli/tests/commands.txt");
@@ -96,6 +97,8 @@ impl Shop {
         ] {
             self.run(line);
         }
+        self.run(&format!("stack follow --detach --insecure blog {}", GitServer::start().url));
+        self.run("stack git pause blog");
         let node = || self.run("service ps nightly --format {{.Node}}");
         self.lab.until("the job runs with its volume", || node() == "host-2");
         self.lab.until("the task is measured", || !self.run("service stats -q").is_empty());

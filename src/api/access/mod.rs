@@ -34,6 +34,7 @@ use super::exec_sessions::ExecAccountAndTask;
 use super::route_entry::{RouteAccessRule, RouteTable};
 use crate::app::accounts::digest;
 use crate::app::audit::AuditActor;
+use crate::app::git_sources::job::GitDeployJob;
 use crate::app::logins::{exchange, key_id};
 use crate::app::{Caller, ReadConsistency};
 use crate::domain::access::swarm_api::LABEL_API;
@@ -54,6 +55,8 @@ pub(super) enum RequestSource {
     /// The API request comes from a container on this host. Holds the API access role that the container's service was
     /// granted.
     Container(AccessRole),
+    /// The connection of the process that deploys a commit of a followed git repository.
+    GitJob(Arc<GitDeployJob>),
     /// A TLS connection from another machine.
     Remote(Arc<RemoteConnection>),
 }
@@ -84,8 +87,14 @@ pub(super) async fn auth_middleware(
         }
         Some(RequestSource::Monitor) => return next.run(request).await,
         Some(RequestSource::Container(role)) => {
-            let role = *role;
-            return handle_container_request(&ctx, (path, rule), role, request, next).await;
+            let account = container_account(*role);
+            let identify = |_: &View| Ok((account, "container"));
+            return handle_local_request(&ctx, (path, rule), identify, request, next).await;
+        }
+        Some(RequestSource::GitJob(job)) => {
+            let job = Arc::clone(job);
+            let identify = |view: &View| Ok((job.account(view)?, "git"));
+            return handle_local_request(&ctx, (path, rule), identify, request, next).await;
         }
         Some(RequestSource::Remote(connection)) => Arc::clone(connection),
         None => return unauthorized(&AuthenticationError::Nobody),
@@ -130,11 +139,18 @@ pub(super) async fn auth_middleware(
     redaction::redact_response(&account, &view, (rule, &id), response).await
 }
 
-/// Authorizes and handles a request from a container.
-async fn handle_container_request(
+/// Returns the account of the containers that have an API role.
+fn container_account(role: AccessRole) -> Account {
+    let (name, grants) = (format!("{LABEL_API}={}", role.as_str()), vec![RoleGrant::of(role)]);
+    Account { name, grants, origin: AccountOrigin::Containers, ..Account::default() }
+}
+
+/// Authorizes and handles a request from a container or a git job. `identify` returns the account that the socket stands
+/// for, and the request's origin for the audit log.
+async fn handle_local_request(
     ctx: &HandlerContext,
     (path, rule): (&'static str, RouteAccessRule),
-    role: AccessRole,
+    identify: impl FnOnce(&View) -> Result<(Account, &'static str), Error>,
     request: Request<Body>,
     next: Next,
 ) -> Response {
@@ -142,15 +158,15 @@ async fn handle_container_request(
     if rule.2 == Permission::Ask {
         return next.run(Request::from_parts(parts, body)).await;
     }
-    let name = format!("{LABEL_API}={}", role.as_str());
-    let actor = AuditActor::new(name.clone(), String::new(), "container".to_owned());
-    let grants = vec![RoleGrant::of(role)];
-    let account =
-        Arc::new(Account { name, grants, origin: AccountOrigin::Containers, ..Account::default() });
     let view = match ctx.read_to_change().await {
         Ok(read) => read.view,
         Err(error) => return error.into_response(),
     };
+    let (account, from) = match identify(&view) {
+        Ok((account, from)) => (Arc::new(account), from),
+        Err(error) => return error.into_response(),
+    };
+    let actor = AuditActor::new(account.name.clone(), String::new(), from.to_owned());
     let id = object_reference(&mut parts).await;
     if let Err(error) = rule.authorize(&view, &account, &id) {
         ctx.app.audit_denied(&actor, AuditedRequest::new(parts.method, path, parts.uri).to_event());

@@ -124,6 +124,7 @@ fn unlabelled_event(event: &Event, state: &State) -> Option<ApiEventMessage> {
         Object::Cluster(_)
         | Object::SpecVersion(_)
         | Object::Task(_)
+        | Object::GitSource(_)
         | Object::NetworkNode(_)
         | Object::Claim(_)
         | Object::ClusterImage(_)

@@ -7,6 +7,7 @@ mod confinement;
 mod engine;
 mod errors;
 mod evictions;
+mod git_sources;
 mod golden;
 mod images;
 mod instances;

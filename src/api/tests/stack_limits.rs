@@ -18,7 +18,7 @@ fn service(name: &str, replicas: u64, nano_cpus: u64) -> Value {
 }
 
 impl TestApi {
-    async fn limit_stack(&self, limits: Value) {
+    pub(super) async fn limit_stack(&self, limits: Value) {
         let cluster = self.get("/swarm").await.json();
         let mut spec = cluster["Spec"].clone();
         spec["Stacks"] = json!([limits]);

@@ -65,7 +65,7 @@ impl StackFileFlags {
             shell.out.note(format_args!("Using {}", names.join(" and ")))?;
         }
         let request = StackLoadOptions { files, env_files, profiles };
-        Ok(StackFiles { request, traefik_files: traefik_file, strict, fallback: None })
+        Ok(StackFiles { request, traefik_files: traefik_file, strict, ..StackFiles::default() })
     }
 
     /// Loads the stack, and returns it with its name: the given name, or else the name in the files.

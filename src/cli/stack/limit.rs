@@ -1,4 +1,4 @@
-//! `swarm stack limit`: shows and sets the quota, the domains and the backup locations of stacks.
+//! `swarm stack limit`: shows and sets the quota, the domains, the backup locations and the git repositories of stacks.
 
 use clap::Args;
 
@@ -37,6 +37,9 @@ pub(crate) struct StackLimitArgs {
     /// Allow deployers to back up to this directory or bucket (repeatable; replaces the list), or 'none'
     #[arg(long = "backup-location", value_name = "LOCATION", requires = "stack")]
     backup_locations: Vec<String>,
+    /// Allow deployers to follow this git repository, or those below this URL (repeatable; replaces the list), or 'none'
+    #[arg(long = "git-repository", value_name = "URL", requires = "stack")]
+    git_repositories: Vec<String>,
     #[command(flatten)]
     list: ListArgs,
 }
@@ -69,7 +72,7 @@ fn tasks(text: &str) -> Result<StackQuotaArg, String> {
 }
 
 const LIMIT_TABLE: TableLayout = TableLayout {
-    template: "{{.Name}}\t{{.CPUs}}\t{{.Memory}}\t{{.Tasks}}\t{{.Domains}}\t{{.BackupLocations}}",
+    template: "{{.Name}}\t{{.CPUs}}\t{{.Memory}}\t{{.Tasks}}\t{{.Domains}}\t{{.BackupLocations}}\t{{.GitRepositories}}",
     headings: &[
         ("Name", "STACK"),
         ("CPUs", "CPUS"),
@@ -77,6 +80,7 @@ const LIMIT_TABLE: TableLayout = TableLayout {
         ("Tasks", "TASKS"),
         ("Domains", "DOMAINS"),
         ("BackupLocations", "BACKUP LOCATIONS"),
+        ("GitRepositories", "GIT REPOSITORIES"),
     ],
 };
 
@@ -102,7 +106,7 @@ impl StackLimitArgs {
         };
         let unlimited = StackLimits { name: name.clone(), ..StackLimits::default() };
         let before = spec.limits_of_stack(name).unwrap_or(&unlimited).clone();
-        let limits = self.applied_to(before.clone());
+        let limits = self.applied_to(before.clone())?;
         if limits != before {
             let all = spec.stacks.get_or_insert_default();
             all.retain(|it| it.name != *name);
@@ -121,20 +125,24 @@ impl StackLimitArgs {
         query.print(&mut shell.out, [row(&limits)])
     }
 
-    fn applied_to(&self, limits: StackLimits) -> StackLimits {
+    fn applied_to(&self, limits: StackLimits) -> Result<StackLimits, UsageError> {
         let list = |given: Vec<String>, before: Vec<String>| match given.is_empty() {
             true => before,
             false => given.into_iter().filter(|it| it != NO_LIMIT).collect(),
         };
         let domains = self.domains.iter().map(|it| it.trim_end_matches('.').to_ascii_lowercase());
-        StackLimits {
+        let allowed = limits.git_repositories.iter().map(ToString::to_string).collect();
+        let repositories = list(self.git_repositories.clone(), allowed).into_iter();
+        let repositories = repositories.map(|url| url.try_into().map_err(UsageError));
+        Ok(StackLimits {
             name: limits.name,
             nano_cpus: self.cpus.map_or(limits.nano_cpus, |it| it.0),
             memory_bytes: self.memory.map_or(limits.memory_bytes, |it| it.0),
             tasks: self.tasks.map_or(limits.tasks, |it| it.0),
             domains: list(domains.collect(), limits.domains),
             backup_locations: list(self.backup_locations.clone(), limits.backup_locations),
-        }
+            git_repositories: repositories.collect::<Result<_, _>>()?,
+        })
     }
 }
 
@@ -142,6 +150,7 @@ fn row(limits: &StackLimits) -> OutputRow {
     let shown = |amount: Option<u64>, text: fn(i64) -> String| {
         amount.map(|it| text(i64::try_from(it).unwrap_or(i64::MAX))).unwrap_or_default()
     };
+    let repositories: Vec<_> = limits.git_repositories.iter().map(ToString::to_string).collect();
     OutputRow::default()
         .with("Name", limits.name.as_str())
         .with("CPUs", shown(limits.nano_cpus, units::cpus))
@@ -149,4 +158,5 @@ fn row(limits: &StackLimits) -> OutputRow {
         .with("Tasks", shown(limits.tasks, |count| count.to_string()))
         .with("Domains", limits.domains.join(", "))
         .with("BackupLocations", limits.backup_locations.join(", "))
+        .with("GitRepositories", repositories.join(", "))
 }

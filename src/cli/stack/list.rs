@@ -18,7 +18,7 @@ use crate::manifest::NAMESPACE;
 
 const STACKS: TableLayout = TableLayout {
     template: "{{.Name}}\t{{.Services}}",
-    headings: &[("Name", "NAME"), ("Services", "SERVICES")],
+    headings: &[("Name", "NAME"), ("Services", "SERVICES"), ("Git", "GIT")],
 };
 
 const STACK_LIST: ListDefinition = ListDefinition {
@@ -102,14 +102,21 @@ impl StackListArgs {
     /// Lists stacks.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         let query = self.list.query(STACK_LIST)?;
+        let sources = shell.client.list_git_sources().await?;
+        // Docker's table has two columns, so the third appears only if a stack follows a repository.
+        let table = TableLayout { template: "{{.Name}}\t{{.Services}}\t{{.Git}}", ..STACKS };
+        let with_git = ListDefinition { table, ..STACK_LIST };
+        let query = if sources.is_empty() { query } else { self.list.query(with_git)? };
         let filters = FilterArgs::default().with("label", NAMESPACE);
         let services = shell.client.list_services(&filters).await?;
-        let mut stacks: BTreeMap<&str, u64> = BTreeMap::new();
+        let mut stacks: BTreeMap<&str, u64> = sources.iter().map(|it| (&*it.stack, 0)).collect();
         for name in services.iter().filter_map(|service| service.spec.labels.get(NAMESPACE)) {
             *stacks.entry(name).or_default() += 1;
         }
         let row = |(name, count): (&str, u64)| {
-            OutputRow::default().with("Name", name).with("Services", count.to_string())
+            let git = sources.iter().find(|it| it.stack == name).map(super::git::state_text);
+            let row = OutputRow::default().with("Name", name).with("Services", count.to_string());
+            row.with("Git", git.unwrap_or_default())
         };
         query.print(&mut shell.out, stacks.into_iter().map(row))
     }

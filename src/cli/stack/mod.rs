@@ -2,6 +2,7 @@
 
 mod deploy;
 mod files;
+mod git;
 mod history;
 mod limit;
 mod list;
@@ -10,6 +11,7 @@ mod rollback;
 
 use clap::Subcommand;
 pub(crate) use deploy::PlanHasChangesError;
+pub use git::deploy_checkout;
 
 use super::shell::CommandContext;
 
@@ -38,7 +40,14 @@ pub(crate) enum StackCommand {
     Diff(history::StackDiffArgs),
     /// Roll back the last deployment of a stack, or return to an earlier one
     Rollback(rollback::StackRollbackArgs),
-    /// Show or set a stack's quota, domains and backup locations
+    /// Deploy a stack from a git repository, now and with every new commit
+    Follow(git::StackFollowArgs),
+    /// Stop following a git repository
+    Unfollow(git::StackUnfollowArgs),
+    /// Show and control the stacks that follow a git repository
+    #[command(subcommand)]
+    Git(git::StackGitCommand),
+    /// Show or set a stack's quota, domains, backup locations and git repositories
     Limit(limit::StackLimitArgs),
     /// Remove one or more stacks
     #[command(visible_aliases = ["remove", "down"])]
@@ -58,6 +67,9 @@ impl StackCommand {
             Self::History(command) => command.run(shell).await,
             Self::Diff(command) => command.run(shell).await,
             Self::Rollback(command) => command.run(shell).await,
+            Self::Follow(command) => command.run(shell).await,
+            Self::Unfollow(command) => command.run(shell).await,
+            Self::Git(command) => command.run(shell).await,
             Self::Limit(command) => command.run(shell).await,
             Self::Rm(command) => command.run(shell).await,
         }

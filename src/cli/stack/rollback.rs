@@ -89,6 +89,7 @@ impl StackRollbackArgs {
             return Ok(());
         }
         self.confirm_removals(shell, &planned.plan).await?;
+        super::git::pause_for_rollback(shell, stack).await?;
         // The plan has shown the notes.
         planned.plan.steps.iter_mut().for_each(|step| step.notes.clear());
         let screen = (!self.quiet).then(|| shell.out.screen());
@@ -111,6 +112,7 @@ impl StackRollbackArgs {
             return Ok(());
         }
         self.confirm_removals(shell, &plan).await?;
+        super::git::pause_for_rollback(shell, &self.stack).await?;
         let (history, source) = ((self.stack.as_str(), &head), DeploySource::Rollback { to: None });
         let recorder = DeployRecorder::begin(&mut shell.session(), history, source, &[]).await?;
         let result =

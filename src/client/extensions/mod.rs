@@ -4,6 +4,7 @@ mod accounts;
 pub(crate) mod audit;
 pub(crate) mod cluster_backups;
 pub(crate) mod cluster_images;
+pub(crate) mod git_sources;
 mod images;
 pub(crate) mod map;
 mod network_rules;

@@ -65,6 +65,8 @@ pub(crate) struct PlannedDeploy {
     /// What has started the deployment, for the stack's history.
     pub(crate) source: DeploySource,
     history_head: HistoryHead,
+    /// The services that an interrupted attempt at this deployment has changed, and that are awaited and rolled back with it.
+    pub(crate) unfinished: BTreeSet<String>,
 }
 
 impl PlannedDeploy {
@@ -112,7 +114,14 @@ impl PlannedDeploy {
         checks::check_policy(&plan, &cluster.spec.spec_policy())?;
         dry_run::check(session.client, &name, &plan).await?;
         routes::add_route_notes(session.client, &mut plan).await?;
-        Ok(Self { name, stack, plan, source: DeploySource::CommandLine, history_head })
+        Ok(Self {
+            name,
+            stack,
+            plan,
+            source: DeploySource::CommandLine,
+            history_head,
+            unfinished: [].into(),
+        })
     }
 
     /// Creates a deployment from a plan that has been checked, and that needs no stack files.
@@ -122,7 +131,14 @@ impl PlannedDeploy {
         source: DeploySource,
         history_head: HistoryHead,
     ) -> Self {
-        Self { name: name.to_owned(), stack: Stack::default(), plan, source, history_head }
+        Self {
+            name: name.to_owned(),
+            stack: Stack::default(),
+            plan,
+            source,
+            history_head,
+            unfinished: [].into(),
+        }
     }
 
     /// Applies the plan, and waits until the services converge.
@@ -134,7 +150,7 @@ impl PlannedDeploy {
         session: &mut ClientWithOutputObserver<'_>,
         options: DeployOptions,
     ) -> anyhow::Result<()> {
-        let Self { name, stack, plan, source, history_head } = self;
+        let Self { name, stack, plan, source, history_head, unfinished } = self;
         for step in &plan.steps {
             for note in &step.notes {
                 session.out.note(format_args!("{} {}: {note}", step.kind.as_str(), step.name))?;
@@ -143,7 +159,7 @@ impl PlannedDeploy {
         if plan.changing_steps().next().is_none() {
             session.out.line(format_args!("stack {name} is up to date"))?;
         }
-        let recorder = if plan.changes_stack() {
+        let recorder = if plan.changes_stack() || !unfinished.is_empty() {
             let history = (name.as_str(), history_head);
             DeployRecorder::begin(session, history, source.clone(), &stack.source_files).await?
         } else {
@@ -151,6 +167,7 @@ impl PlannedDeploy {
         };
         let mut work = DeploymentInProgress {
             recorder: &recorder,
+            unfinished,
             options,
             timeout: options.timeout.map(DeployTimeout::start),
             name,
@@ -189,6 +206,7 @@ fn changed(plan: &StackPlan) -> BTreeSet<String> {
 /// The state of a deployment in progress.
 struct DeploymentInProgress<'a> {
     recorder: &'a DeployRecorder,
+    unfinished: &'a BTreeSet<String>,
     options: DeployOptions,
     timeout: Option<DeployTimeout>,
     name: &'a str,
@@ -210,7 +228,7 @@ impl DeploymentInProgress<'_> {
         plan: &StackPlan,
     ) -> anyhow::Result<()> {
         let (mut applied, mut has_waited_for_services) = (BTreeSet::new(), false);
-        let changed = changed(plan);
+        let changed = &changed(plan) | self.unfinished;
         for step in &plan.steps {
             let hook = plan.hooks.get(&step.name).filter(|_| step.kind == ObjectKind::Service);
             if let Some(phase) = hook.filter(|it| **it >= DeployHookPhase::Post)
@@ -310,7 +328,7 @@ impl DeploymentInProgress<'_> {
             Err(error) => Err(error.into()),
         };
         match returned {
-            Ok(()) => anyhow!("the deployment failed, and stack {} was rolled back", self.name),
+            Ok(()) => anyhow!(rollback::DeployRolledBack::new(self.name, why)),
             Err(other) => other.context(format!("cannot roll back stack {}", self.name)),
         }
     }
@@ -324,11 +342,8 @@ impl DeploymentInProgress<'_> {
         let is_ours = |service: &&reply::ApiService| {
             // A service that this deployment did not reach, or that its own update policy has rolled back, has an earlier
             // number.
-            service
-                .spec
-                .labels
-                .get(LABEL_LAST_DEPLOY)
-                .is_some_and(|number| *number == plan.deploy.to_string())
+            service.spec.labels.get(LABEL_LAST_DEPLOY) == Some(&plan.deploy.to_string())
+                || self.unfinished.contains(&service.spec.name)
         };
         let ours: Vec<&reply::ApiService> = services.iter().filter(is_ours).collect();
         let returned = rollback::roll_back_services(session, &ours).await?;

@@ -1,5 +1,6 @@
 //! Reads the files of a stack.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -26,6 +27,8 @@ pub(crate) struct StackFiles {
     pub(crate) strict: bool,
     /// The stack's name if neither the caller nor the files give one.
     pub(crate) fallback: Option<String>,
+    /// The variables that take precedence over this process's environment.
+    pub(crate) variables: BTreeMap<String, String>,
 }
 
 /// The files of a stack after merges and interpolation.
@@ -63,7 +66,7 @@ impl StackFiles {
         out: &mut dyn Observer,
         given: Option<&str>,
     ) -> anyhow::Result<(String, Stack)> {
-        with_outside(|outside| {
+        with_outside(&self.variables, |outside| {
             let log = Diagnostics::default();
             let project = self.load(outside, &log)?;
             let name = given.or_else(|| project.name()).or(self.fallback.as_deref());
@@ -95,7 +98,7 @@ impl StackFiles {
     /// # Errors
     /// Returns all errors found in the files.
     pub(crate) fn merged(&self, out: &mut dyn Observer) -> anyhow::Result<MergedStackFiles> {
-        with_outside(|outside| {
+        with_outside(&self.variables, |outside| {
             let log = Diagnostics::default();
             let project = self.load(outside, &log)?;
             // The project is converted to a stack only to collect the conversion's diagnostics.
@@ -158,6 +161,7 @@ fn check_name(name: &str) -> anyhow::Result<()> {
 
 /// Calls a function with access to this process's files and environment variables.
 fn with_outside<T>(
+    variables: &BTreeMap<String, String>,
     read: impl FnOnce(&ClientEnvironment<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let dir = std::env::current_dir().context("cannot determine the current directory")?;
@@ -165,7 +169,8 @@ fn with_outside<T>(
         let path = path.to_str().ok_or_else(|| io::Error::other("the path is not valid UTF-8"))?;
         os::read_input(path, most)
     };
-    read(&ClientEnvironment { read: &file, variable: &env::caller, dir: &dir })
+    let variable = |name: &str| variables.get(name).cloned().or_else(|| env::caller(name));
+    read(&ClientEnvironment { read: &file, variable: &variable, dir: &dir })
 }
 
 /// Converts a single service definition in Compose format to a spec.

@@ -42,7 +42,13 @@ pub(crate) async fn remove_stack(
     removal: ServiceRemovalOrder,
 ) -> anyhow::Result<Option<Vec<String>>> {
     let mut failures = Vec::new();
-    let mut is_there = remove_services(session, stack, removal, &mut failures).await?;
+    // The git source goes first, or its next commit would deploy the stack again.
+    let mut is_there = session.client.has_git_source(stack).await?;
+    if is_there {
+        session.client.remove_git_source(stack).await?;
+        session.out.line(format_args!("Removing the git source of stack {stack}"))?;
+    }
+    is_there |= remove_services(session, stack, removal, &mut failures).await?;
     for kind in [ObjectKind::Secret, ObjectKind::Config, ObjectKind::Network] {
         let mine = stack_filter(stack);
         // Each engine has a local copy of a network with the same labels; the managers remove the copies.

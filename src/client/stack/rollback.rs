@@ -150,6 +150,21 @@ pub(crate) async fn roll_back_services(
     Ok(returned)
 }
 
+/// The error of an atomic deployment that has failed and was rolled back.
+#[derive(Debug, thiserror::Error)]
+#[error("the deployment failed, and stack {stack} was rolled back")]
+pub(crate) struct DeployRolledBack {
+    stack: String,
+    /// The reason why the deployment has failed, which was printed before the rollback.
+    pub(crate) reason: String,
+}
+
+impl DeployRolledBack {
+    pub(super) fn new(stack: &str, reason: &anyhow::Error) -> Self {
+        Self { stack: stack.to_owned(), reason: format!("{reason:#}") }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -112,7 +112,9 @@ impl Account {
             AccountOrigin::Provider(provider) => {
                 format!("it requires `swarm grant {provider} {grant} --claim NAME=VALUE`")
             }
-            AccountOrigin::Containers => "it requires an account".to_owned(),
+            AccountOrigin::Containers | AccountOrigin::GitSource => {
+                "it requires an account".to_owned()
+            }
         };
         Err(format!("{name} may not run commands in this container: {remedy}"))
     }

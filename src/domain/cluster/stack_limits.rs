@@ -1,8 +1,9 @@
-//! The limits that an admin sets for a stack: its resource quota, its domains and its backup locations.
+//! The limits that an admin sets for a stack: its resource quota, its domains, its backup locations and its git repositories.
 
 use serde::{Deserialize, Serialize};
 
 use super::ClusterSpec;
+use crate::domain::git_source::GitUrl;
 
 /// The limits of one stack. An absent quota or an empty list of domains means no limit.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -25,6 +26,9 @@ pub struct StackLimits {
     /// The directories and buckets to which the stack's deployers may back up its volumes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backup_locations: Vec<String>,
+    /// The git repositories, or servers and directories of repositories, that the stack's deployers may follow.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub git_repositories: Vec<GitUrl>,
 }
 
 impl StackLimits {

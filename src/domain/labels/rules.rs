@@ -100,7 +100,7 @@ impl LabelFamily {
             Self::Data => &[LabelTarget::Service, LabelTarget::Volume],
             Self::Backup | Self::SnapshotOf | Self::Writable => &[LabelTarget::Volume],
             Self::Container | Self::NonRoot | Self::SecretVariables => &[LabelTarget::Container],
-            Self::Relay | Self::Taint => &[LabelTarget::Node],
+            Self::Builder | Self::Relay | Self::Taint => &[LabelTarget::Node],
             Self::Rebalance => &[LabelTarget::Cluster],
             Self::Acme | Self::Certificate => &[LabelTarget::Secret],
             Self::Shared => &[
@@ -140,6 +140,7 @@ impl LabelFamily {
         match self {
             Self::Relay | Self::Taint => LabelPermission::Operator,
             Self::Api
+            | Self::Builder
             | Self::Backup
             | Self::Certificate
             | Self::Priority
@@ -211,6 +212,7 @@ impl LabelFamily {
             | Self::Front
             | Self::NonRoot
             | Self::Rebalance
+            | Self::Builder
             | Self::Relay
             | Self::SecretVariables
             | Self::SnapshotOf
@@ -247,6 +249,7 @@ impl LabelFamily {
             | Self::Ports
             | Self::Priority
             | Self::Probe
+            | Self::Builder
             | Self::Relay
             | Self::Route
             | Self::Schedule
@@ -300,6 +303,7 @@ impl LabelFamily {
             | Self::Ports
             | Self::Priority
             | Self::Rebalance
+            | Self::Builder
             | Self::Relay
             | Self::Route
             | Self::Schedule
@@ -345,6 +349,7 @@ impl LabelFamily {
             | Self::Priority
             | Self::Probe
             | Self::Rebalance
+            | Self::Builder
             | Self::Relay
             | Self::Route
             | Self::SecretVariables
@@ -396,6 +401,7 @@ impl LabelFamily {
             | Self::Ports
             | Self::Priority
             | Self::Rebalance
+            | Self::Builder
             | Self::Relay
             | Self::Route
             | Self::SecretVariables
@@ -437,6 +443,7 @@ impl LabelFamily {
             | Self::Ports
             | Self::Priority
             | Self::Rebalance
+            | Self::Builder
             | Self::Relay
             | Self::Route
             | Self::Schedule

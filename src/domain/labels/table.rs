@@ -85,6 +85,9 @@ label_table! {
     Balance "swarm.balance" {
         BALANCE = "swarm.balance": "Load balancing: `round-robin` (default), or `source` for affinity by client address.",
     }
+    Builder "swarm.builder" {
+        BUILDER = "swarm.builder": "`true`: this node builds the images of stacks that follow a git repository; `offline`: it does so without a network.",
+    }
     Certificate "swarm.certificate" {
         CERTIFICATE = "swarm.certificate": "Marks a secret as a TLS certificate chain and key (PEM) for the reverse proxy: `own`, or `acme` if the cluster renews it.",
     }

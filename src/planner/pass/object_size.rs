@@ -39,6 +39,7 @@ pub(super) fn size(object: &Object) -> usize {
             320 + names + standby + 64 * claim.superseded.len()
         }
         Object::Cluster(_)
+        | Object::GitSource(_)
         | Object::Secret(_)
         | Object::Config(_)
         | Object::ClusterImage(_)

@@ -1,5 +1,5 @@
 //! Keeps deployers and operators away from the secrets with the cluster's own credentials: certificates, ACME state, the
-//! keys that ACME settings name, and the access keys of volume backups.
+//! keys that ACME settings name, the access keys of volume backups, and the credentials of git repositories.
 
 use std::fmt;
 
@@ -14,6 +14,7 @@ enum SystemSecretPurpose {
     Certificate,
     Acme,
     Backups,
+    GitRepository,
 }
 
 impl fmt::Display for SystemSecretPurpose {
@@ -22,6 +23,7 @@ impl fmt::Display for SystemSecretPurpose {
             Self::Certificate => "a certificate of the reverse proxy",
             Self::Acme => "credentials for ordering certificates",
             Self::Backups => "the credentials of a volume's backups",
+            Self::GitRepository => "the credentials of a git repository",
         })
     }
 }
@@ -65,6 +67,13 @@ impl Authorizer<'_> {
         })
     }
 
+    /// Authorizes the use of a secret as the credentials of a git repository, to which its content is sent.
+    pub(super) fn check_git_credentials(&self, secret: &Secret) -> AuthorizationResult {
+        let other_use =
+            self.system_use(secret).filter(|it| *it != SystemSecretPurpose::GitRepository);
+        refuse("follow a repository with", secret, other_use)
+    }
+
     fn system_use(&self, secret: &Secret) -> Option<SystemSecretPurpose> {
         let (state, labels) = (self.state, &secret.spec.labels);
         let is_named = |name: &str| name.eq_ignore_ascii_case(&secret.spec.name);
@@ -81,7 +90,11 @@ impl Authorizer<'_> {
         let is_for_backups = specs.flat_map(|spec| spec.payload_references()).any(|it| {
             matches!(it, SecretOrConfigReference::BackupCredentials { secret, .. } if is_named(&secret))
         });
-        is_for_backups.then_some(SystemSecretPurpose::Backups)
+        if is_for_backups {
+            return Some(SystemSecretPurpose::Backups);
+        }
+        let mut of_git = state.git_sources.values().filter_map(|it| it.spec.credentials.as_deref());
+        of_git.any(is_named).then_some(SystemSecretPurpose::GitRepository)
     }
 }
 

@@ -202,6 +202,7 @@ fn make_cluster_with_two_tasks() -> Vec<Object> {
     let rank = |object: &Object| match object {
         Object::Cluster(_) => 0,
         Object::Node(_)
+        | Object::GitSource(_)
         | Object::Network(_)
         | Object::Secret(_)
         | Object::Config(_)

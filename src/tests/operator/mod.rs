@@ -12,6 +12,7 @@ mod calls;
 mod cluster;
 mod commands;
 mod deployers;
+mod git_sources;
 mod hosts;
 mod one_offs;
 mod oracle;

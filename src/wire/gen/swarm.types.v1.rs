@@ -758,7 +758,7 @@ pub struct NatPlace {
 pub struct Object {
     #[prost(
         oneof = "object::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 60"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 60"
     )]
     pub kind: ::core::option::Option<object::Kind>,
 }
@@ -792,6 +792,8 @@ pub mod object {
         Stack(super::Stack),
         #[prost(message, tag = "13")]
         StackContent(super::StackContent),
+        #[prost(message, tag = "14")]
+        GitSource(super::GitSource),
         #[prost(message, tag = "60")]
         Audit(super::AuditRecord),
     }
@@ -846,6 +848,23 @@ pub struct AuditRecord {
     pub before: ::prost::bytes::Bytes,
     #[prost(string, tag = "4")]
     pub text: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GitSource {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<Meta>,
+    #[prost(string, tag = "3")]
+    pub stack: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub spec_json: ::prost::bytes::Bytes,
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub webhook_secret: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub status_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ObjectKey {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use swarm::domain::cluster_image::{ClusterImage, ContentDigest};
+use swarm::domain::git_source::GitSource;
+use swarm::domain::secret::Sensitive;
 use swarm::domain::stack::{Stack, StackContent};
 use swarm::domain::task::eviction::EvictionReason;
 use swarm::domain::volume::claim::{
@@ -184,4 +186,30 @@ fn a_stack_stores_its_deployments_and_their_contents_as_json() {
         let (stored, _) = StackContent::with_size(stack.id, serde_json::from_str(&body).unwrap());
         assert_ends_with(Object::StackContent(Arc::new(stored)), body.as_bytes());
     }
+}
+
+#[test]
+fn a_git_source_stores_its_settings_and_its_progress_as_json() {
+    let commit = "a".repeat(40);
+    let spec = r#"{"Url":"git@a.test:shop","Branch":"main","Files":["a.yml"],"Profiles":["p"],"Variables":{"A":"b"},"Interval":7,"Prune":true,"KeepImageTags":true,"BuildAll":true,"Credentials":"key","KnownHosts":"h","CaCertificates":"c","Insecure":true}"#;
+    let status = format!(
+        r#"{{"Paused":"user","RequestedCheck":3,"CompletedCheck":2,"ForcedCheck":1,"FetchError":"e","Running":{{"Commit":"{commit}","Since":9,"Check":3}},"Finished":{{"Commit":"{commit}","At":8,"Error":"f","Output":"o"}},"Deployed":"{commit}"}}"#
+    );
+    let source = GitSource {
+        id: swarm::domain::GitSourceId::from_bytes([7; 16]),
+        meta: swarm::domain::Meta::default(),
+        stack: "shop".to_owned(),
+        spec: serde_json::from_str(spec).unwrap(),
+        owner: Some("ci".to_owned()),
+        webhook_secret: Some(Sensitive::new(b"w")),
+        status: serde_json::from_str(&status).unwrap(),
+    };
+    let long_field = |key: u8, text: &str| {
+        let mut bytes = vec![key];
+        prost::encode_length_delimiter(text.len(), &mut bytes).unwrap();
+        [bytes.as_slice(), text.as_bytes()].concat()
+    };
+    let fields = [(0x1a, "shop"), (0x22, spec), (0x2a, "ci"), (0x32, "w"), (0x3a, &status)];
+    let end = fields.map(|(key, text)| long_field(key, text)).concat();
+    assert_ends_with(Object::GitSource(Arc::new(source)), &end);
 }

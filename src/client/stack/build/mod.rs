@@ -3,8 +3,10 @@
 //! All images are built before any is pushed, and all of this happens before the deployment is planned. A failure therefore
 //! changes nothing that runs.
 
+mod cluster_builder;
 mod docker_builder;
 pub(crate) mod platforms;
+mod reuse;
 mod selection;
 #[cfg(test)]
 mod tests;
@@ -12,7 +14,9 @@ mod tests;
 use anyhow::{Context as _, bail};
 use futures::future::{BoxFuture, try_join};
 
+pub(crate) use self::cluster_builder::ClusterBuilder;
 pub(crate) use self::docker_builder::{BuildOutput, DockerBuilder};
+use self::reuse::BuildInputs;
 pub(crate) use self::selection::BuildPolicy;
 use self::selection::BuiltContainer;
 use crate::client::filters::FilterArgs;
@@ -37,6 +41,12 @@ pub(crate) struct BuildRequest<'a> {
 
 /// Something that builds images, such as the user's Docker Engine.
 pub(crate) trait ImageBuilder: Send {
+    /// Returns the digest of the files and arguments of a build, so that a running image with the same inputs is kept.
+    /// Returns `None` if the builder's own cache makes an unchanged build give the same image.
+    fn input_digest(&self, _spec: &BuildSpec) -> anyhow::Result<Option<ContentDigest>> {
+        Ok(None)
+    }
+
     /// Builds an image, and returns where it can be read for the push.
     fn build<'a>(
         &'a mut self,
@@ -64,7 +74,7 @@ pub(crate) async fn build_images(
     let supported = push::check_cluster_stores_images(session.client);
     let ((), nodes) = try_join(supported, session.client.list_nodes(&all_nodes)).await?;
     let mut built: Vec<(&BuildSpec, ImagePlatform, SourceImage)> = Vec::new();
-    let mut pushes = Vec::new();
+    let (mut pushes, mut pushed, mut images) = (Vec::new(), Vec::new(), Vec::new());
     for container in &containers {
         let (spec, repository) = (&container.build, &container.repository);
         let service = stack.services.get(&container.service).map(|it| &it.spec.task_template);
@@ -72,6 +82,13 @@ pub(crate) async fn build_images(
         if wanted.is_empty() {
             wanted = platforms::of_nodes(&nodes, service.and_then(|it| it.placement.as_ref()))?;
         }
+        let digest = builder.input_digest(spec).with_context(|| container.build_failed())?;
+        let inputs = digest.map(|digest| BuildInputs { digest, platforms: wanted.clone() });
+        if let Some(image) = inputs.as_ref().and_then(|it| it.running_image(container)) {
+            images.push(((container, inputs), image));
+            continue;
+        }
+        pushed.push((container, inputs));
         let mut platforms = Vec::new();
         for platform in wanted {
             if let Some((.., image)) = built.iter().find(|it| it.0 == spec && it.1 == platform) {
@@ -88,8 +105,10 @@ pub(crate) async fn build_images(
     }
     let references = push::push_images(session, &pushes).await;
     let references = references.context("cannot push the images, and nothing was changed")?;
-    for (container, reference) in containers.iter().zip(references) {
-        set_image(stack, container, reference.to_string());
+    images.extend(pushed.into_iter().zip(references.iter().map(ToString::to_string)));
+    for ((container, inputs), image) in images {
+        inputs.iter().for_each(|inputs| inputs.record(stack, container, &image));
+        set_image(stack, container, image);
     }
     Ok(())
 }

@@ -40,6 +40,8 @@ pub(super) struct BuiltContainer {
     pub(super) image_in_file: String,
     /// The built image that the container runs.
     pub(super) running_build: Option<String>,
+    /// The fingerprints of the builds that the running service has recorded, separated by spaces.
+    pub(super) running_fingerprints: String,
     /// Whether the running container was deployed with the same value of `image`.
     has_same_image_name: bool,
 }
@@ -154,6 +156,7 @@ pub(super) fn candidates(
                 repository: ImageRepository::in_stack(stack_name, name)?,
                 image_in_file: image.to_owned(),
                 running_build: None,
+                running_fingerprints: String::new(),
                 has_same_image_name: false,
             };
             if let Some(present) = present {
@@ -191,4 +194,6 @@ fn record_running_image(container: &mut BuiltContainer, stack_name: &str, presen
         is_built || image.split('@').next() == Some(tagged(&container.image_in_file).as_str())
     };
     container.running_build = is_built.then_some(image);
+    let fingerprints = present.labels.get(super::reuse::LABEL_BUILD_FINGERPRINTS);
+    container.running_fingerprints = fingerprints.cloned().unwrap_or_default();
 }

@@ -1,0 +1,92 @@
+//! Reads the stream of JSON messages with which the engine's classic builder reports a build.
+
+use std::collections::VecDeque;
+
+use serde_json::Value;
+
+/// The number of output lines that the error of a failed build quotes.
+const QUOTED_LINES: usize = 6;
+/// The number of characters that are kept of each output line.
+const LINE_CHARS_MAX: usize = 120;
+/// The maximum size of one message of the engine, in bytes.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// What the engine has reported about a build so far.
+#[derive(Debug, Default)]
+pub(super) struct BuildLog {
+    /// The beginning of a message that has not arrived in full.
+    partial: Vec<u8>,
+    last_lines: VecDeque<String>,
+    /// The ID of the image of the latest finished stage.
+    image: Option<String>,
+}
+
+impl BuildLog {
+    /// Adds the next bytes of the engine's response.
+    ///
+    /// # Errors
+    /// Returns the reason why the build has failed or must be stopped.
+    pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.partial.extend_from_slice(piece);
+            if self.partial.len() > MESSAGE_BYTES_MAX {
+                return Err("a message of the engine exceeds 1 MiB".to_owned());
+            }
+            if piece.ends_with(b"\n") {
+                let message = serde_json::from_slice(&std::mem::take(&mut self.partial));
+                self.read_message(&message.unwrap_or_default())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn read_message(&mut self, message: &Value) -> Result<(), String> {
+        if let Some(error) = message["errorDetail"]["message"].as_str() {
+            let lines: Vec<_> = self.last_lines.iter().map(String::as_str).collect();
+            return Err(format!("{error}\n{}", lines.join("\n")));
+        }
+        if let Some(image) = message["aux"]["ID"].as_str() {
+            self.image = Some(image.to_owned());
+        }
+        for line in message["stream"].as_str().unwrap_or_default().lines() {
+            // A trigger can be `ADD URL`, which the engine downloads from the network of its host.
+            if line.contains("# Executing ") && line.contains(" build trigger") {
+                return Err("base images with ONBUILD instructions are not supported".to_owned());
+            }
+            let is_bookkeeping =
+                line.starts_with(" --->") || line.contains("intermediate container");
+            if !is_bookkeeping && !line.trim().is_empty() {
+                self.last_lines
+                    .push_back(without_colors(line).chars().take(LINE_CHARS_MAX).collect());
+                self.last_lines.drain(..self.last_lines.len().saturating_sub(QUOTED_LINES));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the ID of the image, after the engine's response has ended.
+    pub(super) fn into_image(self) -> Result<String, String> {
+        self.image.ok_or_else(|| "the engine has built no image".to_owned())
+    }
+}
+
+/// Removes the escape sequences with which the engine marks a step's standard error.
+fn without_colors(line: &str) -> String {
+    line.replace("\u{1b}[91m", "").replace("\u{1b}[0m", "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_quotes_the_last_output_and_triggers_stop_a_build() {
+        let mut log = BuildLog::default();
+        log.push(br#"{"stream":"\u001b[91mno such"#).unwrap();
+        log.push(b" file\\n\"}\r\n{\"stream\":\" ---> 5a\\n\"}\r\n").unwrap();
+        let error = log.push(b"{\"errorDetail\":{\"message\":\"code 1\"}}\r\n");
+        assert_eq!(error, Err("code 1\nno such file".to_owned()));
+        let trigger = BuildLog::default().push(b"{\"stream\":\"# Executing 1 build trigger\"}\r\n");
+        assert!(trigger.unwrap_err().contains("ONBUILD"));
+    }
+}

@@ -1,0 +1,176 @@
+//! `/x/v1/git-sources`: the stacks that follow a git repository, and their webhooks.
+
+use axum::body::Bytes;
+use axum::extract::{Path, State};
+use axum::response::{IntoResponse, Response};
+use http::{HeaderMap, StatusCode};
+use serde::de::DeserializeOwned;
+
+use super::context::{HandlerContext, json};
+use super::error::Error;
+use super::extract::ApiRequest;
+use crate::api_types::git_sources::{
+    ApiGitSource, GitCheckResponse, GitPauseRequest, GitSourcesResponse, GitWebhookSecretResponse,
+};
+use crate::app::git_sources::webhook::{self, GitWebhookProof};
+use crate::app::git_sources::{self, GitCheckKind};
+use crate::app::{Caller, ReadConsistency};
+use crate::domain::Labels;
+use crate::domain::access::STACK;
+use crate::domain::git_source::GitSource;
+use crate::domain::secret::masking::HIDDEN;
+use crate::state::View;
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(body).map_err(|error| Error::bad_request(error.to_string()))
+}
+
+fn shown(view: &View, caller: &Caller, source: &GitSource) -> ApiGitSource {
+    let (mut spec, mut status) = (source.spec.clone(), source.status.clone());
+    spec.variables.values_mut().for_each(|value| HIDDEN.clone_into(value));
+    if matches!(caller, Caller::Account(account) if !account.deploys_stack(&source.stack)) {
+        status.finished.iter_mut().for_each(|it| it.output.clear());
+    }
+    ApiGitSource {
+        stack: source.stack.clone(),
+        spec,
+        owner: source.owner.clone(),
+        denial: view.authorize_git_source_owner(source).err(),
+        webhook: source.webhook_secret.is_some(),
+        status,
+    }
+}
+
+/// `GET /x/v1/git-sources`: lists the git sources of the stacks that the caller may see.
+pub(super) async fn list(
+    State(ctx): State<HandlerContext>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let (read, caller) = (ctx.read(&req).await?, &req.by.caller);
+    let all = read.view.git_sources.values();
+    let visible =
+        all.filter(|it| caller.sees(&Labels::from([(STACK.to_owned(), it.stack.clone())])));
+    let mut sources: Vec<_> = visible.map(|it| shown(&read.view, caller, it)).collect();
+    sources.sort_by(|one, other| one.stack.cmp(&other.stack));
+    Ok(read.json(&GitSourcesResponse { sources }))
+}
+
+/// `GET /x/v1/git-sources/{name}`: returns the git source of a stack.
+pub(super) async fn inspect(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let read = ctx.read(&req).await?;
+    Ok(read.json(&shown(&read.view, &req.by.caller, git_sources::find(&read.view, &stack)?)))
+}
+
+/// `POST /x/v1/git-sources/{name}`: makes a stack follow a repository.
+pub(super) async fn follow(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let check = git_sources::follow(&ctx.app, &req.by, &stack, decode(&body)?).await?;
+    Ok(json(StatusCode::OK, &GitCheckResponse { check }))
+}
+
+/// `DELETE /x/v1/git-sources/{name}`: stops following the repository.
+pub(super) async fn unfollow(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+) -> Result<StatusCode, Error> {
+    git_sources::unfollow(&ctx.app, &req.by, &stack).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `POST /x/v1/git-sources/{name}/pause`: stops deploying new commits.
+pub(super) async fn pause(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<StatusCode, Error> {
+    let GitPauseRequest { reason } = decode(&body)?;
+    git_sources::pause(&ctx.app, &req.by, &stack, reason).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// `POST /x/v1/git-sources/{name}/resume`: ends a pause.
+pub(super) async fn resume(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let check = git_sources::resume(&ctx.app, &req.by, &stack).await?;
+    Ok(json(StatusCode::OK, &GitCheckResponse { check }))
+}
+
+/// `POST /x/v1/git-sources/{name}/check?force=1`: makes the leader check the repository at once.
+pub(super) async fn check(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let kind =
+        if req.params.flag("force") { GitCheckKind::Forced } else { GitCheckKind::NewCommit };
+    let check = git_sources::check(&ctx.app, &req.by, &stack, kind).await?;
+    Ok(json(StatusCode::OK, &GitCheckResponse { check }))
+}
+
+/// `POST /x/v1/git-sources/{name}/webhook-secret`: enables the webhook with a new secret.
+pub(super) async fn enable_webhook(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let (secret, managers) = webhook::enable(&ctx.app, &req.by, &stack).await?;
+    Ok(json(StatusCode::OK, &GitWebhookSecretResponse { secret, managers }))
+}
+
+/// `DELETE /x/v1/git-sources/{name}/webhook-secret`: disables the webhook.
+pub(super) async fn disable_webhook(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+) -> Result<StatusCode, Error> {
+    webhook::set_secret(&ctx.app, &req.by, &stack, None).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns the proof in the headers that GitHub, Gitea, Forgejo or GitLab send.
+fn webhook_proof(headers: &HeaderMap) -> Option<GitWebhookProof<'_>> {
+    let header = |name: &str| headers.get(name).map(http::HeaderValue::as_bytes);
+    let github = header("x-hub-signature-256").and_then(|it| it.strip_prefix(b"sha256="));
+    let signature =
+        github.or_else(|| header("x-gitea-signature")).or_else(|| header("x-forgejo-signature"));
+    let token = || header("x-gitlab-token").map(GitWebhookProof::Token);
+    signature.map(GitWebhookProof::Signature).or_else(token)
+}
+
+/// `POST /x/v1/git-sources/{name}/webhook`: wakes the poll. The response to a wrong proof does not reveal whether the stack
+/// exists.
+pub(super) async fn receive_webhook(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    req: ApiRequest,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Error> {
+    // An unauthenticated request must not cause traffic between the managers.
+    let view = ctx.app.read(ReadConsistency::Stale).await?.view;
+    if !webhook_proof(&headers).is_some_and(|it| webhook::is_authentic(&view, &stack, it, &body)) {
+        drop((view, body));
+        let from = req.by.actor.map(|actor| actor.from).unwrap_or_default();
+        ctx.rate_limiters.throttle_auth_failure(&from).await;
+        let text = "the webhook's signature or token is invalid: enter the secret of `swarm stack git webhook STACK` in the repository's settings";
+        return Err(Error::new(StatusCode::UNAUTHORIZED, text));
+    }
+    if let Some(refusal) = ctx.rate_limiters.limit_webhook(&stack) {
+        return Ok(refusal);
+    }
+    webhook::wake(&ctx.app, &stack).await?;
+    Ok(StatusCode::ACCEPTED.into_response())
+}

@@ -1,0 +1,117 @@
+//! Tests of who may make a stack follow a git repository, of what others see of it, and of its webhook.
+
+use serde_json::json;
+
+use super::*;
+use crate::domain::access::STACK;
+
+const SOURCE: &str = "/x/v1/git-sources/shop";
+const URL: &str = "https://git.test/team/shop.git";
+
+impl TestApi {
+    async fn create_stack_secret(&self, name: &str, stack: &str) -> Value {
+        let secret = json!({"Name": name, "Labels": {STACK: stack}, "Data": "aHVudGVyMg=="});
+        self.post("/secrets/create", &secret).await.json()["ID"].take()
+    }
+
+    async fn send_webhook(&self, header: (&str, &str), body: &'static str) -> StatusCode {
+        let request = Request::post(format!("{SOURCE}/webhook")).header("host", "docker");
+        let request = request.header(header.0, header.1).body(Body::from(body)).unwrap();
+        let (mut sender, _token) = self.connect_remote(None).await;
+        sender.send_request(request).await.unwrap().status()
+    }
+}
+
+#[tokio::test]
+async fn a_deployer_follows_only_allowed_repositories_and_only_while_it_has_the_right() {
+    let api = TestApi::manager().await;
+    let ci = api.account("ci", json!({"Role": "deployer", "Stack": "shop"})).await;
+    let token = api.create_stack_secret("shop_token", "shop").await;
+    api.create_stack_secret("blog_token", "blog").await;
+    let post =
+        async |path: &str, body: Value| api.remote_request(&ci, Method::POST, path, &body).await;
+    let refused = post(SOURCE, json!({"Url": URL})).await;
+    assert!(refused.message().contains("swarm stack limit shop --git-repository"), "{refused:?}");
+    api.limit_stack(json!({"Name": "shop", "GitRepositories": ["https://git.test/team"]})).await;
+    for (path, spec) in [
+        (SOURCE, json!({"Url": "https://git.test/other/shop.git"})),
+        (SOURCE, json!({"Url": URL, "Credentials": "blog_token"})),
+        ("/x/v1/git-sources/blog", json!({"Url": URL})),
+    ] {
+        assert_eq!(post(path, spec).await.status, StatusCode::FORBIDDEN);
+    }
+    assert!(api.store().view().git_sources.is_empty());
+    let followed = post(SOURCE, json!({"Url": URL, "Credentials": "shop_token"})).await;
+    assert_eq!(followed.status, StatusCode::OK, "{followed:?}");
+
+    // The repository deploys with the same rights, so it cannot mount its own credentials either.
+    let secrets = json!([{"SecretID": token, "SecretName": "shop_token", "File": {"Name": "t"}}]);
+    let template = json!({"ContainerSpec": {"Image": "app", "Secrets": secrets}});
+    let service = json!({"Name": "shop_web", "Labels": {STACK: "shop"}, "TaskTemplate": template});
+    let mounted = post("/services/create", service).await;
+    assert!(mounted.message().contains("credentials of a git repository"), "{mounted:?}");
+
+    assert_eq!(api.get(SOURCE).await.json()["Denial"], Value::Null);
+    api.delete("/x/v1/users/ci").await;
+    assert_eq!(api.get(SOURCE).await.json()["Denial"], "the account ci was removed");
+    let check = api.post(&format!("{SOURCE}/check"), &Value::Null).await;
+    assert_eq!(check.status, StatusCode::CONFLICT, "{check:?}");
+}
+
+#[tokio::test]
+async fn values_of_variables_and_sources_of_other_stacks_are_not_shown() {
+    let api = TestApi::manager().await;
+    api.post(SOURCE, &json!({"Url": URL, "Variables": {"PASSWORD": "hunter2"}})).await;
+    let shown = api.get("/x/v1/git-sources").await.json().to_string();
+    assert!(shown.contains("PASSWORD") && !shown.contains("hunter2"), "{shown}");
+    let blog = api.account("blog", json!({"Role": "deployer", "Stack": "blog"})).await;
+    let listed = api.remote_request(&blog, Method::GET, "/x/v1/git-sources", &Value::Null).await;
+    assert_eq!(listed.json(), json!({"Sources": []}));
+}
+
+#[tokio::test]
+async fn only_authentic_webhooks_wake_the_poll_and_only_at_a_limited_rate() {
+    let api = TestApi::manager().await;
+    api.post(SOURCE, &json!({"Url": URL})).await;
+    let requested = || api.store().view().git_source("shop").unwrap().status.requested_check;
+    assert_eq!(api.send_webhook(("x-gitlab-token", ""), "").await, StatusCode::UNAUTHORIZED);
+    let enabled = api.post(&format!("{SOURCE}/webhook-secret"), &Value::Null).await.json();
+    let secret = enabled["Secret"].as_str().unwrap();
+    let signature = crate::env::crypto::hmac(secret.as_bytes(), b"push");
+    let signature = signature.map(|byte| format!("{byte:02x}")).concat();
+    let github = format!("sha256={signature}");
+    let signed = [
+        ("x-hub-signature-256", github.as_str()),
+        ("x-gitea-signature", signature.as_str()),
+        ("x-forgejo-signature", signature.as_str()),
+    ];
+    for header in signed {
+        let before = requested();
+        assert_eq!(api.send_webhook(header, "other").await, StatusCode::UNAUTHORIZED);
+        assert_eq!(api.send_webhook(header, "push").await, StatusCode::ACCEPTED);
+        assert_eq!(requested(), before + 1);
+    }
+    let mut accepted = 0;
+    while api.send_webhook(("x-gitlab-token", secret), "").await == StatusCode::ACCEPTED {
+        accepted += 1;
+        assert!(accepted < 100, "webhooks have no rate limit");
+    }
+    assert!(accepted >= 7, "{accepted}");
+}
+
+#[tokio::test]
+async fn only_an_admin_chooses_build_nodes_and_only_git_jobs_use_them() {
+    let api = TestApi::manager().await;
+    let operator = api.account("ops", json!({"Role": "operator"})).await;
+    let node = api.get("/nodes").await.json()[0].take();
+    let mut spec = node["Spec"].clone();
+    spec["Labels"] = json!({crate::domain::labels::BUILDER: "true"});
+    let id = node["ID"].as_str().unwrap();
+    let path = format!("/nodes/{id}/update?version={}", node["Version"]["Index"]);
+    let refused = api.remote_request(&operator, Method::POST, &path, &spec).await;
+    assert_eq!(refused.status, StatusCode::FORBIDDEN, "{refused:?}");
+    assert_eq!(api.post(&path, &spec).await.status, StatusCode::OK);
+    let build = format!("{SOURCE}/build");
+    let refused = api.remote_request(&operator, Method::POST, &build, &Value::Null).await;
+    assert!(refused.message().contains("only deployments from git"), "{refused:?}");
+}

@@ -1,0 +1,101 @@
+//! Git jobs: the work on a repository that the leader hands to a sandboxed process.
+
+use std::collections::BTreeSet;
+
+use futures::future::BoxFuture;
+
+use super::super::Error;
+use crate::domain::access::Account;
+use crate::domain::git_source::{GitCommit, GitSource, GitSourceSpec, RunningGitDeploy};
+use crate::domain::secret::Sensitive;
+use crate::state::State;
+
+/// Reads git repositories and deploys their commits. Dropping a future cancels its work.
+pub(crate) trait GitJobRunner: Send + Sync {
+    /// Returns the commit at the tip of the followed branch, or the reason why the repository cannot be read.
+    fn resolve_tip<'a>(&'a self, remote: &'a GitRemote)
+    -> BoxFuture<'a, Result<GitCommit, String>>;
+
+    /// Fetches a commit and deploys it. An error is the reason why the repository cannot be read.
+    fn deploy<'a>(
+        &'a self,
+        remote: &'a GitRemote,
+        job: &'a GitDeployJob,
+    ) -> BoxFuture<'a, Result<GitDeployOutcome, String>>;
+}
+
+/// A repository together with the credentials for reading it.
+#[derive(Clone, Debug)]
+pub(crate) struct GitRemote {
+    pub(crate) spec: GitSourceSpec,
+    /// The access token or the SSH private key.
+    pub(crate) credentials: Option<Sensitive>,
+}
+
+/// One attempt at the running deployment of a git source.
+#[derive(Clone, Debug)]
+pub(crate) struct GitDeployJob {
+    pub(crate) stack: String,
+    pub(crate) deploy: RunningGitDeploy,
+    /// The services that an earlier attempt at the same deployment has changed.
+    pub(crate) changed_services: BTreeSet<String>,
+}
+
+/// The outcome of deploying a commit that could be fetched.
+#[derive(Clone, Debug)]
+pub(crate) struct GitDeployOutcome {
+    /// The commit that was deployed. It is a newer one if the server no longer offers the requested commit.
+    pub(crate) commit: GitCommit,
+    /// The reason why the deployment failed; absent if it succeeded.
+    pub(crate) error: Option<String>,
+    /// The last lines that the deployment printed.
+    pub(crate) output: String,
+}
+
+/// Returns the message for a secret with credentials that does not exist.
+pub(super) fn missing_secret(name: &str) -> String {
+    format!(
+        "the secret {name} with the repository's credentials does not exist: create it with `swarm secret create {name} FILE`"
+    )
+}
+
+impl GitRemote {
+    /// Returns the repository of a git source with the content of its secret.
+    pub(super) fn of(state: &State, source: &GitSource) -> Result<Self, String> {
+        let read = |name: &String| {
+            state.secrets_named(name).map(|it| it.data.clone()).ok_or_else(|| missing_secret(name))
+        };
+        let credentials = source.spec.credentials.as_ref().map(read).transpose()?;
+        Ok(Self { spec: source.spec.clone(), credentials })
+    }
+}
+
+impl GitDeployJob {
+    /// Returns the next attempt at a running deployment.
+    pub(super) fn of(state: &State, stack: &str, deploy: &RunningGitDeploy) -> Self {
+        let changed = state.user_services().filter(|service| {
+            service.meta.spec_revision.0 > deploy.since
+                && state.stack_of_service(service.id) == stack
+        });
+        let changed_services = changed.map(|service| service.name.clone()).collect();
+        Self { stack: stack.to_owned(), deploy: deploy.clone(), changed_services }
+    }
+
+    /// Returns the account with which this job makes API requests.
+    ///
+    /// # Errors
+    /// Fails once the deployment has been cancelled, or the owner of the git source has lost the right to it.
+    pub(crate) fn account(&self, state: &State) -> Result<Account, Error> {
+        let is_current = |source: &&std::sync::Arc<GitSource>| {
+            source.status.running.as_ref() == Some(&self.deploy)
+                && state.authorize_git_source_owner(source).is_ok()
+        };
+        let source = state.git_source(&self.stack).filter(is_current);
+        source.map(|it| it.deployer_account()).ok_or_else(|| {
+            Error::forbidden(format!(
+                "the deployment of stack {} from git was cancelled",
+                self.stack
+            ))
+        })
+    }
+}

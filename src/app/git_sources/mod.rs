@@ -1,0 +1,180 @@
+//! The use cases of stacks that follow a git repository. `poller` is the leader's part.
+
+pub(crate) mod job;
+pub(crate) mod poller;
+pub(crate) mod webhook;
+
+use std::sync::Arc;
+
+use super::admit::require_format;
+use super::{App, Caller, ChangeOrigin, Error};
+use crate::domain::access::{AccountOrigin, check_name};
+use crate::domain::git_source::{
+    GIT_SOURCES_MAX, GitPauseReason, GitSource, GitSourceSpec, GitSourceStatus,
+};
+use crate::domain::{Format, GitSourceId, Meta};
+use crate::env::crypto;
+use crate::state::{Change, Object, ObjectKey, Precondition, State};
+
+/// Whether a requested check deploys a commit that was tried before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GitCheckKind {
+    /// Only a new commit is deployed.
+    NewCommit,
+    /// The branch's commit is deployed in any case.
+    Forced,
+}
+
+/// Returns the git source of a stack.
+pub(crate) fn find<'a>(state: &'a State, stack: &str) -> Result<&'a Arc<GitSource>, Error> {
+    state.git_source(stack).ok_or_else(|| {
+        Error::missing(format!(
+            "stack {stack} follows no git repository: see `swarm stack git ls`, or run `swarm stack follow {stack} URL`"
+        ))
+    })
+}
+
+/// Makes a stack follow a repository, or replaces its settings. Returns the number of the check that deploys the branch.
+pub(crate) async fn follow(
+    app: &App,
+    by: &ChangeOrigin,
+    stack: &str,
+    spec: GitSourceSpec,
+) -> Result<u64, Error> {
+    check_name("stack", stack).and_then(|()| spec.check()).map_err(Error::invalid)?;
+    let owner = match &by.caller {
+        Caller::Account(it) if it.origin == AccountOrigin::Stored => Some(it.name.clone()),
+        Caller::Account(_) | Caller::Root | Caller::Anonymous => None,
+    };
+    let mut id = [0; 16];
+    id.copy_from_slice(&crypto::digest(stack.as_bytes())[..16]);
+    let mut check = 0;
+    app.change(by, |read| {
+        let view = &read.view;
+        require_format(view, Format::GIT_SOURCES, "deployments from git")?;
+        if let Some(name) = spec.credentials.as_ref().filter(|it| view.secrets_named(it).is_none()) {
+            return Err(Error::missing(job::missing_secret(name)));
+        }
+        let old = view.git_source(stack);
+        if old.is_none() && view.git_sources.len() >= GIT_SOURCES_MAX {
+            return Err(Error::invalid(format!(
+                "{GIT_SOURCES_MAX} stacks already follow a repository, which is the limit: run `swarm stack unfollow` for one of them"
+            )));
+        }
+        let mut status = old.map_or_else(GitSourceStatus::default, |it| it.status.clone());
+        if status.running.is_some() && status.fetch_error.is_none() {
+            return Err(Error::conflict(format!(
+                "stack {stack} is deploying a commit: wait with `swarm stack git check {stack}`, or cancel with `swarm stack unfollow {stack}`"
+            )));
+        }
+        (status.paused, status.running, status.fetch_error) = (None, None, None);
+        status.request_deploy();
+        check = status.requested_check;
+        let source = GitSource {
+            id: GitSourceId::from_bytes(id),
+            meta: Meta::default(),
+            stack: stack.to_owned(),
+            spec: spec.clone(),
+            owner: owner.clone(),
+            webhook_secret: old.and_then(|it| it.webhook_secret.clone()),
+            status,
+        };
+        let expect = old.map_or(Precondition::Absent, |it| Precondition::At(it.meta.revision));
+        Ok(vec![Change::Put { object: Object::GitSource(Arc::new(source)), expect }])
+    })
+    .await?;
+    Ok(check)
+}
+
+/// Stops following the repository, and cancels a running deployment. The stack's services stay.
+pub(crate) async fn unfollow(app: &App, by: &ChangeOrigin, stack: &str) -> Result<(), Error> {
+    app.change(by, |read| {
+        let key = ObjectKey::GitSource(find(&read.view, stack)?.id);
+        Ok(vec![Change::Delete { key, expect: Precondition::Any }])
+    })
+    .await
+}
+
+/// Stops deploying new commits until the git source is resumed.
+pub(crate) async fn pause(
+    app: &App,
+    by: &ChangeOrigin,
+    stack: &str,
+    reason: GitPauseReason,
+) -> Result<(), Error> {
+    edit(app, by, stack, |_, source| {
+        source.status.pause(reason);
+        Ok(())
+    })
+    .await
+    .map(drop)
+}
+
+/// Ends a pause. Returns the number of the check that deploys the branch's commit.
+pub(crate) async fn resume(app: &App, by: &ChangeOrigin, stack: &str) -> Result<u64, Error> {
+    let resumed = edit(app, by, stack, |state, source| {
+        require_owner(state, source)?;
+        match source.status.paused.take() {
+            // The stack no longer runs the commit that was deployed last.
+            Some(GitPauseReason::Rollback | GitPauseReason::Restore) => {
+                source.status.request_deploy()
+            }
+            Some(GitPauseReason::User) | None => source.status.request_check(),
+        }
+        Ok(())
+    });
+    Ok(resumed.await?.status.requested_check)
+}
+
+/// Makes the leader check the repository at once. Returns the number of that check.
+pub(crate) async fn check(
+    app: &App,
+    by: &ChangeOrigin,
+    stack: &str,
+    kind: GitCheckKind,
+) -> Result<u64, Error> {
+    let requested = edit(app, by, stack, |state, source| {
+        require_owner(state, source)?;
+        if source.status.paused.is_some() {
+            return Err(Error::conflict(format!(
+                "stack {stack} is paused: run `swarm stack git resume {stack}`"
+            )));
+        }
+        match kind {
+            GitCheckKind::NewCommit => source.status.request_check(),
+            GitCheckKind::Forced => source.status.request_deploy(),
+        }
+        Ok(())
+    });
+    Ok(requested.await?.status.requested_check)
+}
+
+fn require_owner(state: &State, source: &GitSource) -> Result<(), Error> {
+    state.authorize_git_source_owner(source).map_err(|reason| {
+        Error::conflict(format!(
+            "the owner of the git source of stack {} has lost the right to it ({reason}): run `swarm stack follow` with another account",
+            source.stack
+        ))
+    })
+}
+
+/// Changes the git source of a stack, and returns the result. Nothing is written if `change` changes nothing.
+async fn edit(
+    app: &App,
+    by: &ChangeOrigin,
+    stack: &str,
+    change: impl Fn(&State, &mut GitSource) -> Result<(), Error> + Sync,
+) -> Result<Arc<GitSource>, Error> {
+    let mut result = None;
+    app.change(by, |read| {
+        let old = find(&read.view, stack)?;
+        let mut new = (**old).clone();
+        change(&read.view, &mut new)?;
+        let new = Arc::clone(result.insert(Arc::new(new)));
+        let expect = Precondition::At(old.meta.revision);
+        let put = (new != *old).then(|| Change::Put { object: Object::GitSource(new), expect });
+        Ok(put.into_iter().collect())
+    })
+    .await?;
+    result.ok_or_else(Error::no_leader)
+}

@@ -1,0 +1,118 @@
+//! Deploys the checkout in the current directory, inside the sandbox of a git job.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Arguments;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+
+use crate::api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+use crate::client::Client;
+use crate::client::address::Address;
+use crate::client::observer::{ClientWithOutputObserver, Observer};
+use crate::client::stack::build::{self, BuildPolicy, ClusterBuilder};
+use crate::client::stack::default_files;
+use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use crate::client::stack::files::StackFiles;
+use crate::client::stack::plan::{OrphanedServicePolicy, PlanAction};
+use crate::client::stack::rollback::DeployRolledBack;
+use crate::domain::stack::DeploySource;
+use crate::manifest::StackLoadOptions;
+
+/// The time after which services that have not converged are rolled back.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// The number of lines of a deployment's output that are kept.
+const OUTPUT_LINES_MAX: usize = 60;
+/// The number of characters that are kept of each line of output.
+const LINE_CHARS_MAX: usize = 300;
+/// The number of characters that are kept of an error.
+const ERROR_CHARS_MAX: usize = 16_000;
+
+/// The last lines that a deployment has printed.
+#[derive(Debug, Default)]
+struct OutputTail(VecDeque<String>);
+
+impl Observer for OutputTail {
+    fn line(&mut self, what: Arguments<'_>) -> io::Result<()> {
+        for line in what.to_string().lines() {
+            self.0.push_back(line.chars().take(LINE_CHARS_MAX).chain(['\n']).collect());
+            if self.0.len() > OUTPUT_LINES_MAX {
+                self.0.pop_front();
+            }
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, text: Arguments<'_>) -> io::Result<()> {
+        self.line(text)
+    }
+}
+
+/// Deploys the checkout in the current directory atomically, and waits until its services work.
+#[must_use]
+pub fn deploy_checkout(request: CheckoutDeployRequest) -> CheckoutDeployResult {
+    let mut output = OutputTail::default();
+    let result = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the async runtime")
+        .and_then(|executor| executor.block_on(deploy(request, &mut output)));
+    let error =
+        result.err().map(|error| format!("{error:#}").chars().take(ERROR_CHARS_MAX).collect());
+    CheckoutDeployResult { error, output: output.0.into_iter().collect() }
+}
+
+async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow::Result<()> {
+    let CheckoutDeployRequest { stack, spec, commit, changed_services, socket, image_bytes_max } =
+        request;
+    let load = StackLoadOptions {
+        files: stack_files(&spec.files)?,
+        profiles: spec.profiles,
+        ..StackLoadOptions::default()
+    };
+    let files = StackFiles { request: load, variables: spec.variables, ..StackFiles::default() };
+    let mut stack = files.stack(out, Some(&stack))?;
+    // With --prune, a file that was emptied by accident would remove the whole stack.
+    ensure!(
+        !stack.1.services.is_empty(),
+        "the stack files define no service, so nothing was changed"
+    );
+    let client = Client::new(Address::Socket(socket));
+    let mut session = ClientWithOutputObserver { client: &client, out };
+    let lookup =
+        if spec.keep_image_tags { ImageResolution::Never } else { ImageResolution::Always };
+    let orphans =
+        if spec.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
+    let policy = if spec.build_all { BuildPolicy::Always } else { BuildPolicy::Automatic };
+    let mut builder = ClusterBuilder { stack: stack.0.clone(), bytes_left: image_bytes_max };
+    build::build_images(&mut session, &mut stack, policy, &mut builder).await?;
+    let in_files: BTreeSet<_> = stack.1.services.values().map(|it| it.spec.name.clone()).collect();
+    let mut planned = PlannedDeploy::new(&mut session, stack, lookup, orphans).await?;
+    planned.source = DeploySource::Git { url: spec.url.to_string(), commit: commit.to_string() };
+    planned.unfinished = &changed_services & &in_files;
+    for step in planned.plan.steps.iter().filter(|step| step.action != PlanAction::Keep) {
+        planned.unfinished.remove(&step.name);
+    }
+    let options = DeployOptions {
+        atomic: true,
+        timeout: Some(CONVERGENCE_TIMEOUT),
+        ..DeployOptions::default()
+    };
+    planned.apply(&mut session, options).await.map_err(|error| match error.downcast_ref() {
+        Some(DeployRolledBack { reason, .. }) => {
+            anyhow!("the stack was rolled back, because {reason}")
+        }
+        None => error,
+    })
+}
+
+/// Returns the files to deploy: those that the git source names, or else the Compose file at the root of the repository.
+fn stack_files(named: &[String]) -> anyhow::Result<Vec<PathBuf>> {
+    if !named.is_empty() {
+        return Ok(named.iter().map(PathBuf::from).collect());
+    }
+    let error = "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE`";
+    default_files::in_directory(Path::new("")).context(error)
+}

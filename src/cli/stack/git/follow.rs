@@ -1,0 +1,209 @@
+//! `swarm stack follow`, and the wait for the leader's deployment.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+
+use crate::api_types::git_sources::{ApiGitSource, GitCheckResponse};
+use crate::cli::shell::CommandContext;
+use crate::client::os::{self, MonotonicInstant};
+use crate::client::{ApiError, is_not_found};
+use crate::domain::Nanos;
+use crate::domain::git_source::{DEFAULT_POLL_INTERVAL, GitBranch, GitSourceSpec};
+use crate::domain::text::duration;
+use crate::values::{UsageError, env};
+
+/// The interval at which the state of the git source is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the wait for a deployment tolerates a cluster without a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum size of a file with host keys or certificates, in bytes.
+const FILE_BYTES_MAX: usize = 64 << 10;
+
+/// The arguments of `swarm stack follow`, which makes a stack follow a branch of a git repository.
+#[derive(Args, Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "one per flag")]
+#[command(after_help = "Examples:
+  swarm stack follow shop https://git.example.com/shop.git
+  swarm stack follow --branch live -c deploy/stack.yml --credentials shop-token shop https://git.example.com/shop.git
+  swarm stack follow --credentials shop-key --known-hosts hosts.txt shop git@git.example.com:shop.git
+
+Waits for the first deployment. Every new commit is deployed atomically, with a deployer's rights for
+the stack. Repeating the command replaces all settings. See also `swarm stack git`.")]
+pub(crate) struct StackFollowArgs {
+    /// Stack name
+    stack: String,
+    /// Repository URL: https://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH
+    // The URL is parsed later, because clap would repeat a URL with a password in its error.
+    url: String,
+    /// Branch to follow [default: the repository's default branch]
+    #[arg(short, long)]
+    branch: Option<GitBranch>,
+    /// Path in the repository of a Compose file, a Kubernetes manifest or a directory of manifests [default: compose.yaml]
+    #[arg(short = 'c', long = "compose-file", value_name = "FILE", value_delimiter = ',')]
+    files: Vec<String>,
+    /// Also include the services with this profile
+    #[arg(long = "profile", value_name = "NAME")]
+    profiles: Vec<String>,
+    /// Set a variable for interpolation; without a value, it is taken from the environment
+    #[arg(short = 'e', long = "env", value_name = "NAME[=VALUE]")]
+    variables: Vec<String>,
+    /// Time between two polls of the repository [default: 1m]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_extended)]
+    interval: Option<Nanos>,
+    /// Remove services that are no longer in the files; volumes are kept
+    #[arg(long)]
+    prune: bool,
+    /// Build every service that has `build`, also those that have an `image` to pull
+    #[arg(long)]
+    build: bool,
+    /// Do not query the registry to resolve image digests and supported platforms
+    #[arg(long)]
+    no_resolve_image: bool,
+    /// Name of the secret with an access token (TOKEN or USER:TOKEN) or an SSH private key
+    #[arg(long, value_name = "SECRET")]
+    credentials: Option<String>,
+    /// Local file with the SSH host keys of the server, as `ssh-keyscan` prints them
+    #[arg(long, value_name = "FILE")]
+    known_hosts: Option<String>,
+    /// Local file with the CA certificates of the HTTPS server [default: those of the leader's host]
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<String>,
+    /// Allow http:// and git://, which do not authenticate the server
+    #[arg(long)]
+    insecure: bool,
+    /// Exit immediately instead of waiting for the first deployment
+    #[arg(short, long)]
+    detach: bool,
+}
+
+impl StackFollowArgs {
+    /// Stores the git source, and waits for its first deployment.
+    pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        let (stack, spec) = (&self.stack, self.spec()?);
+        let is_new = !shell.client.has_git_source(stack).await?;
+        let requested = shell.client.follow_git_source(stack, &spec).await?;
+        if !self.detach {
+            let source = wait_for_completion(shell, stack, requested).await?;
+            if let Some(error) = source.status.fetch_error.as_ref().filter(|_| is_new) {
+                shell.client.remove_git_source(stack).await?;
+                bail!("the leader cannot read {}, so nothing was changed: {error}", spec.url);
+            }
+            report(shell, &source)?;
+        }
+        Ok(shell.out.line(format_args!("stack {stack} follows {}", spec.url))?)
+    }
+
+    fn spec(&self) -> anyhow::Result<GitSourceSpec> {
+        let read = |path: &String| {
+            let bytes = os::read_input(path, FILE_BYTES_MAX);
+            let bytes = bytes.with_context(|| format!("cannot read {path}"))?;
+            String::from_utf8(bytes).with_context(|| format!("{path} is not a text file"))
+        };
+        let variable = |flag: &String| match flag.split_once('=') {
+            Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
+            None => env::caller(flag).map(|value| (flag.clone(), value)).ok_or_else(|| {
+                UsageError(format!(
+                    "the variable {flag} is not set: export it, or use --env {flag}=VALUE"
+                ))
+            }),
+        };
+        let spec = GitSourceSpec {
+            url: self.url.parse().map_err(UsageError)?,
+            branch: self.branch.clone(),
+            files: self.files.clone(),
+            profiles: self.profiles.clone(),
+            variables: self.variables.iter().map(variable).collect::<Result<_, _>>()?,
+            interval: self.interval.unwrap_or(DEFAULT_POLL_INTERVAL),
+            prune: self.prune,
+            keep_image_tags: self.no_resolve_image,
+            build_all: self.build,
+            credentials: self.credentials.clone(),
+            known_hosts: self.known_hosts.as_ref().map(read).transpose()?,
+            ca_certificates: self.ca_file.as_ref().map(read).transpose()?,
+            insecure: self.insecure,
+        };
+        spec.check().map_err(UsageError)?;
+        Ok(spec)
+    }
+}
+
+/// Waits for a requested check and its deployment.
+///
+/// # Errors
+/// Fails unless the stack then runs the branch's commit.
+pub(super) async fn wait_for_check(
+    shell: &mut CommandContext,
+    stack: &str,
+    requested: GitCheckResponse,
+) -> anyhow::Result<()> {
+    let source = wait_for_completion(shell, stack, requested).await?;
+    report(shell, &source)
+}
+
+/// Waits until a requested check has finished, and prints the output of the deployment that it has caused.
+async fn wait_for_completion(
+    shell: &mut CommandContext,
+    stack: &str,
+    requested: GitCheckResponse,
+) -> anyhow::Result<ApiGitSource> {
+    let (mut announced, mut answered_at) = (None, MonotonicInstant::now());
+    let mut outcome_before = None;
+    loop {
+        let source = match shell.client.inspect_git_source(stack).await {
+            Err(error)
+                if error.is::<ApiError>()
+                    && !is_not_found(&error)
+                    && answered_at.elapsed() < ELECTION_TIMEOUT =>
+            {
+                os::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            source => source?,
+        };
+        answered_at = MonotonicInstant::now();
+        let status = &source.status;
+        let before = outcome_before.get_or_insert_with(|| status.finished.clone());
+        if status.completed_check >= requested.check {
+            if let Some(finished) = status.finished.as_ref().filter(|_| status.finished != *before)
+            {
+                shell.out.text(&finished.output)?;
+            }
+            return Ok(source);
+        }
+        if let Some(reason) = &source.denial {
+            bail!(
+                "stack {stack} was not deployed, because the owner of its git source has lost the right to it: {reason}"
+            );
+        }
+        match &status.running {
+            Some(running) if announced.as_ref() != Some(running) => {
+                shell.out.line(format_args!("Deploying commit {}", running.commit.short()))?;
+                announced = Some(running.clone());
+            }
+            None if status.paused.is_some() => {
+                bail!("stack {stack} was paused meanwhile: see `swarm stack git inspect {stack}`")
+            }
+            Some(_) | None => {}
+        }
+        os::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Prints the commit that a stack runs after a check, or returns the reason why that is not the branch's commit.
+fn report(shell: &mut CommandContext, source: &ApiGitSource) -> anyhow::Result<()> {
+    let ApiGitSource { stack, spec, status, .. } = source;
+    if let Some(error) = &status.fetch_error {
+        bail!("the leader cannot read {}, and keeps trying: {error}", spec.url);
+    }
+    let finished = status.finished.as_ref().context("no commit was deployed")?;
+    let commit = finished.commit.short();
+    if let Some(error) = &finished.error {
+        bail!(
+            "commit {commit} was not deployed: {error}\nStack {stack} still follows {}: push a fix, or run `swarm stack git check --force {stack}`",
+            spec.url
+        );
+    }
+    Ok(shell.out.line(format_args!("stack {stack} is at commit {commit}"))?)
+}

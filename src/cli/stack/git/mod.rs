@@ -1,0 +1,137 @@
+//! `swarm stack follow`, `unfollow` and `git`: the stacks that follow a git repository.
+
+mod checkout;
+mod follow;
+mod show;
+
+use std::net::SocketAddr;
+
+pub use checkout::deploy_checkout;
+use clap::{Args, Subcommand};
+pub(super) use follow::StackFollowArgs;
+pub(super) use show::state_text;
+
+use crate::cli::shell::CommandContext;
+use crate::client::tls::DEFAULT_API_PORT;
+use crate::domain::git_source::GitPauseReason;
+
+/// The subcommands of `swarm stack git`, which show and control the stacks that follow a git repository.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum StackGitCommand {
+    /// List the stacks that follow a git repository
+    #[command(visible_alias = "list")]
+    Ls(show::GitListArgs),
+    /// Show a stack's repository, and the result of its last deployment
+    Inspect(show::GitInspectArgs),
+    /// Look for a new commit now, and wait for its deployment
+    #[command(after_help = "Examples:
+  swarm stack git check shop
+  swarm stack git check --force shop      try a failed commit again, or undo changes made by hand")]
+    Check {
+        /// Stack name
+        stack: String,
+        /// Deploy the branch's commit even if it was tried before
+        #[arg(long)]
+        force: bool,
+    },
+    /// Stop deploying new commits
+    #[command(after_help = "Examples:
+  swarm stack git pause shop")]
+    Pause {
+        /// Stack name
+        stack: String,
+    },
+    /// Deploy the branch's commit, and new commits from now on
+    #[command(after_help = "Examples:
+  swarm stack git resume shop")]
+    Resume {
+        /// Stack name
+        stack: String,
+    },
+    /// Create or replace the secret of the webhook that announces new commits
+    #[command(after_help = "Examples:
+  swarm stack git webhook shop
+  swarm stack git webhook --disable shop")]
+    Webhook {
+        /// Stack name
+        stack: String,
+        /// Remove the secret, and refuse all webhook requests
+        #[arg(long)]
+        disable: bool,
+    },
+}
+
+impl StackGitCommand {
+    pub(super) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        match self {
+            Self::Ls(command) => command.run(shell).await,
+            Self::Inspect(command) => command.run(shell).await,
+            Self::Check { stack, force } => {
+                let requested = match force {
+                    true => shell.client.redeploy_git_source(&stack).await?,
+                    false => shell.client.check_git_source(&stack).await?,
+                };
+                follow::wait_for_check(shell, &stack, requested).await
+            }
+            Self::Pause { stack } => {
+                shell.client.pause_git_source(&stack, GitPauseReason::User).await?;
+                Ok(shell.out.line(format_args!(
+                    "stack {stack} deploys no new commits until `swarm stack git resume {stack}`"
+                ))?)
+            }
+            Self::Resume { stack } => {
+                let requested = shell.client.resume_git_source(&stack).await?;
+                follow::wait_for_check(shell, &stack, requested).await
+            }
+            Self::Webhook { stack, disable: true } => {
+                shell.client.disable_git_webhook(&stack).await?;
+                Ok(shell.out.line(format_args!("the webhook of stack {stack} is disabled"))?)
+            }
+            Self::Webhook { stack, disable: false } => {
+                let webhook = shell.client.enable_git_webhook(&stack).await?;
+                for manager in webhook.managers {
+                    let address = SocketAddr::new(manager, DEFAULT_API_PORT);
+                    shell.out.line(format_args!(
+                        "URL:    https://{address}/x/v1/git-sources/{stack}/webhook"
+                    ))?;
+                }
+                shell.out.line(format_args!("Secret: {}", webhook.secret))?;
+                Ok(shell.out.note("Enter one URL and the secret in the repository's webhook settings. The secret is not shown again.")?)
+            }
+        }
+    }
+}
+
+/// The arguments of `swarm stack unfollow`, which makes a stack stop following its git repository.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  swarm stack unfollow shop
+
+The stack's services keep running. A deployment in progress stops where it is.")]
+pub(crate) struct StackUnfollowArgs {
+    /// Stack name
+    stack: String,
+}
+
+impl StackUnfollowArgs {
+    pub(super) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        shell.client.remove_git_source(&self.stack).await?;
+        Ok(shell
+            .out
+            .line(format_args!("stack {} no longer follows a git repository", self.stack))?)
+    }
+}
+
+/// Pauses the git source of a stack, if it has one, so that no commit undoes a rollback.
+pub(super) async fn pause_for_rollback(
+    shell: &mut CommandContext,
+    stack: &str,
+) -> anyhow::Result<()> {
+    if shell.client.has_git_source(stack).await? {
+        shell.client.pause_git_source(stack, GitPauseReason::Rollback).await?;
+        shell.out.note(format_args!(
+            "stack {stack} deploys no new commits until `swarm stack git resume {stack}`"
+        ))?;
+    }
+    Ok(())
+}

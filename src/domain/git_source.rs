@@ -1,0 +1,220 @@
+//! Git sources: the branch of a git repository that a stack follows, and the state of its deployment.
+
+mod names;
+mod spec;
+
+use serde::{Deserialize, Serialize};
+
+pub use names::{GitBranch, GitCommit, GitTransport, GitUrl};
+pub use spec::{DEFAULT_POLL_INTERVAL, GitSourceSpec};
+
+use super::access::{AccessRole, Account, AccountOrigin, RoleGrant};
+use super::secret::Sensitive;
+use super::{GitSourceId, Meta, Revision, Timestamp};
+
+/// The maximum number of stacks that follow a git repository.
+pub const GIT_SOURCES_MAX: usize = 200;
+
+/// The record that a stack follows a branch of a git repository. A stack has at most one.
+#[derive(Clone, Debug, PartialEq)]
+pub struct GitSource {
+    /// The ID, which is derived from the name of the stack.
+    pub id: GitSourceId,
+    /// The timestamps and revisions. The spec revision changes with `spec` and `owner`.
+    pub meta: Meta,
+    /// The name of the stack, which need not have any service yet.
+    pub stack: String,
+    /// The repository, and the options with which its commits are deployed.
+    pub spec: GitSourceSpec,
+    /// The account that wrote the spec and must keep the right to do so. It is absent for root on a manager's socket, and
+    /// for an admin of an identity provider.
+    pub owner: Option<String>,
+    /// The secret with which webhook requests are authenticated, if the webhook is enabled.
+    pub webhook_secret: Option<Sensitive>,
+    /// The progress of polling and deploying.
+    pub status: GitSourceStatus,
+}
+
+/// The progress of polling a git repository and deploying its commits.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct GitSourceStatus {
+    /// The reason why no new commit is deployed, if the git source is paused.
+    pub paused: Option<GitPauseReason>,
+    /// The number of the latest request to check the repository at once.
+    pub requested_check: u64,
+    /// The number of the latest request for which the check, and the deployment that it caused, have finished.
+    pub completed_check: u64,
+    /// The number of the latest request that deploys the branch's commit even if that commit was tried before.
+    pub forced_check: u64,
+    /// The reason why the repository could not be read at the latest attempt.
+    pub fetch_error: Option<String>,
+    /// The deployment that has begun and has no outcome yet.
+    pub running: Option<RunningGitDeploy>,
+    /// The latest deployment that has an outcome.
+    pub finished: Option<FinishedGitDeploy>,
+    /// The commit of the latest successful deployment.
+    pub deployed: Option<GitCommit>,
+}
+
+/// The reason why a git source is paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GitPauseReason {
+    /// A user has paused the git source. A running deployment finishes.
+    User,
+    /// A user has rolled the stack back. A running deployment is cancelled.
+    Rollback,
+    /// The cluster was restored or recovered, so its state may predate a pause, a rollback or a removal.
+    Restore,
+}
+
+/// The deployment of a commit that has begun. A new leader repeats it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct RunningGitDeploy {
+    /// The commit that is being deployed.
+    pub commit: GitCommit,
+    /// The Raft log index at which the deployment began. Services with a later spec revision were changed by it.
+    pub since: u64,
+    /// The number of the latest check request that the deployment answers.
+    pub check: u64,
+}
+
+/// The deployment of a commit that has succeeded or failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct FinishedGitDeploy {
+    /// The commit that was deployed or tried.
+    pub commit: GitCommit,
+    /// The time at which the deployment ended.
+    pub at: Timestamp,
+    /// The reason why the deployment failed; absent if it succeeded.
+    pub error: Option<String>,
+    /// The last lines that the deployment printed.
+    pub output: String,
+}
+
+impl GitSource {
+    /// Returns the account with which commits are deployed: a deployer of this stack, whoever owns the git source.
+    #[must_use]
+    pub fn deployer_account(&self) -> Account {
+        let stack = Some(self.stack.clone());
+        Account {
+            name: format!("git:{}", self.stack),
+            grants: vec![RoleGrant { stack, ..RoleGrant::of(AccessRole::Deployer) }],
+            origin: AccountOrigin::GitSource,
+            ..Account::default()
+        }
+    }
+}
+
+impl GitSourceStatus {
+    /// Asks the leader to check the repository at once.
+    pub const fn request_check(&mut self) {
+        self.requested_check += 1;
+    }
+
+    /// Asks the leader to deploy the branch's commit at once, even if that commit was tried before.
+    pub const fn request_deploy(&mut self) {
+        self.request_check();
+        self.forced_check = self.requested_check;
+    }
+
+    /// Pauses the git source. Unless a user has asked for just that, a running deployment is cancelled.
+    pub fn pause(&mut self, reason: GitPauseReason) {
+        self.paused = Some(reason);
+        if reason != GitPauseReason::User {
+            self.running = None;
+        }
+    }
+
+    /// Whether a requested check has not finished yet.
+    #[must_use]
+    pub const fn has_pending_check(&self) -> bool {
+        self.requested_check > self.completed_check
+    }
+
+    /// Records the commit that the check with the given number found at the tip of the branch. A deployment begins unless
+    /// that commit was the last one tried. `now` is the current Raft log index.
+    pub fn record_tip(&mut self, commit: GitCommit, check: u64, now: Revision) {
+        let is_forced = (self.completed_check + 1..=check).contains(&self.forced_check);
+        let was_tried = self.finished.as_ref().is_some_and(|it| it.commit == commit);
+        self.fetch_error = None;
+        if was_tried && !is_forced {
+            self.completed_check = self.completed_check.max(check);
+        } else if self.paused.is_none() {
+            self.running = Some(RunningGitDeploy { commit, since: now.0, check });
+        }
+    }
+
+    /// Records that the repository could not be read. A running deployment stays, so that it is repeated.
+    pub fn record_fetch_error(&mut self, error: String, check: u64) {
+        self.fetch_error = Some(error);
+        if self.running.is_none() && self.forced_check > self.completed_check {
+            // The forced deployment must still happen once the repository can be read.
+            self.finished = None;
+        }
+        self.completed_check = self.completed_check.max(check);
+    }
+
+    /// Records the outcome of the running deployment.
+    pub fn record_outcome(&mut self, outcome: FinishedGitDeploy) {
+        let Some(running) = self.running.take() else { return };
+        if outcome.error.is_none() {
+            self.deployed = Some(outcome.commit.clone());
+        }
+        self.completed_check = self.completed_check.max(running.check);
+        (self.fetch_error, self.finished) = (None, Some(outcome));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn commit(digit: &str) -> GitCommit {
+        digit.repeat(40).parse().unwrap()
+    }
+
+    /// Polls a branch whose tip is a commit that fails, and returns whether the commit was tried.
+    fn tries(status: &mut GitSourceStatus, digit: &str) -> bool {
+        status.record_tip(commit(digit), status.requested_check, Revision(1));
+        let is_tried = status.running.is_some();
+        let (error, output) = (Some("bad".to_owned()), String::new());
+        let at = Timestamp(0);
+        status.record_outcome(FinishedGitDeploy { commit: commit(digit), at, error, output });
+        is_tried
+    }
+
+    #[test]
+    fn a_commit_is_tried_once_unless_a_user_asks_again() {
+        let mut status = GitSourceStatus::default();
+        assert_eq!([tries(&mut status, "a"), tries(&mut status, "a")], [true, false]);
+        status.request_check();
+        assert!(!tries(&mut status, "a") && !status.has_pending_check());
+        status.request_deploy();
+        assert_eq!([tries(&mut status, "a"), tries(&mut status, "a")], [true, false]);
+        assert!(tries(&mut status, "b") && status.deployed.is_none());
+    }
+
+    #[test]
+    fn a_requested_deployment_outlasts_an_unreachable_repository() {
+        let mut status = GitSourceStatus::default();
+        assert!(tries(&mut status, "a"));
+        status.request_deploy();
+        status.record_fetch_error("refused".to_owned(), status.requested_check);
+        assert!(!status.has_pending_check());
+        assert!(tries(&mut status, "a") && status.fetch_error.is_none());
+    }
+
+    #[test]
+    fn only_a_users_pause_lets_a_running_deployment_finish() {
+        let mut status = GitSourceStatus::default();
+        status.record_tip(commit("a"), 0, Revision(1));
+        status.pause(GitPauseReason::User);
+        assert!(status.running.is_some());
+        status.pause(GitPauseReason::Rollback);
+        assert!(status.running.is_none() && !tries(&mut status, "b"));
+    }
+}

@@ -1,0 +1,174 @@
+//! The settings of a git source that a user chooses, and their validation.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{GitBranch, GitTransport, GitUrl};
+use crate::domain::Nanos;
+
+/// The interval between two polls of a git repository, unless the user chooses another.
+pub const DEFAULT_POLL_INTERVAL: Nanos = Nanos::from_secs(60);
+const POLL_INTERVALS: std::ops::RangeInclusive<Nanos> =
+    Nanos::from_secs(5)..=Nanos::from_secs(24 * 3600);
+/// The maximum size of a spec as JSON, in bytes.
+const SPEC_BYTES_MAX: usize = 64 << 10;
+/// The length below which the value of a variable is not masked, because it would match unrelated text.
+const MASKED_VALUE_BYTES_MIN: usize = 4;
+
+/// The repository that a stack follows, and the options with which its commits are deployed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+#[expect(clippy::struct_excessive_bools, reason = "one per flag")]
+pub struct GitSourceSpec {
+    /// The URL of the repository.
+    pub url: GitUrl,
+    /// The branch to follow; the repository's default branch if absent.
+    pub branch: Option<GitBranch>,
+    /// The paths of the stack's files in the repository; the Compose file at its root if empty.
+    #[serde(default)]
+    pub files: Vec<String>,
+    /// The Compose profiles to enable.
+    #[serde(default)]
+    pub profiles: Vec<String>,
+    /// The variables for interpolation, which take precedence over the repository's `.env` file.
+    #[serde(default)]
+    pub variables: BTreeMap<String, String>,
+    /// The interval between two polls of the repository.
+    #[serde(default = "default_poll_interval")]
+    pub interval: Nanos,
+    /// Whether services that are no longer in the files are removed.
+    #[serde(default)]
+    pub prune: bool,
+    /// Whether images keep their tags instead of being resolved to digests in their registries.
+    #[serde(default)]
+    pub keep_image_tags: bool,
+    /// Whether services that have both `image` and `build` are built.
+    #[serde(default)]
+    pub build_all: bool,
+    /// The name of the secret with the access token or the SSH private key.
+    pub credentials: Option<String>,
+    /// The SSH host keys of the server, in the format of `known_hosts`.
+    pub known_hosts: Option<String>,
+    /// The CA certificates, in PEM, that replace the system's for this HTTPS server.
+    pub ca_certificates: Option<String>,
+    /// Whether the URL may use a protocol that does not authenticate the server.
+    #[serde(default)]
+    pub insecure: bool,
+}
+
+const fn default_poll_interval() -> Nanos {
+    DEFAULT_POLL_INTERVAL
+}
+
+impl GitSourceSpec {
+    /// Validates the settings.
+    ///
+    /// # Errors
+    /// Names the invalid setting.
+    pub fn check(&self) -> Result<(), String> {
+        self.check_transport()?;
+        if !POLL_INTERVALS.contains(&self.interval) {
+            return Err("the poll interval must be between 5s and 24h".to_owned());
+        }
+        let leaves_repository = |path: &&String| {
+            matches!(path.as_str(), "" | "-")
+                || path.starts_with('/')
+                || path.split('/').any(|it| it == "..")
+        };
+        if let Some(path) = self.files.iter().find(leaves_repository) {
+            return Err(format!(
+                "the file {path:?} must be a path relative to the root of the repository, without `..`"
+            ));
+        }
+        let is_invalid = |name: &&String| {
+            name.is_empty() || !name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+        };
+        if let Some(name) = self.variables.keys().find(is_invalid) {
+            return Err(format!(
+                "the variable name {name:?} may contain only letters, digits and _"
+            ));
+        }
+        if serde_json::to_vec(self).map_err(|error| error.to_string())?.len() > SPEC_BYTES_MAX {
+            return Err(
+                "the variables, host keys and certificates exceed 64 KiB in total".to_owned()
+            );
+        }
+        Ok(())
+    }
+
+    fn check_transport(&self) -> Result<(), &'static str> {
+        match self.url.transport() {
+            GitTransport::Http | GitTransport::Git if !self.insecure => Err(
+                "with http:// and git://, anybody on the network can choose what is deployed: use https or ssh, or add --insecure",
+            ),
+            GitTransport::Git if self.credentials.is_some() => {
+                Err("git:// has no authentication: use https or ssh, or leave out --credentials")
+            }
+            GitTransport::Ssh
+                if self.known_hosts.as_ref().is_none_or(|it| it.trim().is_empty()) =>
+            {
+                Err(
+                    "an ssh repository needs its host keys: save the output of `ssh-keyscan HOST`, verify it, and name the file with --known-hosts",
+                )
+            }
+            GitTransport::Ssh if self.credentials.is_none() => Err(
+                "an ssh repository needs a private key: store the key in a secret, and name the secret with --credentials",
+            ),
+            GitTransport::Https | GitTransport::Ssh | GitTransport::Http | GitTransport::Git => {
+                Ok(())
+            }
+        }
+    }
+
+    /// Replaces the value of each variable in a message with `${NAME}`, because viewers may read the message.
+    #[must_use]
+    pub fn mask_variables(&self, message: &str) -> String {
+        let mut variables: Vec<_> =
+            self.variables.iter().filter(|it| it.1.len() >= MASKED_VALUE_BYTES_MIN).collect();
+        // A value may contain a shorter one.
+        variables.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
+        variables.into_iter().fold(message.to_owned(), |message, (name, value)| {
+            message.replace(value, &format!("${{{name}}}"))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn spec(fields: Value) -> GitSourceSpec {
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn invalid_settings_are_named() {
+        let https = "https://a.test/shop";
+        assert_eq!(spec(json!({"Url": https, "Files": ["deploy/a.yml"]})).check(), Ok(()));
+        for (fields, expected) in [
+            (json!({"Url": "http://a.test/shop"}), "--insecure"),
+            (json!({"Url": "git@a.test:shop", "Credentials": "key"}), "--known-hosts"),
+            (json!({"Url": "git@a.test:shop", "KnownHosts": "a.test key"}), "--credentials"),
+            (json!({"Url": https, "Interval": 1}), "between 5s and 24h"),
+            (json!({"Url": https, "Files": ["../a.yml"]}), "relative to the root"),
+            (json!({"Url": https, "Variables": {"A B": ""}}), "variable name"),
+            (json!({"Url": https, "Variables": {"A": "x".repeat(70_000)}}), "64 KiB"),
+        ] {
+            let error = spec(fields).check().unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn values_of_variables_are_masked() {
+        let variables = json!({"A": "hunter", "B": "hunter2", "C": "1"});
+        let spec = spec(json!({"Url": "https://a.test/shop", "Variables": variables}));
+        assert_eq!(
+            spec.mask_variables("line 1: invalid port hunter2"),
+            "line 1: invalid port ${B}"
+        );
+    }
+}

@@ -1,0 +1,46 @@
+//! The messages between the daemon and a git job: one line of JSON on its standard input, and one on its standard output.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::git_source::{GitCommit, GitSourceSpec};
+
+/// The work of one git job. It has no `Debug`, because it contains credentials.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GitJobRequest {
+    pub(super) spec: GitSourceSpec,
+    /// The access token or the SSH private key.
+    pub(super) credentials: Option<String>,
+    /// The environment variables that git gets from the daemon: `PATH`, and the settings of the forward proxy.
+    pub(super) environment: Vec<(String, String)>,
+    /// The commit to deploy. Without one, the job only finds the tip of the branch.
+    pub(super) deploy: Option<GitJobDeploy>,
+}
+
+/// The deployment that a git job performs.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct GitJobDeploy {
+    pub(super) stack: String,
+    pub(super) commit: GitCommit,
+    /// The services that an interrupted deployment of the same commit has already changed.
+    pub(super) changed_services: BTreeSet<String>,
+    /// The daemon's socket that has a deployer's rights for the stack.
+    pub(super) socket: PathBuf,
+    /// The empty directory on disk for the temporary files of uploads and built images.
+    pub(super) scratch_dir: PathBuf,
+    /// The maximum size of all images that the deployment builds, in bytes.
+    pub(super) image_bytes_max: u64,
+}
+
+/// The result of a git job.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum GitJobReport {
+    /// The repository could not be read, for the given reason. Nothing was deployed.
+    Unreadable(String),
+    /// The branch has this commit at its tip.
+    Tip(GitCommit),
+    /// The commit was deployed, or has failed with an error.
+    Finished { commit: GitCommit, error: Option<String>, output: String },
+}

@@ -1,0 +1,104 @@
+//! Stacks that follow a git repository, on a real git server.
+
+mod full;
+pub(crate) mod server;
+
+use serde_json::{Value, json};
+
+use self::server::{GitServer, TOKEN};
+use crate::lab::{IMAGE, Lab, disk};
+
+/// A cluster, and the repository that its stack `shop` follows.
+struct FollowedShop {
+    lab: Lab,
+    server: GitServer,
+}
+
+/// Returns a Compose file with one service, which has a version in its environment and further settings.
+fn compose(version: &str, more: &Value) -> String {
+    let mut web = json!({
+        "image": IMAGE,
+        "command": ["sleep", "999"],
+        "stop_signal": "SIGKILL",
+        "environment": {"VERSION": version},
+        "deploy": {"update_config": {"monitor": "1s"}},
+    });
+    web.as_object_mut().unwrap().extend(more.as_object().cloned().unwrap_or_default());
+    json!({"services": {"web": web}}).to_string()
+}
+
+impl FollowedShop {
+    /// Starts a cluster of managers, whose stack follows a repository with version 1 of the service.
+    fn start(managers: usize) -> Self {
+        let (lab, server) = (Lab::cluster(managers, managers), GitServer::start());
+        let shop = Self { lab, server };
+        let commit = shop.push(&compose("1", &Value::Null));
+        let token = disk(1).join("token");
+        std::fs::write(&token, TOKEN).unwrap();
+        shop.run(&format!("secret create token {}", token.display()));
+        let follow = format!(
+            "stack follow --insecure --no-resolve-image --interval 1h shop {}",
+            shop.server.url
+        );
+        assert!(shop.refusal(&follow).contains("--credentials"));
+        assert_eq!(shop.run("stack git ls -q"), "");
+        assert!(shop.run(&format!("{follow} --credentials token")).contains(&commit));
+        shop
+    }
+
+    fn push(&self, compose: &str) -> String {
+        self.server.commit(&[("compose.yaml", compose)])
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.lab.swarm(1, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn refusal(&self, line: &str) -> String {
+        let output = self.lab.try_swarm(1, &line.split(' ').collect::<Vec<_>>());
+        assert!(!output.ok, "swarm {line}: {}", output.out);
+        output.out + &output.err
+    }
+
+    fn version(&self, host: usize) -> String {
+        let format = "{{.Spec.TaskTemplate.ContainerSpec.Env}}";
+        self.lab.swarm(host, &["service", "inspect", "--format", format, "shop_web"])
+    }
+}
+
+#[test]
+fn a_followed_repository_reads_no_file_of_the_manager() {
+    let shop = FollowedShop::start(1);
+    let private = disk(1).join("private.env");
+    std::fs::write(&private, "confidential text\n").unwrap();
+    let private = private.display().to_string();
+    std::os::unix::fs::symlink(&private, shop.server.directory.join("link")).unwrap();
+    let mut mounted: Value =
+        serde_json::from_str(&compose("2", &json!({"secrets": ["token"]}))).unwrap();
+    mounted["secrets"] = json!({"token": {"external": true}});
+    let files = [
+        compose("2", &json!({"env_file": "/etc/passwd"})),
+        compose("2", &json!({"env_file": format!("../../..{private}")})),
+        compose("2", &json!({"env_file": "link"})),
+        compose("2", &json!({"env_file": "/tmp/home/.gitconfig"})),
+        compose("2", &json!({"extends": {"file": "link", "service": "a"}})),
+        compose("2", &json!({"volumes": ["./link:/link:ro"]})),
+        compose("2", &json!({"volumes": ["/etc:/host:ro"]})),
+        json!({"include": [private]}).to_string(),
+        mounted.to_string(),
+    ];
+    for file in files {
+        let commit = shop.push(&file);
+        let refusal = shop.refusal("stack git check shop");
+        assert!(
+            refusal.contains(&format!("commit {commit} was not deployed")),
+            "{file}: {refusal}"
+        );
+        let leaks = ["confidential", "root:x", "extraHeader", TOKEN];
+        assert!(!leaks.iter().any(|it| refusal.contains(it)), "{file}: {refusal}");
+    }
+    assert_eq!(shop.version(1), "[VERSION=1]");
+    assert!(!shop.lab.log(1).contains(TOKEN));
+    shop.run("stack rm shop");
+    assert_eq!(shop.run("stack git ls -q"), "");
+}
