@@ -111,7 +111,7 @@ remove_engine() {
 }
 
 install_laptop() {
-    mkdir -p --mode=700 /root/.ssh
+    mkdir --mode=700 /root/.ssh
     install --mode=600 "$state/ssh/laptop" /root/.ssh/id_ed25519
     echo "host-*,10.99.0.* $(cat "$state/ssh/host.pub")" >/root/.ssh/known_hosts
     ln -s "$state/swarm" /usr/local/bin/swarm
