@@ -12,6 +12,7 @@ use super::os;
 use super::shell::CommandContext;
 use crate::client::address::Address;
 use crate::client::connection;
+use crate::domain::Format;
 
 /// The size of the copy buffer, in bytes.
 const COPY_BUFFER_BYTES: usize = 64 << 10;
@@ -23,17 +24,26 @@ pub(crate) enum SystemCommand {
     #[command(after_help = "Examples:
   ssh root@host-1 swarm system dial-stdio")]
     DialStdio,
+    /// Print the newest data format that this program supports (used by `swarm upgrade`)
+    #[command(after_help = "Examples:
+  ssh root@host-1 swarm system data-format")]
+    DataFormat,
 }
 
 impl SystemCommand {
-    /// Copies bytes to the daemon and back until the daemon closes the connection.
+    /// Prints the data format, or copies bytes to the daemon and back until the daemon closes the connection.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let Self::DialStdio = self;
+        if matches!(self, Self::DataFormat) {
+            return Ok(shell.out.line(Format::NEWEST.0)?);
+        }
         let socket = match shell.client.address() {
             Address::Socket(socket) => socket.clone(),
             Address::Ssh(remote) => {
+                let [target] = remote.targets() else {
+                    bail!("dial-stdio does not support several managers: pass one with --host");
+                };
                 let mut ssh = Command::new("ssh");
-                ssh.args(remote.ssh_arguments()).stdin(Stdio::inherit());
+                ssh.args(remote.invocation(target).arguments).stdin(Stdio::inherit());
                 let status = ssh.status().await.context("cannot run ssh")?;
                 if status.success() {
                     return Ok(());

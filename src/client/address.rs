@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use super::docker_config::{DockerConfig, TCP_SCHEME};
+use super::ssh_endpoint::SshEndpoint;
 use super::tls::{ManagerAddress, TlsEndpoint};
 
 /// The default path of the daemon's socket.
@@ -15,8 +16,8 @@ pub(crate) const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 pub(crate) enum Address {
     /// A local Unix socket.
     Socket(PathBuf),
-    /// A remote daemon, reached through `ssh`.
-    Ssh(SshTarget),
+    /// A remote daemon or several managers, reached through `ssh`.
+    Ssh(SshEndpoint),
     /// Remote managers, reached over TLS.
     Tls(TlsEndpoint),
 }
@@ -84,7 +85,7 @@ impl FromStr for Address {
     fn from_str(text: &str) -> Result<Self, InvalidAddress> {
         let read = match text.split_once("://") {
             Some(("unix", path)) if path.starts_with('/') => Ok(Self::Socket(path.into())),
-            Some(("ssh", rest)) => SshTarget::parse(rest).map(Self::Ssh),
+            Some(("ssh", rest)) => SshEndpoint::parse(rest).map(Self::Ssh),
             _ => Err(
                 "only unix:///absolute/path, ssh://[user@]host[:port] and tcp://host[:port] are supported",
             ),
@@ -120,7 +121,7 @@ pub(super) fn host_and_port(host_port: &str) -> Result<(&str, Option<u16>), &'st
 
 impl SshTarget {
     /// Parses `[user@]host[:port][/socket]`.
-    fn parse(text: &str) -> Result<Self, &'static str> {
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         if text.contains(['?', '#']) {
             return Err("an ssh address must not have a query or fragment");
         }
@@ -141,16 +142,51 @@ impl SshTarget {
         Ok(Self { user, host: host.to_owned(), port, socket })
     }
 
-    /// Returns the arguments that make `ssh` connect its standard input and output to the remote daemon.
-    pub(crate) fn ssh_arguments(&self) -> Vec<String> {
-        let mut arguments = vec!["-o".to_owned(), "ConnectTimeout=30".to_owned(), "-T".to_owned()];
+    /// Returns the host's name or IP address.
+    pub(crate) fn host(&self) -> &str {
+        &self.host
+    }
+
+    /// Returns the login user, unless the user's SSH configuration chooses it.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.user.as_deref()
+    }
+
+    /// Returns the path of the daemon's socket, if the address has one.
+    pub(crate) fn socket(&self) -> Option<&str> {
+        self.socket.as_deref()
+    }
+
+    /// Returns the command with which a user logs in to the host, for messages.
+    pub(crate) fn login_command(&self) -> String {
+        let port = self.port.map(|port| format!("-p {port} ")).unwrap_or_default();
+        let user = self.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
+        format!("ssh {port}{user}{}", self.host)
+    }
+
+    /// Returns the host's name in `known_hosts` as a shell word, for messages.
+    pub(crate) fn known_hosts_name(&self) -> String {
+        let port = self.port.filter(|port| *port != 22);
+        port.map_or_else(|| self.host.clone(), |port| format!("'[{}]:{port}'", self.host))
+    }
+
+    /// Returns the arguments that make `ssh` log in without a terminal. The remote command follows them.
+    pub(crate) fn login_arguments(&self) -> Vec<String> {
+        let mut arguments = vec!["-T".to_owned()];
         if let Some(user) = &self.user {
             arguments.extend(["-l".to_owned(), user.clone()]);
         }
         if let Some(port) = self.port {
             arguments.extend(["-p".to_owned(), port.to_string()]);
         }
-        arguments.extend(["--".to_owned(), self.host.clone(), "swarm".to_owned()]);
+        arguments.extend(["--".to_owned(), self.host.clone()]);
+        arguments
+    }
+
+    /// Returns the arguments that make `ssh` connect its standard input and output to the remote daemon.
+    pub(super) fn dial_arguments(&self) -> Vec<String> {
+        let mut arguments = self.login_arguments();
+        arguments.push("swarm".to_owned());
         if let Some(socket) = &self.socket {
             // The remote shell reads this argument, so the path is quoted.
             arguments
@@ -188,7 +224,7 @@ mod tests {
         let arguments = |text: &str| {
             let Address::Ssh(remote) = text.parse().unwrap() else { panic!("{text}") };
             assert_eq!(remote.to_string(), text);
-            remote.ssh_arguments().join(" ")
+            remote.invocation(&remote.targets()[0]).arguments.join(" ")
         };
         let always = "-o ConnectTimeout=30 -T";
         assert_eq!(arguments("ssh://far"), format!("{always} -- far swarm system dial-stdio"));
@@ -197,6 +233,10 @@ mod tests {
             format!(
                 r"{always} -l me -p 2222 -- fe80::1 swarm --socket '/run/o'\''n.sock' system dial-stdio"
             )
+        );
+        assert_eq!(
+            arguments("ssh://a,ssh://me@b"),
+            "-o ConnectTimeout=5 -T -- a swarm system dial-stdio"
         );
         assert_eq!("unix:///a b".parse(), Ok(Address::Socket("/a b".into())));
         assert_eq!(Address::default().to_string(), "unix:///run/swarm/swarm.sock");

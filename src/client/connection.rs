@@ -12,16 +12,17 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::address::{Address, SshTarget};
 use super::os;
+use super::ssh_endpoint::{LoginBannerFilter, SshEndpoint};
 use super::tls::TlsEndpoint;
 
 /// The maximum number of concurrent SSH logins. `sshd` rejects more than ten.
@@ -58,6 +59,9 @@ pub(crate) enum ConnectError {
     /// The `ssh` program cannot be started.
     #[error("cannot run ssh to connect to {remote}: {reason}")]
     SshNotStarted { remote: SshTarget, reason: io::Error },
+    /// None of several managers responds through `ssh`, which has printed the reasons itself.
+    #[error("cannot reach the swarm at {endpoint}: none of these hosts responds")]
+    NoSshManager { endpoint: SshEndpoint },
     /// `ssh` exited before the daemon responded, and has printed the reason itself.
     #[error("cannot reach the swarm daemon at {remote}: {}", describe_ssh_exit(*status))]
     SshExited { remote: SshTarget, status: Option<ExitStatus> },
@@ -114,6 +118,9 @@ pub(super) struct ConnectionPool {
     /// The idle connections to a remote daemon.
     idle: Arc<Mutex<Vec<HttpConnection>>>,
     logins: Arc<Semaphore>,
+    /// The manager in use among several that are reached through `ssh`. The client keeps using it until it cannot connect,
+    /// because an exec session exists on one manager only.
+    ssh_manager: Arc<tokio::sync::Mutex<Option<SshTarget>>>,
 }
 
 impl ConnectionPool {
@@ -122,6 +129,7 @@ impl ConnectionPool {
             address,
             idle: Arc::default(),
             logins: Arc::new(Semaphore::new(MAX_CONCURRENT_SSH_LOGINS)),
+            ssh_manager: Arc::default(),
         }
     }
 
@@ -152,13 +160,52 @@ impl ConnectionPool {
                 self.close_idle();
             }
         }
+        if let Address::Ssh(endpoint) = &self.address
+            && endpoint.targets().len() > 1
+            && request.method() == Method::GET
+            && self.ssh_manager.lock().await.is_some()
+            && let Ok(sent) = self.send_once(request.clone()).await
+        {
+            return Ok(sent);
+        }
         self.send_once(request).await
+    }
+
+    /// Returns the host that an SSH endpoint's connections go to: its only one, or the first that responds as a manager.
+    async fn select_ssh_target(&self, endpoint: &SshEndpoint) -> anyhow::Result<SshTarget> {
+        if let [only] = endpoint.targets() {
+            return Ok(only.clone());
+        }
+        let mut selected = self.ssh_manager.lock().await;
+        if let Some(target) = &*selected {
+            return Ok(target.clone());
+        }
+        let mut first_responding = None;
+        for target in endpoint.targets() {
+            let mut connection = open_ssh(endpoint, target).await?;
+            let request =
+                Request::get("/swarm").header(http::header::HOST, "swarm").body(Full::default())?;
+            let Ok(response) = connection.sender.send_request(request).await else { continue };
+            first_responding.get_or_insert(target);
+            if response.status().is_success() && response.into_body().collect().await.is_ok() {
+                self.release(connection);
+                return Ok(selected.insert(target.clone()).clone());
+            }
+        }
+        // A daemon that is no working manager can still report its own status.
+        let target = first_responding
+            .ok_or_else(|| ConnectError::NoSshManager { endpoint: endpoint.clone() })?;
+        Ok(selected.insert(target.clone()).clone())
     }
 
     async fn send_once(
         &self,
         mut request: Request<Full<Bytes>>,
     ) -> anyhow::Result<(Response<Incoming>, HttpConnection)> {
+        let ssh_target = match &self.address {
+            Address::Socket(_) | Address::Tls(_) => None,
+            Address::Ssh(endpoint) => Some(self.select_ssh_target(endpoint).await?),
+        };
         while let Some(mut connection) = self.take_idle() {
             if connection.sender.ready().await.is_err() {
                 continue;
@@ -169,13 +216,16 @@ impl ConnectionPool {
                 Ok(response) => return Ok((response, connection)),
                 Err(mut refused) => match refused.take_message() {
                     Some(unsent) => request = unsent,
-                    None => return Err(refused.into_error()).context(CLOSED_WITHOUT_RESPONSE),
+                    None => {
+                        self.ssh_manager.lock().await.take();
+                        return Err(refused.into_error()).context(CLOSED_WITHOUT_RESPONSE);
+                    }
                 },
             }
         }
-        let remote = match &self.address {
-            Address::Socket(_) | Address::Tls(_) => None,
-            Address::Ssh(remote) => Some((remote, self.logins.acquire().await?)),
+        let remote = match ssh_target {
+            None => None,
+            Some(remote) => Some((remote, self.logins.acquire().await?)),
         };
         let mut connection = self.open().await?;
         let error = match connection.sender.send_request(request).await {
@@ -184,7 +234,8 @@ impl ConnectionPool {
         };
         if let (Some((remote, _)), Some(ended)) = (remote, connection.ended) {
             let status = os::timeout(SSH_EXIT_TIMEOUT, ended).await.and_then(Result::ok);
-            return Err(ConnectError::SshExited { remote: remote.clone(), status }.into());
+            self.ssh_manager.lock().await.take();
+            return Err(ConnectError::SshExited { remote, status }.into());
         }
         Err(error).context(CLOSED_WITHOUT_RESPONSE)
     }
@@ -220,11 +271,8 @@ impl ConnectionPool {
                 let sender = handshake(connect(path).await?, None).await?;
                 Ok(HttpConnection { sender, ended: None, is_reusable: false })
             }
-            Address::Ssh(remote) => {
-                let SshProcess { process, stream } = SshProcess::start(remote)?;
-                let (exit_sender, ended) = oneshot::channel();
-                let sender = handshake(stream, Some((process, exit_sender))).await?;
-                Ok(HttpConnection { sender, ended: Some(ended), is_reusable: true })
+            Address::Ssh(endpoint) => {
+                open_ssh(endpoint, &self.select_ssh_target(endpoint).await?).await
             }
             Address::Tls(endpoint) => {
                 let failed = |reason| ConnectError::Tls { endpoint: endpoint.clone(), reason };
@@ -233,6 +281,16 @@ impl ConnectionPool {
             }
         }
     }
+}
+
+async fn open_ssh<B: RequestBody>(
+    endpoint: &SshEndpoint,
+    target: &SshTarget,
+) -> anyhow::Result<HttpConnection<B>> {
+    let SshProcess { process, stream } = SshProcess::start(endpoint, target).await?;
+    let (exit_sender, ended) = oneshot::channel();
+    let sender = handshake(stream, Some((process, exit_sender))).await?;
+    Ok(HttpConnection { sender, ended: Some(ended), is_reusable: true })
 }
 
 const CLOSED_WITHOUT_RESPONSE: &str = "the daemon closed the connection without a response";
@@ -273,7 +331,7 @@ async fn handshake<B: RequestBody>(
 /// A running `ssh` process whose standard input and output are connected to the daemon.
 struct SshProcess {
     process: Child,
-    stream: tokio::io::Join<ChildStdout, SshInput>,
+    stream: tokio::io::Join<LoginBannerFilter<ChildStdout>, SshInput>,
 }
 
 /// The standard input of `ssh`. Shutting it down closes the pipe, which is the only way to tell `ssh` that the input has
@@ -305,10 +363,12 @@ impl AsyncWrite for SshInput {
 }
 
 impl SshProcess {
-    fn start(remote: &SshTarget) -> Result<Self, ConnectError> {
+    async fn start(endpoint: &SshEndpoint, remote: &SshTarget) -> Result<Self, ConnectError> {
+        let invocation = endpoint.invocation(remote);
         // Standard error is inherited, so that `ssh` can show errors and prompt for a password.
         let started = Command::new("ssh")
-            .args(remote.ssh_arguments())
+            .args(&invocation.arguments)
+            .stderr(if endpoint.shows_errors() { Stdio::inherit() } else { Stdio::null() })
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
@@ -316,8 +376,14 @@ impl SshProcess {
         let failed = |reason| ConnectError::SshNotStarted { remote: remote.clone(), reason };
         let mut process = started.map_err(failed)?;
         let (input, output) = (process.stdin.take(), process.stdout.take());
-        let streams = output.zip(input).ok_or_else(|| failed(io::ErrorKind::BrokenPipe.into()))?;
-        Ok(Self { process, stream: tokio::io::join(streams.0, SshInput(Some(streams.1))) })
+        let (output, mut input) =
+            output.zip(input).ok_or_else(|| failed(io::ErrorKind::BrokenPipe.into()))?;
+        // If `ssh` has already exited, the first request fails and reports its exit status.
+        input.write_all(&invocation.input).await.ok();
+        Ok(Self {
+            process,
+            stream: tokio::io::join(LoginBannerFilter::new(output), SshInput(Some(input))),
+        })
     }
 }
 

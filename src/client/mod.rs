@@ -45,6 +45,7 @@ mod progress_deadline;
 pub(crate) mod push;
 pub(crate) mod reply;
 pub(crate) mod service_actions;
+pub(crate) mod ssh_endpoint;
 pub(crate) mod stack;
 pub(crate) mod tls;
 
