@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use tokio::net::UdpSocket;
 
 use crate::agent::shared_state::SharedState;
 use crate::domain::NodeId;
 use crate::domain::node::connectivity::{OverlayTransport, TunnelPortReport};
 use crate::env::Env;
+use crate::overlay::raw_udp_receiver;
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::TunnelPortCheck;
 
@@ -70,9 +70,9 @@ pub(in crate::agent) async fn serve(
 
 /// Opens a socket that gets a copy of every UDP packet that passes the host's firewall, including those for WireGuard.
 fn raw_receiver(at: SocketAddr) -> io::Result<UdpSocket> {
-    let family = if at.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-    UdpSocket::from_std(socket(family, SockType::Raw, flags, SockProtocol::Udp)?.into())
+    let receiver = raw_udp_receiver(at.ip())?;
+    receiver.set_nonblocking(true)?;
+    UdpSocket::from_std(receiver)
 }
 
 /// Sends test datagrams to the other nodes while receiving theirs. Each datagram has the token that identifies this
