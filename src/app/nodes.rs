@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::error::{Error, GrpcStatusCode};
 use super::{App, ChangeOrigin, RequestStateSnapshot, lookup};
+use crate::domain::access::Permission;
 use crate::domain::cluster::MANAGERS_MAX;
+use crate::domain::labels::SSH;
 use crate::domain::node::{Membership, NodeSpec, Reachability, Role};
 use crate::domain::{Node, Revision};
 use crate::state::{Change, Object, ObjectKey, Precondition, Rejection, State};
@@ -19,6 +21,10 @@ pub(crate) async fn update(
     spec.validate().map_err(|error| Error::control(GrpcStatusCode::InvalidArgument, error))?;
     let read = app.read_to_change().await?;
     let node = lookup::node(&read.view, text)?;
+    // An admin's `swarm upgrade` logs in at this address, and may send it a password for sudo.
+    if spec.labels.get(SSH) != node.spec.labels.get(SSH) {
+        by.caller.authorize(Permission::Admin)?;
+    }
     match (node.spec.role, spec.role) {
         (Role::Worker, Role::Manager) => check_promotion(&read.view, node)?,
         (Role::Manager, Role::Worker) => check_demotion(&read.view, node)?,

@@ -220,6 +220,22 @@ async fn a_deployers_network_takes_no_addresses_from_the_hosts() {
 }
 
 #[tokio::test]
+async fn only_an_admin_changes_the_ssh_address_of_a_node() {
+    let api = TestApi::manager().await;
+    let (admin, ops) =
+        (User::with_role(&api, "admin").await, User::with_role(&api, "operator").await);
+    let set_label = async |user: &User<'_>, key: &str| {
+        let mut node = api.get("/nodes/vm").await.json();
+        node["Spec"]["Labels"][key] = "ssh://root@vm".into();
+        let path = format!("/nodes/vm/update?version={}", node["Version"]["Index"]);
+        user.send(Method::POST, &path, &node["Spec"]).await
+    };
+    refused(&set_label(&ops, "swarm.ssh").await, "admin");
+    accepted(&set_label(&admin, "swarm.ssh").await);
+    accepted(&set_label(&ops, "zone").await);
+}
+
+#[tokio::test]
 async fn an_operator_cannot_use_or_change_the_clusters_credentials() {
     let api = TestApi::manager().await;
     let (admin, ops) =

@@ -100,7 +100,7 @@ impl LabelFamily {
             Self::Data => &[LabelTarget::Service, LabelTarget::Volume],
             Self::Backup | Self::SnapshotOf | Self::Writable => &[LabelTarget::Volume],
             Self::Container | Self::NonRoot | Self::SecretVariables => &[LabelTarget::Container],
-            Self::Builder | Self::Relay | Self::Taint => &[LabelTarget::Node],
+            Self::Builder | Self::Relay | Self::Ssh | Self::Taint => &[LabelTarget::Node],
             Self::Rebalance => &[LabelTarget::Cluster],
             Self::Acme | Self::Certificate => &[LabelTarget::Secret],
             Self::Shared => &[
@@ -146,6 +146,7 @@ impl LabelFamily {
             | Self::Priority
             | Self::Rebalance
             | Self::Shared
+            | Self::Ssh
             | Self::Tolerate => LabelPermission::Admin,
             Self::Acme
             | Self::Container
@@ -216,6 +217,7 @@ impl LabelFamily {
             | Self::Relay
             | Self::SecretVariables
             | Self::SnapshotOf
+            | Self::Ssh
             | Self::Taint
             | Self::Writable => Ok(()),
         }
@@ -257,6 +259,7 @@ impl LabelFamily {
             | Self::Shared
             | Self::SnapshotOf
             | Self::Spread
+            | Self::Ssh
             | Self::Stateful
             | Self::Stopped
             | Self::Taint
@@ -311,6 +314,7 @@ impl LabelFamily {
             | Self::Shared
             | Self::SnapshotOf
             | Self::Spread
+            | Self::Ssh
             | Self::Stateful
             | Self::Stopped
             | Self::Taint
@@ -356,6 +360,7 @@ impl LabelFamily {
             | Self::Shared
             | Self::SnapshotOf
             | Self::Spread
+            | Self::Ssh
             | Self::Stateful
             | Self::Stopped
             | Self::Taint
@@ -408,6 +413,7 @@ impl LabelFamily {
             | Self::Shared
             | Self::SnapshotOf
             | Self::Spread
+            | Self::Ssh
             | Self::Stateful
             | Self::Stopped
             | Self::Taint
@@ -451,6 +457,7 @@ impl LabelFamily {
             | Self::Shared
             | Self::SnapshotOf
             | Self::Spread
+            | Self::Ssh
             | Self::Stateful
             | Self::Stopped
             | Self::Taint

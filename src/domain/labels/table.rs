@@ -202,6 +202,9 @@ label_table! {
     Spread "swarm.spread" {
         SPREAD = "swarm.spread": "Hard topology spread constraints, separated by commas, such as `node.labels.zone:max-skew=1` or `node.labels.rack:max-replicas=1`.",
     }
+    Ssh "swarm.ssh" {
+        SSH = "swarm.ssh": "The address at which `swarm upgrade` and `swarm node add` log in to the node, such as `ssh://root@host-1`.",
+    }
     Stateful "swarm.stateful" {
         STATEFUL = "swarm.stateful": "`parallel`: update and remove replicas from the highest number down. `ordered`: also add each replica only when those before it are ready, and remove one at a time.",
     }
