@@ -20,6 +20,7 @@ mod drain;
 mod events;
 #[cfg(test)]
 pub(crate) mod fuzz;
+mod hosts;
 mod image;
 mod info;
 mod inspect;
@@ -102,6 +103,8 @@ pub enum ProgramMode {
     TunnelRelay,
     /// `swarm port-proxy`, which the daemon runs to start the proxy that accepts IPv6 clients on published ports.
     PortProxy,
+    /// `swarm port-check`, which `swarm node add` runs on hosts to test the ports between them.
+    PortCheck,
     /// The internal command `swarm relay SOCKET`, which the daemon runs to start a helper process. That process keeps the
     /// API socket that containers mount open across daemon restarts, and forwards each connection to the running daemon.
     Relay(OsString),
@@ -135,6 +138,7 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
         (Some("tunnel"), Some([])) => return Ok(ProgramMode::Tunnel),
         (Some("tunnel-relay"), Some([])) => return Ok(ProgramMode::TunnelRelay),
         (Some("port-proxy"), Some([])) => return Ok(ProgramMode::PortProxy),
+        (Some("port-check"), Some([])) => return Ok(ProgramMode::PortCheck),
         (Some("relay"), Some([socket])) => return Ok(ProgramMode::Relay(socket.clone())),
         _ => {}
     }
@@ -238,10 +242,11 @@ fn is_closed_pipe(error: &anyhow::Error) -> bool {
     args_override_self = true,
     after_help = "Examples:
   swarm init                                           create a cluster on this machine
+  swarm init ssh://root@host-1                         install swarm on a host and create one there
   swarm service create --name web --replicas 3 nginx   run a service
   swarm service ps web                                 list the service's tasks
   swarm stack deploy -c stack.yml shop                 deploy a stack from a Compose file
-  swarm join-token worker                              print the command that adds a node
+  swarm node add ssh://root@host-2                     add a host to the cluster
 
 `docker -H unix:///run/swarm/swarm.sock` also works. Exit status: 0 success, 1 error, 2 usage error."
 )]
@@ -294,6 +299,8 @@ enum CliAction {
     Recover(swarm::recovery::RecoverQuorumArgs),
     /// Update the swarm
     Update(swarm::admin::SwarmUpdateArgs),
+    /// Upgrade swarm on all nodes over SSH
+    Upgrade(hosts::UpgradeArgs),
     /// Manage the security policy for host mounts, devices and other privileged options
     #[command(subcommand)]
     Policy(swarm::policy::SecurityPolicyCommand),
@@ -432,7 +439,7 @@ impl CliAction {
     /// `leave` must. Such commands change the node's own membership, which no account may do.
     const fn socket_only_command(&self) -> Option<&'static str> {
         match self {
-            Self::Init(_) => Some("init"),
+            Self::Init(init) if init.target.is_none() => Some("init"),
             Self::Join(_) => Some("join"),
             Self::Leave(_) => Some("leave"),
             Self::Unlock(_) => Some("unlock"),
@@ -454,6 +461,7 @@ impl CliAction {
             Self::Backup(command) => command.run(shell).await,
             Self::Recover(command) => command.run(shell).await,
             Self::Update(command) => command.run(shell).await,
+            Self::Upgrade(command) => command.run(shell).await,
             Self::Policy(command) => command.run(shell).await,
             Self::User(command) => command.run(shell).await,
             Self::Token(command) => command.run(shell).await,

@@ -1,4 +1,4 @@
-//! `swarm node`: lists, inspects, updates, drains and removes nodes.
+//! `swarm node`: adds, lists, inspects, updates, drains and removes nodes.
 
 mod reachability;
 mod role;
@@ -7,6 +7,7 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 
 use super::drain::DrainFlags;
+use super::hosts::NodeAddArgs;
 use super::inspect::InspectResults;
 use super::shell::CommandContext;
 use super::swarm::membership::availability;
@@ -24,6 +25,8 @@ use crate::values::env::pairs;
 /// The subcommands of `swarm node`, which manage the nodes of the swarm.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum NodeCommand {
+    /// Install swarm on hosts over SSH, and join them to the swarm
+    Add(NodeAddArgs),
     /// List nodes in the swarm
     #[command(
         visible_alias = "list",
@@ -201,6 +204,7 @@ const NAT_TABLE_TEMPLATE: &str = "{{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Ho
 impl NodeCommand {
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         match self {
+            Self::Add(args) => args.run(shell).await,
             Self::Ls(args) => list(shell, &args).await,
             Self::Inspect(args) => inspect(shell, &args).await,
             Self::Ps { nodes, args } => ps(shell, &nodes, &args).await,

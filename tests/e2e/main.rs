@@ -59,6 +59,7 @@ mod secret_leaks;
 mod segments;
 #[path = "../support/skip.rs"]
 mod skip;
+mod ssh_hosts;
 mod stack_history;
 mod stacks;
 mod storm;

@@ -1,17 +1,21 @@
 //! `swarm init`, `swarm join`, `swarm leave`.
 
+use anyhow::bail;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::admin::{self, ClusterSpecFlags};
 use super::start;
+use crate::cli::hosts::{self, HostSetupFlags};
 use crate::cli::shell::CommandContext;
+use crate::client::address::SshTarget;
 use crate::domain::SpecPolicy;
 use crate::domain::cluster::ClusterSpec;
 use crate::domain::node::Availability;
+use crate::values::UsageError;
 
 /// The TCP port on which nodes reach each other.
-const NODE_PORT: u16 = 2377;
+pub(crate) const NODE_PORT: u16 = 2377;
 
 /// The default UDP port for overlay network traffic.
 const DEFAULT_DATA_PATH_PORT: u32 = 4789;
@@ -47,6 +51,20 @@ pub(crate) struct NodeAddressFlags {
     pub(crate) availability: Availability,
 }
 
+impl NodeAddressFlags {
+    /// Returns the body of a request that joins a node with these flags through one of the managers.
+    pub(crate) fn join_request(&self, managers: &[String], token: &str) -> serde_json::Value {
+        json!({
+            "ListenAddr": self.listen_addr,
+            "AdvertiseAddr": self.advertise_addr,
+            "DataPathAddr": self.data_path_addr,
+            "RemoteAddrs": managers,
+            "JoinToken": token,
+            "Availability": self.availability,
+        })
+    }
+}
+
 /// Parses `active`, `pause` or `drain`.
 pub(crate) fn availability(text: &str) -> Result<Availability, String> {
     serde_json::from_value(text.to_lowercase().into()).map_err(|_| {
@@ -66,17 +84,26 @@ pub(crate) enum InitialSecurityPolicy {
 /// The arguments of `swarm init`, which creates a swarm with this node as its first manager.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
-  swarm init                                     on a host with a single network address
+  swarm init ssh://root@host-1                   install swarm on that host, and use it from here
+  swarm init                                     on this host, if it has a single network address
   swarm init --advertise-addr 10.0.0.1           choose the address that other nodes use
   swarm init --advertise-addr eth1 --autolock    choose by interface; require an unlock key
   swarm init --default-addr-pool 10.20.0.0/16    allocate container addresses from this range
   swarm init --policy restricted                 refuse privileged options unless allowed
 
-Starts the daemon if it is not running: through the systemd unit if one is installed, otherwise as a
-background process that logs to daemon.log in the state directory.")]
+With an SSH address, checks the host, installs Docker Engine if it is missing, uploads this program,
+and makes the new swarm the current context. The other flags then apply to that host.
+
+Otherwise starts the daemon if it is not running: through the systemd unit if one is installed, or
+as a background process that logs to daemon.log in the state directory.")]
 pub(crate) struct InitArgs {
+    /// Host on which to install swarm and create the swarm [default: this machine]
+    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = hosts::parse_host)]
+    pub(crate) target: Option<SshTarget>,
     #[command(flatten)]
-    address: NodeAddressFlags,
+    pub(crate) setup: HostSetupFlags,
+    #[command(flatten)]
+    pub(crate) address: NodeAddressFlags,
     /// Default address pool in CIDR format, from which networks get their subnets
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     default_addr_pool: Vec<String>,
@@ -85,13 +112,13 @@ pub(crate) struct InitArgs {
     default_addr_pool_mask_length: u32,
     /// UDP port to use for data path traffic, on all nodes
     #[arg(long, value_name = "PORT", default_value_t = DEFAULT_DATA_PATH_PORT)]
-    data_path_port: u32,
+    pub(crate) data_path_port: u32,
     /// Enable manager autolocking (requiring an unlock key to start a stopped manager)
     #[arg(long)]
     autolock: bool,
     /// Force create a new cluster from current state (see `swarm recover`, which shows a preview first)
     #[arg(long)]
-    force_new_cluster: bool,
+    pub(crate) force_new_cluster: bool,
     /// Security policy for services' access to hosts (see `swarm policy`)
     #[arg(long, value_enum, value_name = "WORD", default_value = "everything", ignore_case = true)]
     policy: InitialSecurityPolicy,
@@ -136,10 +163,31 @@ pub(crate) struct LeaveArgs {
 }
 
 impl InitArgs {
-    /// Creates a cluster with this node as its first manager.
+    /// Creates a cluster with this node, or the host at the SSH address, as its first manager.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        if let Some(target) = self.target.clone() {
+            return hosts::init_over_ssh(self, &target, shell).await;
+        }
+        if self.setup != HostSetupFlags::default() {
+            bail!(UsageError(
+                "--dry-run, --binary and --release need a host: swarm init ssh://root@HOST"
+                    .to_owned()
+            ));
+        }
         start::ensure_daemon_running(shell).await?;
-        self.warn_about_ignored_flags(shell).await?;
+        let id = self.create_cluster(shell).await?;
+        shell
+            .out
+            .text(format_args!("Swarm initialized: current node ({id}) is now a manager.\n\n"))?;
+        admin::print_join_command(shell, &id, admin::JoinRole::Worker).await?;
+        shell.out.text(
+            "To add a manager to this swarm, run 'swarm join-token manager' and follow the \
+             instructions.\n\n",
+        )?;
+        self.print_follow_up(shell).await
+    }
+
+    fn cluster_spec(&self) -> ClusterSpec {
         let mut spec = ClusterSpec::default();
         self.spec.apply(&mut spec);
         spec.encryption_config.auto_lock_managers = self.autolock;
@@ -147,6 +195,15 @@ impl InitArgs {
             InitialSecurityPolicy::Everything => SpecPolicy::everything(),
             InitialSecurityPolicy::Restricted => SpecPolicy::default(),
         });
+        spec
+    }
+
+    /// Asks a running daemon to create the cluster, and returns the ID of its node.
+    pub(crate) async fn create_cluster(
+        &self,
+        shell: &mut CommandContext,
+    ) -> anyhow::Result<String> {
+        self.warn_about_ignored_flags(shell).await?;
         let body = json!({
             "ListenAddr": self.address.listen_addr,
             "AdvertiseAddr": self.address.advertise_addr,
@@ -157,25 +214,24 @@ impl InitArgs {
             "ForceNewCluster": self.force_new_cluster,
             "AutoLockManagers": self.autolock,
             "Availability": self.address.availability,
-            "Spec": spec,
+            "Spec": self.cluster_spec(),
         });
-        let id = shell.client.init_swarm(&body).await?;
-        shell
-            .out
-            .text(format_args!("Swarm initialized: current node ({id}) is now a manager.\n\n"))?;
-        admin::print_join_command(shell, &id, admin::JoinRole::Worker).await?;
-        shell.out.text(
-            "To add a manager to this swarm, run 'swarm join-token manager' and follow the \
-             instructions.\n\n",
-        )?;
+        shell.client.init_swarm(&body).await
+    }
+
+    /// Prints what the user must know because of the flags of a new cluster, such as its unlock key.
+    pub(crate) async fn print_follow_up(&self, shell: &mut CommandContext) -> anyhow::Result<()> {
         if self.force_new_cluster {
             super::access_review::print_access_review(shell).await?;
         }
         if self.autolock {
             let key = shell.client.swarm_unlock_key().await?;
-            admin::print_unlock_command(shell, &key.unlock_key)?;
+            // A repeated `swarm init ssh://` keeps a cluster that may have no key.
+            if !key.unlock_key.is_empty() {
+                admin::print_unlock_command(shell, &key.unlock_key)?;
+            }
         }
-        self.spec.warn(shell, &spec)
+        self.spec.warn(shell, &self.cluster_spec())
     }
 
     /// Warns about flags that have no effect because `--force-new-cluster` keeps the existing swarm.
@@ -207,15 +263,8 @@ impl JoinArgs {
     /// Makes this node a member of a cluster.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         start::ensure_daemon_running(shell).await?;
-        let body = json!({
-            "ListenAddr": self.address.listen_addr,
-            "AdvertiseAddr": self.address.advertise_addr,
-            "DataPathAddr": self.address.data_path_addr,
-            "RemoteAddrs": [with_port(&self.manager)],
-            "JoinToken": self.token,
-            "Availability": self.address.availability,
-            "BehindNat": self.behind_nat,
-        });
+        let mut body = self.address.join_request(&[with_port(&self.manager)], &self.token);
+        body["BehindNat"] = self.behind_nat.into();
         shell.client.join_swarm(&body).await?;
         let info = shell.client.system_info().await?;
         let role = if info.swarm.control_available { "manager" } else { "worker" };

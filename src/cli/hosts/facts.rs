@@ -1,0 +1,303 @@
+//! What `host.sh` observes on a host, parsed from its lines of the form `key=value`.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::domain::Format;
+use crate::domain::cluster_image::ContentDigest;
+
+/// The output of an observing function of `host.sh`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FactLines<'a>(pub(super) &'a str);
+
+impl<'a> FactLines<'a> {
+    fn all(self, key: &'static str) -> impl Iterator<Item = &'a str> {
+        self.0.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    /// Returns the value of a key, or an empty text if the key is absent.
+    pub(super) fn text(self, key: &'static str) -> &'a str {
+        self.all(key).next().unwrap_or_default()
+    }
+
+    fn has(self, key: &'static str) -> bool {
+        !self.text(key).is_empty()
+    }
+
+    fn ports(self, key: &'static str) -> BTreeSet<u16> {
+        self.all(key).filter_map(|hex| u16::from_str_radix(hex, 16).ok()).collect()
+    }
+
+    fn kibibytes(self, key: &'static str) -> Option<u64> {
+        self.text(key).parse::<u64>().ok().map(|kibibytes| kibibytes.saturating_mul(1024))
+    }
+}
+
+/// The state of a host before it is changed.
+#[derive(Clone, Debug)]
+pub(super) struct HostFacts {
+    pub(super) login: LoginFacts,
+    /// The output of `uname -s`.
+    pub(super) system: String,
+    /// The output of `uname -m`.
+    pub(super) architecture: String,
+    pub(super) kernel: String,
+    pub(super) hostname: String,
+    /// The `ID` in `/etc/os-release`.
+    pub(super) distribution: String,
+    /// The `PRETTY_NAME` in `/etc/os-release`.
+    pub(super) distribution_name: String,
+    /// The number of seconds by which the host's clock is at least ahead of this machine's; negative if it is behind.
+    pub(super) clock_offset: i64,
+    pub(super) has_systemd: bool,
+    /// The installed programs among `apt-get`, `dnf`, `nft` and `git`.
+    pub(super) tools: BTreeSet<String>,
+    /// The free bytes on the file system of the daemon's state directory.
+    pub(super) free_state_bytes: Option<u64>,
+    pub(super) network: NetworkFacts,
+    pub(super) engine: EngineFacts,
+    pub(super) installation: InstallationFacts,
+}
+
+/// The user as whom `ssh` logs in to a host.
+#[derive(Clone, Debug)]
+pub(super) struct LoginFacts {
+    pub(super) user: String,
+    pub(super) privilege: LoginPrivilege,
+    /// Whether the user belongs to the group that may use the daemon's socket.
+    pub(super) is_in_socket_group: bool,
+}
+
+/// Whether and how the login user of a host can act as root.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LoginPrivilege {
+    Root,
+    Sudo,
+    /// `sudo` wants a password, and there is no terminal on which to ask for it.
+    SudoPasswordUnavailable,
+    /// `sudo` refused the password, or does not permit the user.
+    SudoRefused,
+    /// The user is not root, and `sudo` is not installed.
+    Unprivileged,
+}
+
+/// The addresses and the used ports of a host.
+#[derive(Clone, Debug)]
+pub(super) struct NetworkFacts {
+    /// The host's global addresses, each with the name of its interface.
+    pub(super) addresses: Vec<(String, IpNet)>,
+    /// The host's own address of the SSH connection.
+    pub(super) ssh_address: Option<IpAddr>,
+    /// The source address of the host's route to a manager; for a new cluster, that of its default route.
+    pub(super) route_source: Option<IpAddr>,
+    pub(super) tcp_ports: BTreeSet<u16>,
+    pub(super) udp_ports: BTreeSet<u16>,
+    /// The port on which the daemon will serve DNS to tasks.
+    pub(super) dns_port: Option<u16>,
+}
+
+/// The state of a host's Docker Engine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum EngineFacts {
+    Missing,
+    /// The engine is installed, but does not respond.
+    Stopped,
+    Running {
+        version: String,
+        is_in_swarm_mode: bool,
+        uses_selinux: bool,
+        lacks_live_restore: bool,
+    },
+}
+
+/// The state of swarm's own program and daemon on a host.
+#[derive(Clone, Debug)]
+pub(super) struct InstallationFacts {
+    /// The path at which the program is installed, or will be.
+    pub(super) program: String,
+    pub(super) origin: ProgramOrigin,
+    /// The free bytes on the file system of the program.
+    pub(super) free_bytes: Option<u64>,
+    pub(super) has_unit: bool,
+    /// Whether the group that may use the daemon's socket exists.
+    pub(super) has_socket_group: bool,
+    /// Whether the state directory belongs to a member of a cluster.
+    pub(super) has_membership_record: bool,
+    pub(super) daemon: Option<RunningDaemonFacts>,
+}
+
+/// How the program of a host was installed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProgramOrigin {
+    Missing,
+    /// The program belongs to the Debian package.
+    Package,
+    /// The program is a file with this digest, which no package manages.
+    File(ContentDigest),
+}
+
+/// The daemon that runs on a host.
+#[derive(Clone, Debug)]
+pub(super) struct RunningDaemonFacts {
+    /// The digest of the running program, which differs from that of the installed file until the daemon restarts.
+    pub(super) digest: ContentDigest,
+    pub(super) release: ProgramRelease,
+    /// What restarts the daemon; `None` if that is neither systemd nor `swarm daemon --background`.
+    pub(super) supervisor: Option<DaemonSupervisor>,
+}
+
+/// The process that starts and restarts a daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DaemonSupervisor {
+    Systemd,
+    /// The supervisor of `swarm daemon --background`.
+    Background,
+}
+
+impl DaemonSupervisor {
+    /// Returns the supervisor's name in `host.sh`.
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Systemd => "systemd",
+            Self::Background => "background",
+        }
+    }
+}
+
+/// The release of a `swarm` program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ProgramRelease {
+    version: String,
+    /// The newest data format that the program supports; `None` for releases before format 5, which do not print it.
+    format: Option<Format>,
+}
+
+impl ProgramRelease {
+    /// Parses a version that may be followed by a space and a data format.
+    pub(super) fn parse(text: &str) -> Self {
+        let (version, format) = text.split_once(' ').unwrap_or((text, ""));
+        Self { version: version.to_owned(), format: format.trim().parse().ok().map(Format) }
+    }
+
+    /// Whether this release has a lower version or a lower data format than another.
+    pub(super) fn is_older_than(&self, other: &Self) -> bool {
+        self.format < other.format
+            || version_numbers(&self.version) < version_numbers(&other.version)
+    }
+}
+
+impl fmt::Display for ProgramRelease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.format {
+            Some(Format(format)) => write!(f, "{} (format {format})", self.version),
+            None => write!(f, "{} (format 4 or older)", self.version),
+        }
+    }
+}
+
+/// Returns the first three numbers of a version such as `20.10.24+dfsg1`; missing ones are 0.
+pub(super) fn version_numbers(version: &str) -> [u32; 3] {
+    let mut numbers = version.split(|c: char| !c.is_ascii_digit()).map_while(|it| it.parse().ok());
+    [(); 3].map(|()| numbers.next().unwrap_or_default())
+}
+
+impl HostFacts {
+    /// Parses the joined output of `observe_login` and `observe`. The latter ran between the two given Unix times of this
+    /// machine.
+    pub(super) fn parse(
+        lines: FactLines<'_>,
+        privilege: LoginPrivilege,
+        [before, after]: [i64; 2],
+    ) -> Self {
+        let text = |key| lines.text(key).to_owned();
+        let time: i64 = lines.text("time").parse().unwrap_or(before);
+        let address = |line: &str| {
+            let (interface, address) = line.split_once(' ')?;
+            let address =
+                address.parse().ok().or_else(|| address.parse::<IpAddr>().ok().map(IpNet::from));
+            Some((interface.to_owned(), address?))
+        };
+        Self {
+            login: LoginFacts {
+                user: text("user"),
+                privilege,
+                is_in_socket_group: lines.has("in_socket_group"),
+            },
+            system: text("system"),
+            architecture: text("architecture"),
+            kernel: text("kernel"),
+            hostname: text("hostname"),
+            distribution: text("distribution"),
+            distribution_name: text("distribution_name"),
+            clock_offset: time.saturating_sub(time.min(after).max(before)),
+            has_systemd: lines.has("systemd"),
+            tools: lines.all("tool").map(str::to_owned).collect(),
+            free_state_bytes: lines.kibibytes("free_state_kib"),
+            network: NetworkFacts {
+                addresses: lines.all("address").filter_map(address).collect(),
+                ssh_address: lines.text("ssh_address").parse().ok(),
+                route_source: lines.text("route_source").parse().ok(),
+                tcp_ports: lines.ports("tcp_port"),
+                udp_ports: lines.ports("udp_port"),
+                dns_port: lines.text("dns_port").parse().ok(),
+            },
+            engine: parse_engine(lines),
+            installation: parse_installation(lines),
+        }
+    }
+
+    /// Returns why commands cannot act as root on the host, or `None` if they can.
+    pub(super) fn missing_root_reason(&self) -> Option<String> {
+        let user = &self.login.user;
+        match self.login.privilege {
+            LoginPrivilege::Root | LoginPrivilege::Sudo => None,
+            LoginPrivilege::SudoPasswordUnavailable => Some(format!(
+                "sudo wants a password from {user}: run the command in a terminal, log in as root, or allow {user} sudo with NOPASSWD"
+            )),
+            LoginPrivilege::SudoRefused => Some(format!(
+                "sudo refused {user}: check the password and that {user} may use sudo, or log in as root"
+            )),
+            LoginPrivilege::Unprivileged => {
+                Some(format!("{user} is not root, and sudo is not installed: log in as root"))
+            }
+        }
+    }
+}
+
+fn parse_engine(lines: FactLines<'_>) -> EngineFacts {
+    match lines.text("engine") {
+        "" if lines.has("engine_installed") => EngineFacts::Stopped,
+        "" => EngineFacts::Missing,
+        version => EngineFacts::Running {
+            version: version.to_owned(),
+            is_in_swarm_mode: !matches!(lines.text("engine_swarm"), "" | "inactive"),
+            uses_selinux: lines.all("engine_security").any(|option| option == "name=selinux"),
+            lacks_live_restore: lines.text("live_restore") == "false",
+        },
+    }
+}
+
+fn parse_installation(lines: FactLines<'_>) -> InstallationFacts {
+    let digest = |key| ContentDigest::from_hex(lines.text(key));
+    let supervisors = [DaemonSupervisor::Systemd, DaemonSupervisor::Background];
+    InstallationFacts {
+        program: lines.text("program").to_owned(),
+        origin: match digest("program_digest") {
+            Some(_) if lines.has("packaged") => ProgramOrigin::Package,
+            Some(digest) => ProgramOrigin::File(digest),
+            None => ProgramOrigin::Missing,
+        },
+        free_bytes: lines.kibibytes("free_program_kib"),
+        has_unit: lines.has("unit"),
+        has_socket_group: lines.has("socket_group"),
+        has_membership_record: lines.has("membership_record"),
+        daemon: digest("running_digest").map(|digest| RunningDaemonFacts {
+            digest,
+            release: ProgramRelease::parse(lines.text("running_release")),
+            supervisor: supervisors.into_iter().find(|it| it.as_str() == lines.text("supervisor")),
+        }),
+    }
+}

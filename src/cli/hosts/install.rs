@@ -1,0 +1,160 @@
+//! Prints and carries out the installation plans of hosts that become nodes.
+
+use anyhow::{Context as _, bail};
+use futures::{StreamExt as _, stream};
+
+use super::advertise::{self, AdvertisedAddress};
+use super::facts::EngineFacts;
+use super::plan::{HostMembership, InstallPlan, InstallStep};
+use super::program::NodePrograms;
+use super::survey::SurveyedHost;
+use super::upload::{ProgramUpload, upload_all};
+use super::{MAX_CONCURRENT_HOSTS, READY_TIMEOUT, retry_until};
+use crate::cli::shell::OutputStreams;
+use crate::client::combine_failures;
+
+/// The systemd unit of the Debian package.
+const PACKAGE_UNIT: &str = include_str!("../../../scripts/package/swarm.service");
+/// The path of the program in [`PACKAGE_UNIT`].
+const PACKAGE_PROGRAM_PATH: &str = "/usr/bin/swarm";
+
+/// A host that is to be a node, with its plan.
+pub(super) struct PlannedHost {
+    pub(super) host: SurveyedHost,
+    pub(super) membership: HostMembership,
+    pub(super) plan: InstallPlan,
+    /// The address that the host will advertise; `None` if it is a node already, or has no usable address.
+    pub(super) address: Option<AdvertisedAddress>,
+}
+
+impl PlannedHost {
+    /// Chooses the address of a host that is no node yet. A failure becomes an obstacle.
+    pub(super) fn choose_address(&mut self, flag: &str, manager: Option<std::net::IpAddr>) {
+        match advertise::choose(&self.host.facts.network, flag, manager) {
+            Ok(address) => self.address = Some(address),
+            Err(reason) => self.plan.obstacles.push(reason),
+        }
+    }
+
+    /// Returns the value of `AdvertiseAddr` for the host: the user's flag, or else the chosen address.
+    pub(super) fn advertise_value(&self, flag: &str) -> String {
+        let chosen = self.address.as_ref().filter(|_| flag.is_empty());
+        chosen.map_or_else(|| flag.to_owned(), |address| address.ip.to_string())
+    }
+
+    /// Returns the plan's obstacles, each with the host's name.
+    pub(super) fn obstacles(&self) -> impl Iterator<Item = String> {
+        self.plan.obstacles.iter().map(|obstacle| format!("{}: {obstacle}", self.host.name()))
+    }
+
+    /// Prints the host's system, its steps followed by `last_step`, and its warnings.
+    pub(super) fn print(&self, out: &mut OutputStreams, last_step: &str) -> anyhow::Result<()> {
+        let (name, facts) = (self.host.name(), &self.host.facts);
+        let system = if facts.distribution_name.is_empty() {
+            &facts.system
+        } else {
+            &facts.distribution_name
+        };
+        let engine = match &facts.engine {
+            EngineFacts::Running { version, .. } => format!(", Docker Engine {version}"),
+            EngineFacts::Missing | EngineFacts::Stopped => String::new(),
+        };
+        out.line(format_args!("{name}: {system}, {}{engine}", facts.architecture))?;
+        for step in &self.plan.steps {
+            out.line(format_args!("  - {step}"))?;
+        }
+        out.line(format_args!("  - {last_step}"))?;
+        for warning in &self.plan.warnings {
+            out.note(format_args!("  WARNING: {name}: {warning}"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the upload that the host needs, if any.
+    pub(super) fn upload<'a>(&'a self, programs: &'a NodePrograms) -> Option<ProgramUpload<'a>> {
+        let program = programs.get(&self.host.facts.architecture).ok()?;
+        self.plan.installs_program().then_some(ProgramUpload { host: &self.host, program })
+    }
+
+    async fn install(&self, programs: &NodePrograms) -> anyhow::Result<()> {
+        let program = self.host.facts.installation.program.as_str();
+        let unit = PACKAGE_UNIT.replace('\r', "").replace(PACKAGE_PROGRAM_PATH, program);
+        let upload = self.upload(programs).map(ProgramUpload::path).unwrap_or_default();
+        for step in &self.plan.steps {
+            let (call, supervisor): (Vec<&str>, _) = match step {
+                InstallStep::Engine { manager, package } => {
+                    (vec!["install_engine", *manager, *package], None)
+                }
+                InstallStep::Packages { manager, packages } => {
+                    ([&["install_packages", *manager], &packages[..]].concat(), None)
+                }
+                InstallStep::Program(path) => {
+                    (vec!["install_program", upload.as_str(), path.as_str()], None)
+                }
+                InstallStep::Unit => (vec!["install_unit", unit.as_str()], None),
+                InstallStep::AllowUser(user) => (vec!["allow_user", user.as_str()], None),
+                InstallStep::StartDaemon(supervisor) => {
+                    (vec!["start_daemon", program], Some(*supervisor))
+                }
+                InstallStep::RestartDaemon(supervisor) => {
+                    (vec!["restart_daemon", supervisor.as_str()], Some(*supervisor))
+                }
+            };
+            let called =
+                self.host.session.call(&call).await.with_context(|| format!("cannot {step}"));
+            let Some(supervisor) = supervisor else {
+                called?;
+                continue;
+            };
+            let started = match called {
+                Ok(_) => {
+                    retry_until(READY_TIMEOUT, async || {
+                        self.host.client.system_info().await.map(drop)
+                    })
+                    .await
+                }
+                Err(error) => Err(error),
+            };
+            if let Err(error) = started {
+                bail!("{error:#}; {}", self.host.daemon_log(supervisor).await);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Uploads the program to the hosts that need it.
+pub(super) async fn upload_programs(
+    hosts: &[PlannedHost],
+    programs: &NodePrograms,
+    out: &mut OutputStreams,
+) -> anyhow::Result<()> {
+    let uploads: Vec<_> = hosts.iter().filter_map(|host| host.upload(programs)).collect();
+    upload_all(&uploads, out).await.map(drop)
+}
+
+/// Carries out the plans of all hosts in parallel, after their uploads. Fails with the errors of all hosts.
+pub(super) async fn install_all(
+    hosts: &[PlannedHost],
+    programs: &NodePrograms,
+    out: &mut OutputStreams,
+) -> anyhow::Result<()> {
+    let changed: Vec<_> = hosts.iter().filter(|it| !it.plan.steps.is_empty()).collect();
+    if changed.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<_> = changed.iter().map(|it| it.host.name()).collect();
+    out.line(format_args!("Installing on {}", names.join(", ")))?;
+    let installs = stream::iter(changed).map(|it| async move {
+        let installed = it.install(programs).await;
+        installed.err().map(|error| format!("{}: {error:#}", it.host.name()))
+    });
+    let failures: Vec<_> = installs.buffered(MAX_CONCURRENT_HOSTS).collect().await;
+    let mut failures: Vec<_> = failures.into_iter().flatten().collect();
+    if !failures.is_empty() {
+        failures.push(
+            "Solve this and repeat the command, which continues where it stopped.".to_owned(),
+        );
+    }
+    combine_failures(&failures)
+}

@@ -1,0 +1,285 @@
+//! Tests the ports between new hosts and the other nodes, in both directions, with `swarm port-check` on each host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use futures::future::join_all;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdin, ChildStdout};
+
+use super::session::{HostSession, OUTPUT_MARKER};
+use crate::cli::os;
+use crate::domain::node::Role;
+use crate::domain::node::connectivity::{OverlayTransport, abbreviated_list};
+use crate::domain::node::port_check::{PortCheckRequest, PortProbe, PortProtocol};
+
+/// How long a host may take for one step of the check.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A host between which and the other hosts ports are tested.
+#[derive(Clone, Debug)]
+pub(super) struct PortCheckHost {
+    pub(super) name: String,
+    pub(super) role: Role,
+    /// The address at which the host accepts connections from other nodes.
+    pub(super) control: SocketAddr,
+    /// The address at which the host receives the packets of overlay networks.
+    pub(super) data_path: IpAddr,
+    pub(super) standing: PortCheckStanding,
+    pub(super) is_behind_nat: bool,
+}
+
+/// A host's relation to the cluster and to the command that tests ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PortCheckStanding {
+    /// The command adds the host to the cluster.
+    Joining,
+    /// The command names the host, which was a node already.
+    NamedNode,
+    /// The host is a node that the command does not name.
+    OtherNode,
+}
+
+/// The time of a port check. Nodes drop VXLAN packets from hosts that are no nodes, so these paths are tested after the join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PortCheckStage {
+    BeforeJoin,
+    AfterJoin,
+}
+
+/// The hosts of a port check, and the cluster's settings that decide which ports are needed.
+#[derive(Clone, Debug)]
+pub(super) struct PortCheck {
+    pub(super) hosts: Vec<PortCheckHost>,
+    pub(super) data_path_port: u16,
+    /// Whether the cluster encrypts all networks.
+    pub(super) is_encrypted: bool,
+}
+
+/// One direction of one port between two hosts, which are given by their index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct CheckedPath {
+    pub(super) from: usize,
+    pub(super) to: usize,
+    /// The overlay protocol that uses the UDP port; `None` for the TCP port of the control plane.
+    pub(super) transport: Option<OverlayTransport>,
+}
+
+/// The closed ports that a check has found, as messages.
+#[derive(Debug, Default)]
+pub(super) struct PortCheckFindings {
+    /// The closed ports without which the cluster does not work.
+    pub(super) obstacles: Vec<String>,
+    /// The closed ports that only optional features need, and the hosts that could not be tested.
+    pub(super) warnings: Vec<String>,
+}
+
+impl PortCheck {
+    /// Returns the paths that a stage tests. `can_probe` tells whether a host runs `swarm port-check`.
+    pub(super) fn paths(
+        &self,
+        stage: PortCheckStage,
+        can_probe: impl Fn(usize) -> bool,
+    ) -> Vec<CheckedPath> {
+        let mut paths = Vec::new();
+        let pairs =
+            (0..self.hosts.len()).flat_map(|from| (0..self.hosts.len()).map(move |to| (from, to)));
+        for (from, to) in pairs.filter(|(from, to)| from != to && can_probe(*from)) {
+            let (source, target) = (&self.hosts[from], &self.hosts[to]);
+            if target.is_behind_nat
+                || [source.standing, target.standing] == [PortCheckStanding::OtherNode; 2]
+            {
+                continue;
+            }
+            let is_node = target.standing != PortCheckStanding::Joining;
+            for transport in
+                [None, Some(OverlayTransport::Vxlan), Some(OverlayTransport::WireGuard)]
+            {
+                let is_vxlan = transport == Some(OverlayTransport::Vxlan);
+                let has_receiver = can_probe(to)
+                    || (transport.is_none() && is_node && target.role == Role::Manager);
+                let needs_join =
+                    is_vxlan && is_node && source.standing == PortCheckStanding::Joining;
+                if has_receiver
+                    && !(is_vxlan && source.is_behind_nat)
+                    && needs_join == (stage == PortCheckStage::AfterJoin)
+                {
+                    paths.push(CheckedPath { from, to, transport });
+                }
+            }
+        }
+        paths
+    }
+
+    fn probe(&self, id: usize, path: CheckedPath) -> PortProbe {
+        let target = &self.hosts[path.to];
+        let (protocol, destination) = match path.transport {
+            None => (PortProtocol::Tcp, target.control),
+            Some(it) => (
+                PortProtocol::Udp,
+                SocketAddr::new(target.data_path, it.udp_port(self.data_path_port)),
+            ),
+        };
+        PortProbe { id, protocol, destination }
+    }
+
+    /// Describes closed paths, with one message for each port of each host.
+    pub(super) fn describe(&self, closed: &[CheckedPath]) -> PortCheckFindings {
+        let mut sources = BTreeMap::<_, Vec<String>>::new();
+        for path in closed {
+            let is_encrypted = self.is_encrypted || self.hosts[path.from].is_behind_nat;
+            let is_required = match path.transport {
+                None => self.hosts[path.to].role == Role::Manager,
+                Some(transport) => is_encrypted == (transport == OverlayTransport::WireGuard),
+            };
+            sources
+                .entry((path.to, path.transport, is_required))
+                .or_default()
+                .push(self.hosts[path.from].name.clone());
+        }
+        let mut findings = PortCheckFindings::default();
+        for ((to, transport, is_required), names) in sources {
+            let address = self.probe(0, CheckedPath { from: to, to, transport }).destination;
+            let (protocol, purpose) = match transport {
+                None if is_required => ("TCP", "nodes need it to reach this manager"),
+                None => ("TCP", "direct transfers and a later promotion need it"),
+                Some(OverlayTransport::Vxlan) => {
+                    ("UDP", "unencrypted traffic between tasks needs it")
+                }
+                Some(OverlayTransport::WireGuard) => {
+                    ("UDP", "encrypted traffic between tasks needs it")
+                }
+            };
+            let list = if is_required { &mut findings.obstacles } else { &mut findings.warnings };
+            list.push(format!(
+                "{}: {protocol} port {} at {} is closed to {}: open it in the firewall; {purpose}",
+                self.hosts[to].name,
+                address.port(),
+                address.ip(),
+                abbreviated_list(&names)
+            ));
+        }
+        findings
+    }
+
+    /// Runs a stage. `runners` has the session and the program's path of each host to which this command is logged in.
+    pub(super) async fn run(
+        &self,
+        stage: PortCheckStage,
+        runners: &[Option<(&HostSession, String)>],
+    ) -> anyhow::Result<PortCheckFindings> {
+        let paths = self.paths(stage, |host| runners[host].is_some());
+        let (mut closed, mut failed) = self.run_round(&paths, runners).await?;
+        if !closed.is_empty() {
+            // A datagram may be lost, and a node may not have learned of a new one yet.
+            (closed, _) = self.run_round(&closed, runners).await?;
+        }
+        let mut findings = self.describe(&closed);
+        if stage == PortCheckStage::BeforeJoin {
+            failed.extend((0..runners.len()).filter(|host| runners[*host].is_none()));
+            let names: Vec<_> =
+                failed.into_iter().map(|host| self.hosts[host].name.clone()).collect();
+            findings.warnings.extend((!names.is_empty()).then(|| {
+                format!("not all ports of {} were tested, which needs SSH access and this release there", abbreviated_list(&names))
+            }));
+        }
+        Ok(findings)
+    }
+
+    /// Tests paths once. Returns those that are closed, and the hosts on which the check could not run.
+    async fn run_round(
+        &self,
+        paths: &[CheckedPath],
+        runners: &[Option<(&HostSession, String)>],
+    ) -> anyhow::Result<(Vec<CheckedPath>, BTreeSet<usize>)> {
+        let token = os::random_hex::<8>()?;
+        let request = |host: usize| {
+            let probes = |end: fn(&CheckedPath) -> usize| -> Vec<_> {
+                paths
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, it)| end(it) == host)
+                    .map(|(id, it)| self.probe(id, *it))
+                    .collect()
+            };
+            PortCheckRequest {
+                token: token.clone(),
+                outgoing: probes(|it| it.from),
+                incoming: probes(|it| it.to),
+            }
+        };
+        let involved: BTreeSet<_> = paths.iter().flat_map(|it| [it.from, it.to]).collect();
+        let involved: Vec<_> =
+            involved.into_iter().filter_map(|host| Some((host, runners[host].as_ref()?))).collect();
+        let starts = involved.iter().map(|(host, (session, program))| {
+            PortCheckProcess::start(session, program, request(*host))
+        });
+        let listening = join_all(starts).await;
+        let sent =
+            join_all(listening.into_iter().map(|it| async move { it?.send_probes().await })).await;
+        let reports = join_all(sent.into_iter().map(|it| async move { it?.report().await })).await;
+        let (mut passed, mut failed) = (BTreeSet::new(), BTreeSet::new());
+        for ((host, _), report) in involved.iter().zip(reports) {
+            match report {
+                Ok(ids) => passed.extend(ids),
+                Err(_) => drop(failed.insert(*host)),
+            }
+        }
+        let testable =
+            |stage| self.paths(stage, |host| runners[host].is_some() && !failed.contains(&host));
+        let testable =
+            [testable(PortCheckStage::BeforeJoin), testable(PortCheckStage::AfterJoin)].concat();
+        let closed = paths
+            .iter()
+            .enumerate()
+            .filter(|(id, path)| !passed.contains(id) && testable.contains(path));
+        Ok((closed.map(|(_, path)| *path).collect(), failed))
+    }
+}
+
+/// A running `swarm port-check` on a host. The module `domain::node::port_check` describes its protocol.
+struct PortCheckProcess {
+    /// The `ssh` process, which is killed when this value is dropped.
+    _ssh: Child,
+    input: ChildStdin,
+    output: Lines<BufReader<ChildStdout>>,
+}
+
+impl PortCheckProcess {
+    /// Starts the process, and waits until it listens.
+    async fn start(
+        session: &HostSession,
+        program: &str,
+        request: PortCheckRequest,
+    ) -> anyhow::Result<Self> {
+        let (mut ssh, input) = session.start(&["check_ports", program]).await?;
+        let output =
+            BufReader::new(ssh.stdout.take().context("ssh has no standard output")?).lines();
+        let mut process = Self { _ssh: ssh, input, output };
+        while process.read_line().await? != OUTPUT_MARKER {}
+        process.exchange(&serde_json::to_string(&request)?).await?;
+        Ok(process)
+    }
+
+    async fn send_probes(mut self) -> anyhow::Result<Self> {
+        self.exchange("").await?;
+        Ok(self)
+    }
+
+    async fn report(mut self) -> anyhow::Result<BTreeSet<usize>> {
+        Ok(serde_json::from_str(&self.exchange("").await?)?)
+    }
+
+    async fn exchange(&mut self, line: &str) -> anyhow::Result<String> {
+        self.input.write_all(format!("{line}\n").as_bytes()).await?;
+        self.input.flush().await?;
+        self.read_line().await
+    }
+
+    async fn read_line(&mut self) -> anyhow::Result<String> {
+        let line = os::timeout(STEP_TIMEOUT, self.output.next_line()).await;
+        line.context("the port check timed out")??.context("the port check ended early")
+    }
+}

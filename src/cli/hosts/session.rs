@@ -1,0 +1,280 @@
+//! Calls the functions of `host.sh` on a host, through the user's `ssh` program.
+
+use std::path::PathBuf;
+use std::process::{Output, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::{Child, ChildStdin, Command};
+
+use crate::cli::os;
+use crate::client::Client;
+use crate::client::address::{Address, SshTarget};
+use crate::client::ssh_endpoint::{SshEndpoint, SshInvocation};
+
+const HOST_SCRIPT: &str = include_str!("host.sh");
+/// The command that the host's login shell runs. It reads the script from one line of standard input, and skips a password
+/// that `sudo` did not ask for. Its quoting means the same in sh, csh and fish.
+const BOOTSTRAP_COMMAND: &str = r#"sh -c 'while IFS= read -r l; do case $l in swarm-script:*) eval "$(printf %b "${l#*:}")"; exit;; esac; done; exit 1'"#;
+/// The line that separates the output of login scripts from that of `host.sh`.
+pub(super) const OUTPUT_MARKER: &str = "swarm-output-begins";
+/// The timeout of a call, which may install packages.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+/// The exit status with which `ssh` reports its own errors.
+const SSH_ERROR_STATUS: i32 = 255;
+/// The longest path of a directory for a control socket; the path of a Unix socket has at most 104 bytes on macOS.
+const MAX_CONTROL_DIRECTORY_BYTES: usize = 80;
+/// The number of lines from the end of a failed call's standard error that its error message quotes.
+const ERROR_TAIL_LINES: usize = 6;
+
+/// The way in which a call gets root privileges on a host.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum PrivilegeEscalation {
+    /// The call runs as the login user.
+    None,
+    PasswordlessSudo,
+    SudoWithPassword(String),
+}
+
+/// Whether `ssh` may ask the user for a password or about an unknown host key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SshPrompts {
+    Allowed,
+    Forbidden,
+}
+
+/// The error for a failure of `ssh` itself, as opposed to one of the remote command.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct SshLoginError {
+    message: String,
+    /// Whether the login may succeed if `ssh` is allowed to prompt the user.
+    pub(super) needs_prompt: bool,
+}
+
+impl SshLoginError {
+    /// Explains the standard error of a failed `ssh`.
+    pub(super) fn new(target: &SshTarget, stderr: &str) -> Self {
+        let ssh = target.login_command();
+        let (message, needs_prompt) = if stderr.contains("IDENTIFICATION HAS CHANGED") {
+            let host = target.known_hosts_name();
+            (
+                format!(
+                    "the host key has changed: if the host was reinstalled, run `ssh-keygen -R {host}`"
+                ),
+                false,
+            )
+        } else if stderr.contains("Host key verification failed") {
+            (format!("the host key is unknown: run `{ssh}` once and verify its fingerprint"), true)
+        } else if stderr.contains("Permission denied") {
+            (
+                format!(
+                    "the host refused the login: add your key with ssh-add or ssh-copy-id, until `{ssh}` works"
+                ),
+                true,
+            )
+        } else {
+            let reason = stderr.lines().rfind(|line| !line.trim().is_empty());
+            let reason = printable(reason.unwrap_or("the connection was lost"));
+            (format!("{reason}: check that `{ssh}` works"), false)
+        };
+        Self { message, needs_prompt }
+    }
+}
+
+/// An SSH connection to a host, which all calls share where `ssh` supports that.
+pub(super) struct HostSession {
+    pub(super) target: SshTarget,
+    pub(super) escalation: PrivilegeEscalation,
+    pub(super) prompts: SshPrompts,
+    /// The private directory with the control socket of the shared connection.
+    control_directory: Option<PathBuf>,
+}
+
+impl HostSession {
+    /// Creates a session, which connects with its first call.
+    pub(super) fn new(target: SshTarget) -> Self {
+        Self {
+            target,
+            escalation: PrivilegeEscalation::None,
+            prompts: SshPrompts::Forbidden,
+            control_directory: create_control_directory(),
+        }
+    }
+
+    /// Calls a function of `host.sh`, and returns its output.
+    pub(super) async fn call(&self, words: &[&str]) -> anyhow::Result<String> {
+        let (child, input) = self.start(words).await?;
+        drop(input);
+        let output = os::timeout(CALL_TIMEOUT, self.finish(child)).await;
+        output.with_context(|| {
+            format!("the host did not finish within {} s", CALL_TIMEOUT.as_secs())
+        })?
+    }
+
+    /// Starts a function of `host.sh`, and returns the `ssh` process with the function's standard input.
+    pub(super) async fn start(&self, words: &[&str]) -> anyhow::Result<(Child, ChildStdin)> {
+        self.spawn(self.invocation(words)).await
+    }
+
+    /// Checks whether `sudo` accepts the session's password. Nothing else is sent, because `sudo` would take any further
+    /// line for another attempt.
+    pub(super) async fn check_sudo_password(&self) -> anyhow::Result<()> {
+        let invocation = SshInvocation { input: self.password_line(), ..self.invocation(&[]) };
+        let mut arguments = invocation.arguments;
+        arguments.pop();
+        arguments.push("true".to_owned());
+        let (child, input) = self.spawn(SshInvocation { arguments, ..invocation }).await?;
+        drop(input);
+        self.check_status(&child.wait_with_output().await?)
+    }
+
+    /// Waits for a function that [`Self::start`] has started, and returns its output.
+    pub(super) async fn finish(&self, child: Child) -> anyhow::Result<String> {
+        let output = child.wait_with_output().await.context("cannot wait for ssh")?;
+        self.check_status(&output)?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let (_, own) = text.split_once(OUTPUT_MARKER).with_context(|| {
+            format!("the login ran another command than sh, which printed: {}", last_lines(&text))
+        })?;
+        Ok(own.trim().lines().map(printable).collect::<Vec<_>>().join("\n"))
+    }
+
+    /// Returns a client of the host's daemon that has this session's privileges.
+    pub(super) fn client(&self, program: &str) -> Client {
+        let invocation = self.invocation(&["serve_api", program]);
+        Client::new(Address::Ssh(SshEndpoint::with_invocation(self.target.clone(), invocation)))
+    }
+
+    async fn spawn(&self, invocation: SshInvocation) -> anyhow::Result<(Child, ChildStdin)> {
+        let mut child = Command::new("ssh")
+            .args(invocation.arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(|error| anyhow!("cannot run ssh ({error}): install an OpenSSH client"))?;
+        let mut input = child.stdin.take().context("ssh has no standard input")?;
+        // If `ssh` has already exited, its exit status and standard error give the reason.
+        input.write_all(&invocation.input).await.ok();
+        input.flush().await.ok();
+        Ok((child, input))
+    }
+
+    fn check_status(&self, output: &Output) -> anyhow::Result<()> {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        match output.status.code() {
+            Some(0) => Ok(()),
+            Some(SSH_ERROR_STATUS) => Err(SshLoginError::new(&self.target, &stderr).into()),
+            Some(_) | None if stderr.trim().is_empty() => {
+                let stdout = String::from_utf8_lossy(&output.stdout).replace(OUTPUT_MARKER, "");
+                bail!("a command on the host failed ({}) {}", output.status, last_lines(&stdout))
+            }
+            Some(_) | None => bail!("{}", last_lines(&stderr)),
+        }
+    }
+
+    fn invocation(&self, words: &[&str]) -> SshInvocation {
+        let mut options = ["ConnectTimeout=15", "ServerAliveInterval=10", "LogLevel=ERROR"]
+            .map(str::to_owned)
+            .to_vec();
+        if self.prompts == SshPrompts::Forbidden {
+            options.push("BatchMode=yes".to_owned());
+        }
+        if let Some(directory) = &self.control_directory {
+            options.extend(["ControlMaster=auto", "ControlPersist=300"].map(str::to_owned));
+            options.push(format!("ControlPath={}/s", directory.display()));
+        }
+        let mut arguments: Vec<_> =
+            options.into_iter().flat_map(|it| ["-o".to_owned(), it]).collect();
+        arguments.extend(self.target.login_arguments());
+        match self.escalation {
+            PrivilegeEscalation::None => {}
+            PrivilegeEscalation::PasswordlessSudo => arguments.push("sudo -n".to_owned()),
+            PrivilegeEscalation::SudoWithPassword(_) => arguments.push("sudo -S -p ''".to_owned()),
+        }
+        arguments.push(BOOTSTRAP_COMMAND.to_owned());
+        SshInvocation {
+            arguments,
+            input: [self.password_line(), script_line(words).into_bytes()].concat(),
+        }
+    }
+
+    fn password_line(&self) -> Vec<u8> {
+        match &self.escalation {
+            PrivilegeEscalation::SudoWithPassword(password) => format!("{password}\n").into_bytes(),
+            PrivilegeEscalation::None | PrivilegeEscalation::PasswordlessSudo => Vec::new(),
+        }
+    }
+}
+
+impl Drop for HostSession {
+    fn drop(&mut self) {
+        let Some(directory) = &self.control_directory else { return };
+        let socket = directory.join("s");
+        // A shared connection that cannot be closed here closes itself when it has been idle for `ControlPersist`.
+        if socket.exists() {
+            let mut exit = std::process::Command::new("ssh");
+            exit.args(["-O", "exit", "-S"]).arg(socket).args(self.target.login_arguments());
+            exit.stdin(Stdio::null()).output().ok();
+        }
+        std::fs::remove_dir_all(directory).ok();
+    }
+}
+
+/// Creates a directory for the control socket of a shared connection. Returns `None` where connections cannot be shared.
+fn create_control_directory() -> Option<PathBuf> {
+    let path = std::env::temp_dir().join(format!("swarm-ssh-{}", os::random_hex::<6>().ok()?));
+    let text = path.to_str()?;
+    // `ssh` expands or splits a path with other characters. OpenSSH for Windows cannot share connections.
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    let is_usable = cfg!(unix) && is_plain && text.len() <= MAX_CONTROL_DIRECTORY_BYTES;
+    (is_usable && os::create_private_directory(&path).is_ok()).then_some(path)
+}
+
+/// Encodes `host.sh` and the call of one of its functions as the line that [`BOOTSTRAP_COMMAND`] reads.
+fn script_line(words: &[&str]) -> String {
+    let call: Vec<_> =
+        words.iter().map(|word| format!("'{}'", word.replace('\'', r"'\''"))).collect();
+    // `lines` also removes the carriage returns of a checkout on Windows.
+    let functions: Vec<_> =
+        HOST_SCRIPT.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+    let script =
+        format!("{}\necho; echo {OUTPUT_MARKER}\n{}", functions.join("\n"), call.join(" "));
+    format!("swarm-script:{}\n", script.replace('\\', r"\\").replace('\n', r"\n"))
+}
+
+/// Removes the control characters with which a host's output could manipulate the user's terminal.
+fn printable(line: &str) -> String {
+    line.chars().filter(|c| !c.is_control()).collect()
+}
+
+fn last_lines(text: &str) -> String {
+    let lines: Vec<_> =
+        text.lines().filter(|line| !line.trim().is_empty()).map(printable).collect();
+    lines[lines.len().saturating_sub(ERROR_TAIL_LINES)..].join("\n    ")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn arguments_and_input_reach_the_function_unchanged_after_an_unread_password() {
+        let argument = "it's $(a) `b` \\n \\\\ \"c\" %s\nsecond line";
+        let mut shell = std::process::Command::new("sh")
+            .args(["-c", BOOTSTRAP_COMMAND])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let call = script_line(&["sh", "-c", "printf '%s|' \"$0\"; cat", argument]);
+        write!(shell.stdin.take().unwrap(), "echo password\n{call}payload").unwrap();
+        let output = String::from_utf8(shell.wait_with_output().unwrap().stdout).unwrap();
+        assert_eq!(output, format!("\n{OUTPUT_MARKER}\n{argument}|payload"));
+    }
+}
