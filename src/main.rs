@@ -16,7 +16,7 @@ fn main() -> ExitCode {
         Ok(ProgramMode::Tunnel) => overlay::run_tunnel(),
         Ok(ProgramMode::TunnelRelay) => overlay::run_relay(),
         Ok(ProgramMode::PortProxy) => overlay::run_port_proxy(),
-        Ok(ProgramMode::PortCheck) => overlay::run_port_check(),
+        Ok(ProgramMode::PortCheck) => overlay::port_check::run(),
         Ok(ProgramMode::Relay(socket)) => node::relay(&socket),
         Ok(ProgramMode::Verify(verify)) => {
             let verified = verify

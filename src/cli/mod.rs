@@ -18,6 +18,7 @@ mod dashboard;
 mod describe;
 mod drain;
 mod events;
+mod flag_syntax;
 #[cfg(test)]
 pub(crate) mod fuzz;
 mod hosts;
@@ -54,7 +55,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use access::{CheckPermissionArgs, GrantArgs, IdentityProviderCommand, TokenCommand, UserCommand};
 use alert::AlertCommand;
@@ -62,6 +63,7 @@ use audit::AuditArgs;
 use container::{ContainerCommand, RemoteExitStatus};
 use context::ContextCommand;
 use describe::CompletionOrManPagesCommand;
+use flag_syntax::with_docker_flag_syntax;
 use image::ImageCommand;
 use network::NetworkCommand;
 use node::NodeCommand;
@@ -161,27 +163,6 @@ fn matches(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
     // Help is rendered without the `[=<BOOL>]` suffix on boolean flags, which only scripts need.
     let plain = Cli::command().try_get_matches_from(arguments).err();
     Err(plain.filter(is_help).unwrap_or(help))
-}
-
-/// Makes commands accept two kinds of arguments that Docker's client accepts and plain `clap` does not. Boolean flags may
-/// have a value, as in `--force=false`. Option values may be negative numbers, so that the option's own value parser
-/// reports the error.
-fn with_docker_flag_syntax(command: clap::Command) -> clap::Command {
-    const NUMBERS: [&str; 5] = ["BYTES", "COUNT", "CPUS", "DURATION", "SHARE"];
-    let wants_number = |arg: &clap::Arg| {
-        let names = arg.get_value_names().unwrap_or_default();
-        arg.get_long().is_some() && names.iter().any(|name| NUMBERS.contains(&name.as_str()))
-    };
-    let tolerant_arg = |arg: clap::Arg| {
-        if matches!(arg.get_action(), ArgAction::SetTrue) {
-            arg.num_args(0..=1).require_equals(true).value_name("BOOL")
-        } else if wants_number(&arg) {
-            arg.allow_hyphen_values(true)
-        } else {
-            arg
-        }
-    };
-    command.mut_args(tolerant_arg).mut_subcommands(with_docker_flag_syntax)
 }
 
 /// Runs a command and returns the exit code of the program.

@@ -6,11 +6,10 @@
 //!                     │ (isolation, DNS, virtual IPs, published ports)
 //! ```
 //!
-//! Level-triggered: [`OverlayHandle::apply`] computes the network that a node must have (`desired`,
-//! `rules`), compares it with the kernel's (`plan`, `netlink`, `nft`, `iptables`) and applies the
-//! difference. Changes of tasks alone are applied without reading the kernel's state. No addresses
-//! are learned from traffic and no tables are flushed; existing connections continue while the
-//! daemon is down. The engine creates the bridges (`runtime`), the managers choose the addresses.
+//! Level-triggered: [`OverlayHandle::apply`] computes the network that a node must have (`desired`, `rules`), compares it with
+//! the kernel's (`plan`, `netlink`, `nft`, `iptables`) and applies the difference. Changes of tasks alone are applied without
+//! reading the kernel's state. No addresses are learned from traffic and no tables are flushed; existing connections continue
+//! while the daemon is down. The engine creates the bridges (`runtime`), the managers choose the addresses.
 
 mod child;
 mod connections;
@@ -27,7 +26,7 @@ mod nfnetlink;
 mod nft;
 mod plan;
 mod policy;
-mod port_check;
+pub mod port_check;
 mod port_proxy;
 mod probe;
 mod program;
@@ -61,7 +60,6 @@ use nft::LoadedRuleset;
 use plan::{KernelNetworkState, LinkOp, NetworkInterfaceKind, bridge_name};
 pub use plan::{encryption_overhead, inner_mtu};
 pub use policy::RejectedFlow;
-pub use port_check::{raw_udp_receiver, run as run_port_check};
 pub use port_proxy::run as run_port_proxy;
 use port_proxy::{PortProxy, PortProxyListenPorts};
 use published::HostPort;

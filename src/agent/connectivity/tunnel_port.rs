@@ -15,7 +15,7 @@ use crate::agent::shared_state::SharedState;
 use crate::domain::NodeId;
 use crate::domain::node::connectivity::{OverlayTransport, TunnelPortReport};
 use crate::env::Env;
-use crate::overlay::raw_udp_receiver;
+use crate::overlay::port_check::raw_udp_receiver;
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::TunnelPortCheck;
 
