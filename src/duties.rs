@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::app::git_sources::job::GitJobRunner;
 use crate::app::git_sources::poller;
 use crate::app::volumes::{maintenance, standby};
-use crate::app::{App, UseCases, full_disks, one_off, rebalance, stack_history};
+use crate::app::{App, UseCases, cluster_images, full_disks, one_off, rebalance, stack_history};
 use crate::dispatcher::{Dispatcher, hosts, loads};
 use crate::domain::cluster::timing::Timing;
 use crate::env::{AsyncTaskScope, Env};
@@ -60,6 +60,7 @@ pub fn start_use_cases(use_cases: UseCases) {
     start_volumes(&app);
     start_one_off_cleanup(&app);
     start_stack_history(&app);
+    start_cluster_images(&app);
     app.scope.spawn("rebalance", rebalance::run(app.clone()));
     app.scope.spawn("full-disks", full_disks::collect_garbage(app.clone(), usage));
 }
@@ -83,4 +84,10 @@ pub(crate) fn start_one_off_cleanup(app: &App) {
 /// Starts the duty that polls the git repositories which stacks follow, and deploys their new commits.
 pub(crate) fn start_git_polling(use_cases: &UseCases, runner: Arc<dyn GitJobRunner>) {
     use_cases.app.scope.spawn("git-polling", poller::run(use_cases.app.clone(), runner));
+}
+
+/// Starts the duties that keep enough copies of cluster images and remove unused ones.
+pub(crate) fn start_cluster_images(app: &App) {
+    app.scope.spawn("image-replication", cluster_images::replication::run(app.clone()));
+    app.scope.spawn("image-retention", cluster_images::retention::run(app.clone()));
 }

@@ -20,6 +20,7 @@ mod audit;
 mod autoscale;
 mod backups;
 mod capacity;
+mod cluster_images;
 mod container_list;
 mod context;
 mod convert;

@@ -11,10 +11,10 @@ use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::context::{HandlerContext, json};
-use super::convert;
 use super::error::Error;
 use super::node_control::{LocalNodeInfo, LocalNodeState};
 use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN};
+use super::{cluster_images, convert};
 use crate::app::{Caller, local_images};
 use crate::domain::node::Role;
 use crate::domain::text::url;
@@ -177,17 +177,25 @@ fn swarm(ctx: &HandlerContext, state: &LocalNodeInfo) -> Value {
     shown
 }
 
-/// `GET /distribution/{image}/json`: forwards an image's registry lookup to the local Docker Engine, with a timeout.
+/// `GET /distribution/{image}/json`: forwards an image's registry lookup to the local Docker Engine, with a timeout. A
+/// cluster image is looked up in the state.
 pub(super) async fn distribution(
     State(ctx): State<HandlerContext>,
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
     request: Request<Body>,
 ) -> Result<Response, Error> {
     let path = request.uri().path().to_owned();
+    let image = path.strip_prefix("/distribution/").and_then(|it| it.strip_suffix("/json"));
+    let (image, caller) = (image.map(url::unescape), Caller::of(request.extensions()));
+    if let Some(image) = &image
+        && let Some(response) = cluster_images::distribution(&ctx, &caller, image).await?
+    {
+        return Ok(response);
+    }
     // Deployers may send this request too, so the engine must not interpret its path as another route.
     let is_plain = path.ends_with("/json") && !["..", "%", "//"].iter().any(|it| path.contains(it));
     if !is_plain {
-        Caller::of(request.extensions()).authorize_engine_access()?;
+        caller.authorize_engine_access()?;
     }
     let lookup = ctx.engine.forward_unprivileged(request, version);
     let response = match ctx.deps.env.clock.timeout(REGISTRY_TIMEOUT, lookup).await {
@@ -198,9 +206,8 @@ pub(super) async fn distribution(
         ))),
     };
     let is_found = response.as_ref().is_ok_and(|response| response.status().is_success());
-    let image = path.strip_prefix("/distribution/").and_then(|it| it.strip_suffix("/json"));
     if let Some(image) = image.filter(|_| !is_found) {
-        local_images::record_failed_lookup(&ctx.app, &url::unescape(image)).await;
+        local_images::record_failed_lookup(&ctx.app, &image).await;
     }
     response
 }

@@ -12,10 +12,10 @@ use super::rest::{self, containers, document, example, policies};
 use super::route_entry::{ApiRoute, RouteAccessRule, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
-    attachments, autoscale, backups, capacity, dashboard, deploy_check, events, explain,
-    git_builds, git_sources, images, instances, map, metrics, network_rules, networks, nodes,
-    one_off, payloads, ports, rebalance, recovery, registry_auth, remote, routes, service_logs,
-    services, stack_history, status, swarm, system, tasks, usage,
+    attachments, autoscale, backups, capacity, cluster_images, dashboard, deploy_check, events,
+    explain, git_builds, git_sources, images, instances, map, metrics, network_rules, networks,
+    nodes, one_off, payloads, ports, rebalance, recovery, registry_auth, remote, routes,
+    service_logs, services, stack_history, status, swarm, system, tasks, usage,
 };
 use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
 use crate::api_types::stacks::MAX_CHECK_BYTES;
@@ -97,6 +97,19 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/x/v1/network/test", network_rules::test, See, Filtered),
     route!(GET, "/x/v1/images", images::list, Run, Swarm),
     route!(POST, "/x/v1/images/remove", images::remove, Run, Swarm),
+    // The use cases check the permission for the repository.
+    route!(GET, "/x/v1/repositories/images", cluster_images::list, See, Filtered),
+    route!(POST, "/x/v1/repositories/images", cluster_images::commit, Deploy, Filtered),
+    route!(DELETE, "/x/v1/repositories/images", cluster_images::remove, Deploy, Filtered),
+    route!(POST, "/x/v1/repositories/lookup", cluster_images::lookup, Deploy, Filtered),
+    route!(
+        GET,
+        "/x/v1/repositories/uploads/{digest}",
+        cluster_images::upload_status,
+        Deploy,
+        Filtered
+    ),
+    route!(PUT, "/x/v1/repositories/uploads/{digest}", cluster_images::upload, Deploy, Filtered),
     route!(GET, "/x/v1/volumes", volumes::list, See, Filtered),
     route!(GET, "/x/v1/volumes/unused", volumes::unused, See, Filtered),
     route!(GET, "/services", services::list, See, Each(Service)),

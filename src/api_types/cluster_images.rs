@@ -8,11 +8,13 @@
 //! | `GET …/uploads/DIGEST?repository=` | | [`BlobUploadStatus`] |
 //! | `PUT …/uploads/DIGEST?repository=&size=&offset=[&diff-id=]` | the bytes from `offset` on | [`BlobUploadStatus`] |
 //! | `POST …/images` | [`CommitImageRequest`] | [`CommitImageResponse`] |
+//!
+//! `GET …/images` returns a list of [`ListedClusterImage`], and `DELETE …/images?name=` removes an image or a tag.
 
 use serde::{Deserialize, Serialize};
 
 use crate::domain::cluster_image::{
-    BlobDescriptor, ContentDigest, ImageContent, ImageLayer, ImageRepository,
+    BlobDescriptor, ContentDigest, ImageContent, ImageLayer, ImagePlatform, ImageRepository,
 };
 
 /// Asks which layers and configs of an image need no upload.
@@ -62,4 +64,22 @@ pub(crate) struct CommitImageResponse {
     pub(crate) digest: ContentDigest,
     /// The host names of the nodes that have synced the image to their disks.
     pub(crate) holders: Vec<String>,
+}
+
+/// An image that the cluster stores.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ListedClusterImage {
+    pub(crate) repository: ImageRepository,
+    pub(crate) digest: ContentDigest,
+    pub(crate) tags: Vec<String>,
+    /// The compressed size in bytes, with all platforms.
+    pub(crate) size: u64,
+    pub(crate) platforms: Vec<ImagePlatform>,
+    /// The host names of the reachable nodes that hold the image.
+    pub(crate) holders: Vec<String>,
+    /// The descriptions of the services and rollbacks that need the image.
+    pub(crate) used_by: Vec<String>,
+    /// The time of the latest push, in the format of RFC 3339.
+    pub(crate) pushed_at: String,
 }

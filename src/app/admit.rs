@@ -47,6 +47,12 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
     if let Some(cluster) = &state.cluster {
         spec.exchange_socket(&cluster.spec);
     }
+    if !spec.task_template.cluster_images().is_empty() {
+        require_format(state, Format::CLUSTER_IMAGES, "cluster images")?;
+    }
+    state
+        .pin_cluster_images(&mut spec.task_template)
+        .map_err(|text| Error::control(GrpcStatusCode::InvalidArgument, text))?;
     let containers = || spec.task_template.containers();
     let missing: Vec<&str> = containers()
         .flat_map(|it| &it.secrets)

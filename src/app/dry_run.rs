@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::services::{REMOVAL_TIMEOUT, wait_for_name};
 use super::{App, Error};
-use crate::domain::{Position, Revision, Service};
+use crate::domain::cluster_image::{ClusterImage, ClusterImageReference, ImageContent};
+use crate::domain::{Meta, Position, Revision, Service};
 use crate::state::{Change, Command, Object, Precondition, State, View, apply};
 
 /// The copy of the cluster state that a dry run reads and changes.
@@ -20,6 +21,7 @@ impl DryRunState {
     /// Applies changes as the Raft state machine would.
     pub(super) fn apply(&self, changes: &[Change]) -> Result<Revision, Error> {
         let mut state = self.view().scratch();
+        assume_pushed_images(&mut state, changes);
         let revision = commit(&mut state, changes.to_vec())?;
         // The planner frees the ports that an updated service no longer publishes, so the next change may take them.
         let freed = changes.iter().filter_map(|change| {
@@ -32,6 +34,32 @@ impl DryRunState {
         commit(&mut state, freed)?;
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = View::new(state);
         Ok(revision)
+    }
+}
+
+/// Adds an empty record for each unknown cluster image that the changes name by its digest, because a deployment is
+/// planned before its images are built and pushed.
+fn assume_pushed_images(state: &mut State, changes: &[Change]) {
+    for change in changes {
+        let Change::Put { object: Object::SpecVersion(version), .. } = change else { continue };
+        for ClusterImageReference { repository, digest, .. } in
+            version.spec.task_template.cluster_images()
+        {
+            let Some(digest) = digest.filter(|it| state.cluster_image(&repository, *it).is_none())
+            else {
+                continue;
+            };
+            let image = ClusterImage {
+                meta: Meta::default(),
+                repository,
+                digest,
+                tags: BTreeSet::new(),
+                content: ImageContent { platforms: Vec::new() },
+                holders: BTreeSet::new(),
+                pushed_at: state.clock,
+            };
+            state.cluster_images.insert(image.id(), Arc::new(image));
+        }
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod backups;
 mod caller;
 mod canaries;
 pub(crate) mod cluster;
+pub(crate) mod cluster_images;
 pub(crate) mod credentials;
 mod dry_run;
 mod encryption;

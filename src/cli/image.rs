@@ -5,22 +5,23 @@ mod push;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 
-use super::os;
 use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units::{human_size, short_id};
+use super::{cluster_images, os};
 use crate::api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
 
 /// The subcommands of `swarm image`, which list and prune the images on all nodes.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ImageCommand {
-    /// List the images on all nodes
+    /// List the images on all nodes, or those that were pushed to the cluster
     #[command(
         visible_alias = "list",
         after_help = "Examples:
   swarm image ls
-  swarm image ls --node host-2"
+  swarm image ls --node host-2
+  swarm image ls --cluster"
     )]
     Ls(ListImagesArgs),
     /// Remove images that no container or service uses, on all nodes
@@ -33,6 +34,19 @@ Images that a rollback needs and images that were built or loaded on a node are 
     Prune(PruneImagesArgs),
     /// Store an image of this machine in the cluster, so that nodes need no registry
     Push(push::PushImageArgs),
+    /// Remove images that were pushed to the cluster
+    #[command(
+        visible_alias = "remove",
+        after_help = "Examples:
+  swarm image rm shop/web:1
+
+An image that a service or a rollback needs cannot be removed. An image with several tags loses only the named tag."
+    )]
+    Rm {
+        /// The images, as REPOSITORY[:TAG] or REPOSITORY@DIGEST
+        #[arg(required = true, value_name = "IMAGE")]
+        images: Vec<String>,
+    },
 }
 
 /// The arguments of `swarm image ls`.
@@ -41,6 +55,9 @@ pub(crate) struct ListImagesArgs {
     /// Only list the images on this node
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// List the images that were pushed to the cluster, with their copies
+    #[arg(long, conflicts_with = "node")]
+    cluster: bool,
     #[command(flatten)]
     list: ListArgs,
 }
@@ -108,6 +125,8 @@ impl ImageCommand {
     /// Lists or removes images.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         match self {
+            Self::Ls(args) if args.cluster => cluster_images::list(shell, &args.list).await,
+            Self::Rm { images } => cluster_images::remove(shell, &images).await,
             Self::Ls(args) => {
                 let query = args.list.query(IMAGE_LIST)?;
                 let images = list_images(shell, args.node.as_deref()).await?;

@@ -11,6 +11,7 @@ mod access;
 mod alert;
 mod audit;
 mod bills;
+mod cluster_images;
 mod complete;
 mod container;
 mod context;

@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::observer::ClientWithOutputObserver;
 use super::{ApiError, ApiPath, Client, auth};
 use crate::domain::ServiceSpec;
+use crate::domain::cluster_image::ClusterImageReference;
 use crate::domain::container::RegistryAuth;
 use crate::domain::node::Platform;
 use crate::domain::validate::is_image;
@@ -71,6 +72,7 @@ pub(crate) async fn resolve(
     }
     match inspect_distribution(session.client, tagged, None).await {
         Ok(found) => pin_digest(spec, tagged, found),
+        Err(_) if is_cluster_image(&image) && !image.contains('@') => {}
         Err(reason) => {
             let so = match image.split_once('@') {
                 Some((_, digest)) => format!("keeping the digest {digest}"),
@@ -128,6 +130,7 @@ pub(crate) async fn resolve_all(
     for (image, response) in images.iter().zip(responses) {
         match response {
             Ok(response) => drop(found.insert(image.as_str(), response)),
+            Err(_) if is_cluster_image(image) => {}
             Err(reason) => unknown.push((image.as_str(), reason)),
         }
     }
@@ -180,6 +183,11 @@ fn platform(of: ImagePlatform) -> Platform {
 fn is_resolved_digest(spec: &ServiceSpec, name: &str, digest: &str) -> bool {
     spec.extra.get(RESOLVED_DIGEST_FIELD).is_some_and(|known| known == digest)
         || spec.labels.get(STACK_IMAGE).is_some_and(|image| tagged(image) == name)
+}
+
+/// Whether a reference names a cluster image. The manager pins its tag, or refuses the spec with the reason.
+fn is_cluster_image(image: &str) -> bool {
+    !matches!(ClusterImageReference::parse(image), Ok(None))
 }
 
 fn has_tag(name: &str) -> bool {

@@ -127,6 +127,22 @@ impl NodeTunnels {
         Err(BlobStoreError::NoSource(text).of_node(&self.name(node)))
     }
 
+    /// Makes a node hold those of the blobs that it has, and returns the others. The held blobs count as young again for
+    /// sweeps.
+    ///
+    /// # Errors
+    /// The same errors as [`Self::blob_upload_status`].
+    pub async fn hold_blobs(
+        &self,
+        node: NodeId,
+        blobs: &BTreeSet<BlobDescriptor>,
+    ) -> Result<BTreeSet<BlobDescriptor>, BlobStoreError> {
+        let request = BlobStoreRequest::Hold(blobs.clone());
+        let missing: BTreeSet<BlobDescriptor> =
+            self.ask_blob_store(node, &request, RESPONSE_TIMEOUT).await?;
+        Ok(blobs & &missing)
+    }
+
     /// Makes a node hold the blobs: it fetches those that it lacks from `sources`, verifies them and syncs them to its
     /// disk. Each blob may come from any of the sources. All the blobs count as young again for sweeps.
     ///
@@ -138,10 +154,7 @@ impl NodeTunnels {
         blobs: &BTreeSet<BlobDescriptor>,
         sources: &BTreeSet<NodeId>,
     ) -> Result<(), BlobStoreError> {
-        let request = BlobStoreRequest::Hold(blobs.clone());
-        let mut missing: Vec<BlobDescriptor> =
-            self.ask_blob_store(node, &request, RESPONSE_TIMEOUT).await?;
-        missing.retain(|blob| blobs.contains(blob));
+        let missing = self.hold_blobs(node, blobs).await?;
         let replicate = |blob| async move {
             let mut tunnel = self.open_blob_store(node, &BlobStoreRequest::Receive(blob)).await?;
             let transferred = self.transfer_blob((node, &mut tunnel), blob, sources).await;

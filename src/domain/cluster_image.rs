@@ -6,6 +6,7 @@
 pub mod blob_store;
 pub mod content;
 pub mod digest;
+pub mod limits;
 pub mod prefetch;
 pub mod reference;
 

@@ -90,6 +90,8 @@ names! {
     /// A service cannot run on the node that has its volume, or could run only on a copy of the volume that is not the
     /// current one. The alarm is delayed because a node takes a moment to report that a volume move has ended.
     DataBlocked = "data-blocked", Critical, 3;
+    /// No reachable node has a cluster image that a service runs or that has a tag. The delay lets a daemon restart.
+    ImageMissing = "image-missing", Critical, 10;
     /// Nodes that are up get no response from each other through the overlay network. The delay lets a node that has just
     /// returned set up its network.
     OverlayBlocked = "overlay-blocked", Critical, 8;
@@ -109,6 +111,8 @@ names! {
     DataDrained = "data-drained", Warning, 0;
     /// A service writes to a `VOLUME` of its image instead of the volume that it mounts.
     ImageVolume = "image-volume", Warning, 0;
+    /// Only one reachable node has a cluster image, although the cluster has several nodes.
+    ImageSingleCopy = "image-single-copy", Warning, 60;
     /// A node is connected, but cannot run tasks.
     NodeDegraded = "node-degraded", Warning, 0;
     /// Other processes on a node listen on ports that services publish.
@@ -199,6 +203,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(super::accounts::suspension_alarm(state));
         found.extend(state.cluster.iter().flat_map(|cluster| super::alerts::alarms(cluster)));
         found.extend(super::image_volumes::alarms(state));
+        found.extend(super::cluster_images::alarms(state));
         let others = state.nodes.values().filter(|node| Some(node.id) != facts.local.node);
         others.for_each(|node| found.extend(super::reported::of_node(node)));
     }

@@ -15,6 +15,7 @@ impl Alarm {
             | AlarmName::DataMissing
             | AlarmName::DataBlocked
             | AlarmName::DataDrained
+            | AlarmName::ImageMissing
             | AlarmName::ImageVolume
             | AlarmName::RouteUnreachable
             | AlarmName::JobFailed => named(&self.subject),

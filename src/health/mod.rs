@@ -9,6 +9,7 @@ mod alarm_owner;
 pub mod alerts;
 pub mod backends;
 mod balance;
+mod cluster_images;
 mod copies;
 pub mod data;
 mod deploy_outcome;

@@ -34,7 +34,11 @@ pub(super) fn progress_with_slots<'a>(
     let began = service.job.map(|run| run.started_at).filter(|at| at.0 > 0);
     let slots = DesiredReplicas::of(&spec.mode, service.replicas(spec), &states, || {
         let with_data = state.data_nodes(spec);
-        let nodes = state.nodes.values().filter(|node| has_slot_on(node, spec, began));
+        let images = state.cluster_image_platforms(&spec.task_template);
+        let nodes = state
+            .nodes
+            .values()
+            .filter(|node| has_slot_on(node, spec, began) && images.run_on(node));
         let nodes = nodes.filter(|node| with_data.as_ref().is_none_or(|it| it.contains(&node.id)));
         nodes.map(|node| Slot::Node(node.id)).collect()
     });

@@ -2,6 +2,7 @@
 
 mod by_label;
 mod canary;
+mod cluster_images;
 mod exec;
 mod git_sources;
 mod network_rules;
@@ -125,6 +126,9 @@ impl Authorizer<'_> {
             Object::Task(new) => {
                 self.require(Permission::Deploy, Some(state.labels_of_service(new.service)), None)
             }
+            Object::ClusterImage(new) => {
+                self.account.may_in_repository(Permission::Deploy, &new.repository)
+            }
             Object::Node(new) => {
                 let before = state.node(new.id).map(|it| (it.spec.role, it.build_network()));
                 let is_same = before == Some((new.spec.role, new.build_network()));
@@ -134,7 +138,6 @@ impl Authorizer<'_> {
             Object::Cluster(_)
             | Object::NetworkNode(_)
             | Object::Claim(_)
-            | Object::ClusterImage(_)
             | Object::Stack(_)
             | Object::StackContent(_)
             | Object::Audit(_) => self.require(Permission::Admin, None, None),
@@ -150,6 +153,12 @@ impl Authorizer<'_> {
             }
             ObjectKey::Config(id) => state.configs.get(id).map(|it| &it.spec.labels),
             ObjectKey::GitSource(id) => return self.git_source_removal(*id),
+            ObjectKey::ClusterImage(id) => {
+                let image = state.cluster_images.get(id);
+                return image.map_or(Ok(()), |it| {
+                    self.account.may_in_repository(Permission::Deploy, &it.repository)
+                });
+            }
             ObjectKey::Node(_) => return self.require(Permission::Run, None, None),
             ObjectKey::Cluster
             | ObjectKey::Service(_)
@@ -158,7 +167,6 @@ impl Authorizer<'_> {
             | ObjectKey::Network(_)
             | ObjectKey::NetworkNode(..)
             | ObjectKey::Claim(_)
-            | ObjectKey::ClusterImage(_)
             | ObjectKey::Stack(_)
             | ObjectKey::StackContent(..)
             | ObjectKey::Audit(_) => return self.require(Permission::Admin, None, None),
@@ -223,6 +231,7 @@ impl Authorizer<'_> {
             ));
         }
         self.check_mounted_secrets(spec, before)?;
+        self.check_cluster_images(spec, known)?;
         if self.account.may(Permission::Deploy, None, None).is_ok() {
             return Ok(());
         }

@@ -131,7 +131,11 @@ impl AuditEventBuilder<'_> {
                 event("update", "task", &name, state.stack_of_service(new.service))
             }
             Object::Claim(new) => event("update", "volume", &new.volume, ""),
-            Object::ClusterImage(new) => image_event("push", new),
+            Object::ClusterImage(new) => {
+                let before = state.cluster_images.get(&new.id());
+                let is_untagged = before.is_some_and(|it| !it.tags.is_subset(&new.tags));
+                image_event(if is_untagged { "untag" } else { "push" }, new)
+            }
             Object::NetworkNode(_)
             | Object::Stack(_)
             | Object::StackContent(_)

@@ -1,11 +1,25 @@
-//! Looks up the records of cluster images.
+//! Looks up the records of cluster images, and keeps the references to them in service specs valid.
 
 use std::sync::Arc;
 
-use super::State;
+use super::{Rejection, State};
 use crate::domain::cluster_image::{
-    ClusterImage, ClusterImageReference, ContentDigest, ImageRepository,
+    ClusterImage, ClusterImageReference, ContentDigest, ImagePlatform, ImageRepository,
 };
+use crate::domain::service::TaskTemplate;
+use crate::domain::{Format, Node, SpecVersion};
+
+/// The platforms of each cluster image from which a task's containers are created.
+#[derive(Debug)]
+pub struct ClusterImagePlatforms(Vec<Vec<ImagePlatform>>);
+
+impl ClusterImagePlatforms {
+    /// Whether every image has a platform that the node can run.
+    #[must_use]
+    pub fn run_on(&self, node: &Node) -> bool {
+        self.0.iter().all(|image| image.iter().any(|platform| platform.runs_on(node)))
+    }
+}
 
 impl State {
     /// Looks up a cluster image by its repository and digest.
@@ -31,5 +45,71 @@ impl State {
         images.find(|it| {
             it.repository == reference.repository && it.tags.contains(reference.tag_or_default())
         })
+    }
+
+    /// Returns the cluster images in the repositories of a namespace; "" stands for the repositories outside any stack.
+    pub fn cluster_images_in<'a>(
+        &'a self,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = &'a ClusterImage> {
+        let images = self.cluster_images.values().map(Arc::as_ref);
+        images.filter(move |it| it.repository.namespace().unwrap_or_default() == namespace)
+    }
+
+    /// Returns the platforms of each cluster image from which a task's containers are created.
+    #[must_use]
+    pub fn cluster_image_platforms(&self, template: &TaskTemplate) -> ClusterImagePlatforms {
+        let images = template.containers().filter_map(|container| {
+            self.resolve_cluster_image(&ClusterImageReference::parse(&container.image).ok()??)
+        });
+        let platforms = |image: &ClusterImage| {
+            image.content.platforms.iter().map(|it| it.platform.clone()).collect()
+        };
+        ClusterImagePlatforms(images.map(platforms).collect())
+    }
+
+    /// Adds the current digest to each image of a task that names a cluster image by its tag only.
+    ///
+    /// # Errors
+    /// Fails if the name of a cluster image is malformed, or the cluster has no image with the tag.
+    pub fn pin_cluster_images(&self, template: &mut TaskTemplate) -> Result<(), String> {
+        for container in template.containers_mut() {
+            let parsed = ClusterImageReference::parse(&container.image)
+                .map_err(|error| error.to_string())?;
+            let Some(reference) = parsed.filter(|it| it.digest.is_none()) else { continue };
+            let image = self
+                .resolve_cluster_image(&reference)
+                .ok_or_else(|| reference.not_found_message())?;
+            let tag = Some(reference.tag_or_default().to_owned());
+            container.image = ClusterImageReference { tag, ..image.reference() }.to_string();
+        }
+        Ok(())
+    }
+
+    /// Checks that the cluster has the images that a new spec version names.
+    pub(super) fn check_cluster_images_exist(
+        &self,
+        version: &SpecVersion,
+    ) -> Result<(), Rejection> {
+        // Releases without cluster images do not check this, and all managers must decide alike.
+        if !self.format().has(Format::CLUSTER_IMAGES) {
+            return Ok(());
+        }
+        let references = version.spec.task_template.cluster_images();
+        let missing = references.iter().find(|it| self.resolve_cluster_image(it).is_none());
+        missing.map_or(Ok(()), |it| Err(Rejection::Broken { rule: it.not_found_message() }))
+    }
+
+    /// Checks that no spec version names a cluster image that was removed.
+    pub(super) fn check_cluster_image_unused(&self, image: &ClusterImage) -> Result<(), Rejection> {
+        let names_image = |version: &&Arc<SpecVersion>| {
+            let references = version.spec.task_template.cluster_images();
+            references
+                .iter()
+                .any(|it| it.digest == Some(image.digest) && it.repository == image.repository)
+        };
+        let Some(version) = self.specs.values().find(names_image) else { return Ok(()) };
+        let (name, by) = (image.reference().to_string(), version.spec.name.clone());
+        Err(Rejection::Referenced { kind: "cluster image", name, by })
     }
 }

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::reasons::{NodeRejectionCategory, NodeRejectionReason};
-use super::State;
 use super::fit::{NodeAllocation, ResourceRequests};
 use super::topology::SpreadLimitSource;
+use super::{ClusterImagePlatforms, State};
 use crate::domain::node::{Availability, Reachability};
 use crate::domain::service::placement::Constraint;
 use crate::domain::service::placement::labels::PlacementLabels;
@@ -46,6 +46,8 @@ pub struct NodeRequirements {
     /// The minimum data format version that a node's agent must report to run the tasks, if they need version 5 or later;
     /// `None` if older agents can run them.
     agent_format: Option<Format>,
+    /// For each cluster image among the containers' images, the platforms that it has.
+    image_platforms: ClusterImagePlatforms,
     /// The service's parsed placement constraints. If one is invalid, this holds its text as the error, and no node is
     /// eligible.
     constraints: Result<Vec<Constraint>, String>,
@@ -335,6 +337,7 @@ impl NodeRequirements {
             let network = state.networks.get(network);
             state.encrypts_all() || network.is_some_and(|network| network.is_encrypted())
         };
+        let uses_cluster_images = !spec.task_template.cluster_images().is_empty();
         Self {
             spec: Arc::clone(spec),
             needs: ResourceRequests::of(spec),
@@ -350,7 +353,9 @@ impl NodeRequirements {
                 .task_template
                 .needs_subpath_support()
                 .then_some(Format::SUBPATHS)
+                .max(uses_cluster_images.then_some(Format::CLUSTER_IMAGES))
                 .max(spec.is_one_off().then_some(Format::ONE_OFF_TASKS)),
+            image_platforms: state.cluster_image_platforms(&spec.task_template),
             constraints,
         }
     }
@@ -370,6 +375,7 @@ impl NodeRequirements {
     #[must_use]
     pub fn runs_on(&self, node: &Node) -> bool {
         self.spec.task_template.placement.as_ref().is_none_or(|it| it.runs_on(node))
+            && self.image_platforms.run_on(node)
     }
 
     /// Returns the node label keys of the service's spread preferences, from the outermost level (such as region) to the

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::{Change, Command, Event, Object, Outcome, Precondition, State, apply};
 use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
 use crate::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
+use crate::domain::cluster_image::{ClusterImage, ContentDigest, ImageContent};
 use crate::domain::network::Subnet;
 use crate::domain::node::{Description, NodeStatus, Reachability, Role};
 use crate::domain::secret::{PayloadSpec, Sensitive};
@@ -82,6 +83,36 @@ pub(crate) fn node(number: u8) -> Node {
             ..NodeStatus::default()
         },
         ..Node::new(node_id(number), Role::Worker)
+    }
+}
+
+/// Returns a state with nodes that can store cluster images.
+pub(crate) fn image_nodes(count: u8) -> State {
+    let mut state = State::default();
+    for number in 1..=count {
+        let mut node = node(number);
+        node.description.as_mut().unwrap().agent_format = Some(crate::domain::Format::NEWEST.0);
+        state.nodes.insert(node.id, Arc::new(node));
+    }
+    state
+}
+
+/// Returns the record of an image for `linux/amd64` that has only a config.
+pub(crate) fn cluster_image(repository: &str, config: &str, holders: &[u8]) -> ClusterImage {
+    let config =
+        serde_json::json!({"Digest": ContentDigest::of(config.as_bytes()), "Size": config.len()});
+    let platform = serde_json::json!({"OS": "linux", "Architecture": "amd64"});
+    let content =
+        serde_json::json!({"Platforms": [{"Platform": platform, "Config": config, "Layers": []}]});
+    let content: ImageContent = serde_json::from_value(content).unwrap();
+    ClusterImage {
+        meta: Meta::default(),
+        repository: repository.parse().unwrap(),
+        digest: content.digest(),
+        tags: std::collections::BTreeSet::new(),
+        content,
+        holders: holders.iter().copied().map(node_id).collect(),
+        pushed_at: crate::domain::Timestamp(0),
     }
 }
 

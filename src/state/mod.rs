@@ -28,6 +28,8 @@ pub mod filter;
 pub mod fit;
 #[cfg(test)]
 pub(crate) mod fixtures;
+pub mod image_replication;
+pub mod image_retention;
 mod network_policy;
 mod object;
 mod one_off;
@@ -51,6 +53,7 @@ pub use builders::{BuildNetwork, BuilderNode};
 pub use change::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection,
 };
+pub use cluster_images::ClusterImagePlatforms;
 pub use network_policy::NetworkPolicyCheckResult;
 pub use payload_users::SecretOrConfigConsumer;
 pub use stack_history::StackHistoryEdit;

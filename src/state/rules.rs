@@ -6,12 +6,15 @@
 
 use std::net::IpAddr;
 
+use self::tasks::{
+    check_task_monotonic, check_task_references, check_task_resources, check_task_state,
+};
 use super::addresses::IpAddressOwner;
 use super::rows::index_name;
 use super::{Event, EventKind, Object, ObjectKey, Rejection, State};
 use crate::domain::{
     Cluster, Config, ConfigId, Format, Network, NetworkId, NetworkNode, Node, Secret, SecretId,
-    Service, ServiceSpec, SpecVersion, Task, TaskState, VolumeClaim,
+    Service, ServiceSpec, SpecVersion, VolumeClaim,
 };
 
 /// Checks whether an object may be written over its current state.
@@ -29,10 +32,10 @@ pub(super) fn check(
             check_spec_immutable(state, new, old)
         }
         (Object::Task(new), Some(Object::Task(old))) => check_task_monotonic(new, old)
-            .and_then(|()| task(new))
+            .and_then(|()| check_task_state(new))
             .and_then(|()| check_task_resources(state, new)),
         (Object::Task(new), _) => check_task_references(state, new)
-            .and_then(|()| task(new))
+            .and_then(|()| check_task_state(new))
             .and_then(|()| check_task_resources(state, new)),
         (Object::Network(new), Some(Object::Network(old))) => {
             check_network_immutable(new, old).and_then(|()| check_network_removal(state, new, old))
@@ -63,7 +66,10 @@ pub(super) fn check_references(state: &State, events: &[Event]) -> Result<(), Re
         (Object::Service(it), EventKind::Created | EventKind::Updated) => {
             has_specs(state, it).and_then(|()| check_ports_free(state, it, event.before.as_ref()))
         }
-        (Object::SpecVersion(it), EventKind::Created) => check_spec_references(state, it),
+        (Object::SpecVersion(it), EventKind::Created) => {
+            check_spec_references(state, it).and_then(|()| state.check_cluster_images_exist(it))
+        }
+        (Object::ClusterImage(it), EventKind::Removed) => state.check_cluster_image_unused(it),
         (Object::SpecVersion(it), EventKind::Removed) => spec_unused(state, it),
         (Object::Secret(it), EventKind::Removed) => secret_unused(state, it),
         (Object::Config(it), EventKind::Removed) => config_unused(state, it),
@@ -85,6 +91,9 @@ macro_rules! ensure {
         }
     };
 }
+
+// Declared after the macro, which it uses.
+mod tasks;
 
 fn missing(key: &ObjectKey) -> Rejection {
     Rejection::NotFound { kind: key.kind(), id: key.id_text() }
@@ -433,68 +442,4 @@ fn check_address_free(
         Some(other) if other != owner => broken(format!("address {addr} is taken")),
         _ => Ok(()),
     }
-}
-
-fn check_task_references(state: &State, new: &Task) -> Result<(), Rejection> {
-    let service = ObjectKey::Service(new.service);
-    state.service(new.service).ok_or_else(|| missing(&service))?;
-    let version = ObjectKey::SpecVersion(new.service, new.spec);
-    state.spec(new.service, new.spec).map(|_| ()).ok_or_else(|| missing(&version))
-}
-
-fn check_task_monotonic(new: &Task, old: &Task) -> Result<(), Rejection> {
-    let origin = |it: &Task| (it.service, it.spec, it.slot, it.run);
-    let origin = origin(new) == origin(old);
-    ensure!(origin, "the service, spec version and slot of a task must not change");
-    ensure!(
-        old.node.is_none() || new.node == old.node,
-        "the node of a task must not change once it is assigned"
-    );
-    let addressed = old.addresses.is_empty() || new.addresses == old.addresses;
-    ensure!(addressed, "the addresses of a task must not change once they are set");
-    ensure!(
-        new.desired >= old.desired,
-        "the desired state of a task must not go back to an earlier state"
-    );
-    ensure!(
-        new.status.state >= old.status.state,
-        "the state of a task must not go back to an earlier state"
-    );
-    Ok(())
-}
-
-fn task(new: &Task) -> Result<(), Rejection> {
-    let state = new.status.state;
-    ensure!(
-        state != TaskState::Remove,
-        "`remove` may only be the desired state of a task, not its observed state"
-    );
-    let placed = state < TaskState::Assigned || state.is_terminal() || new.node.is_some();
-    ensure!(placed, "an assigned task must have a node");
-    Ok(())
-}
-
-/// The node, host ports and addresses of a task must exist and be free. A task that has ended holds
-/// none.
-fn check_task_resources(state: &State, new: &Task) -> Result<(), Rejection> {
-    if new.status.state.is_terminal() {
-        return Ok(());
-    }
-    let known = state.task(new.id);
-    let had_node = known.is_some_and(|old| old.node.is_some());
-    let had_addresses = known.is_some_and(|old| !old.addresses.is_empty());
-    if let Some(id) = new.node.filter(|_| !had_node) {
-        let key = ObjectKey::Node(id);
-        state.node(id).ok_or_else(|| missing(&key))?;
-        for (node, protocol, port) in state.ports_wanted(new) {
-            if state.host_ports.get(&(node, protocol, port)).is_some_and(|it| **it != new.id) {
-                let protocol = protocol.as_str();
-                return broken(format!("port {port}/{protocol} is taken on node {node}"));
-            }
-        }
-    }
-    for it in new.addresses.iter().filter(|_| !had_addresses) {
-        check_address_free(state, it.network, it.addr, IpAddressOwner::Task(new.id))?;
-    }
-    Ok(())
 }

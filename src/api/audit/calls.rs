@@ -77,7 +77,9 @@ impl AuditedRequest {
                 | "/x/v1/stacks/check"
                 | "/x/v1/stacks/{name}/history/{number}"
         );
-        !self.is_read() && !self.is_engine_request() && !is_exempt
+        // A push is audited once, as the state change that records its image.
+        let is_push = self.route.starts_with("/x/v1/repositories/");
+        !self.is_read() && !self.is_engine_request() && !is_exempt && !is_push
     }
 
     /// Returns the segment of the path that stands for a parameter of the route, such as `{id}`.
@@ -141,11 +143,16 @@ impl AuditedRequest {
         let is_name = |it: &&str| it.starts_with('{');
         let name = route.iter().copied().find(is_name).map_or("", |name| self.parameter(name));
         let kind = route.first().copied().unwrap_or_default();
-        let kind = if kind == "status" { kind } else { kind.trim_end_matches('s') };
+        let kind = match kind {
+            "status" => kind,
+            "repositories" => "image",
+            _ => kind.trim_end_matches('s'),
+        };
         let last = route.iter().copied().skip(1).rfind(|it| !is_name(it));
         let action = match (&self.method, last) {
             (&Method::DELETE, _) => "remove",
             (&Method::GET, _) => "see",
+            _ if self.route.starts_with("/x/v1/repositories/") => "push",
             (_, Some(word)) => word,
             (_, None) => "change",
         };

@@ -3,6 +3,7 @@
 mod access;
 mod canaries;
 mod cli;
+mod cluster_images;
 mod confinement;
 mod engine;
 mod errors;

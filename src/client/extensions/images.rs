@@ -1,5 +1,6 @@
-//! The routes that list and remove the images on nodes.
+//! The routes that list and remove the images on nodes and in the cluster.
 
+use crate::api_types::cluster_images::ListedClusterImage;
 use crate::api_types::images::{ImageList, RemoveImageRequest};
 use crate::client::{ApiPath, Client};
 
@@ -12,5 +13,15 @@ impl Client {
     /// Removes an image from a node.
     pub(crate) async fn remove_image(&self, request: &RemoveImageRequest) -> anyhow::Result<()> {
         self.post(&ApiPath::new(["x", "v1", "images", "remove"]), request).await
+    }
+
+    /// Lists the images that the cluster stores.
+    pub(crate) async fn list_cluster_images(&self) -> anyhow::Result<Vec<ListedClusterImage>> {
+        self.get(&ApiPath::new(["x", "v1", "repositories", "images"])).await
+    }
+
+    /// Removes a cluster image, or one of its several tags.
+    pub(crate) async fn remove_cluster_image(&self, name: &str) -> anyhow::Result<()> {
+        self.delete(&ApiPath::new(["x", "v1", "repositories", "images"]).query("name", name)).await
     }
 }

@@ -9,7 +9,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::ContentDigest;
-use crate::domain::service::placement::normal_arch;
+use crate::domain::node::{Node, Platform};
+use crate::domain::service::placement::{normal_arch, platform_matches};
 
 /// The media type of an OCI image index.
 pub const INDEX_MEDIA_TYPE: &str = "application/vnd.oci.image.index.v1+json";
@@ -67,6 +68,13 @@ impl ImagePlatform {
             architecture: architecture.to_owned(),
             variant: variant.to_owned(),
         }
+    }
+
+    /// Whether a node can run images of this platform.
+    #[must_use]
+    pub fn runs_on(&self, node: &Node) -> bool {
+        let platform = Platform { architecture: self.architecture.clone(), os: self.os.clone() };
+        node.description.as_ref().is_some_and(|it| platform_matches(&platform, &it.platform))
     }
 }
 

@@ -157,6 +157,14 @@ impl ClusterImageReference {
         self.tag.as_deref().unwrap_or("latest")
     }
 
+    /// Returns the error message for a reference that names no image of the cluster.
+    #[must_use]
+    pub fn not_found_message(&self) -> String {
+        format!(
+            "the cluster has no image {self}: push the image with `swarm image push`, or choose one from `swarm image ls --cluster`"
+        )
+    }
+
     /// Parses an image reference. Returns `None` for an image of another registry.
     ///
     /// # Errors

@@ -100,7 +100,9 @@ impl LabelFamily {
             Self::Data => &[LabelTarget::Service, LabelTarget::Volume],
             Self::Backup | Self::SnapshotOf | Self::Writable => &[LabelTarget::Volume],
             Self::Container | Self::NonRoot | Self::SecretVariables => &[LabelTarget::Container],
-            Self::Builder | Self::Relay | Self::Ssh | Self::Taint => &[LabelTarget::Node],
+            Self::Builder | Self::ImageStore | Self::Relay | Self::Ssh | Self::Taint => {
+                &[LabelTarget::Node]
+            }
             Self::Rebalance => &[LabelTarget::Cluster],
             Self::Acme | Self::Certificate => &[LabelTarget::Secret],
             Self::Shared => &[
@@ -138,7 +140,7 @@ impl LabelFamily {
     #[must_use]
     pub const fn permission(self) -> LabelPermission {
         match self {
-            Self::Relay | Self::Taint => LabelPermission::Operator,
+            Self::ImageStore | Self::Relay | Self::Taint => LabelPermission::Operator,
             Self::Api
             | Self::Builder
             | Self::Backup
@@ -211,6 +213,7 @@ impl LabelFamily {
             | Self::Certificate
             | Self::Container
             | Self::Front
+            | Self::ImageStore
             | Self::NonRoot
             | Self::Rebalance
             | Self::Builder
@@ -242,6 +245,7 @@ impl LabelFamily {
             | Self::Dns
             | Self::Front
             | Self::Hook
+            | Self::ImageStore
             | Self::NetworkRules
             | Self::NonRoot
             | Self::Once
@@ -297,6 +301,7 @@ impl LabelFamily {
             | Self::Disruption
             | Self::Dns
             | Self::Front
+            | Self::ImageStore
             | Self::NetworkRules
             | Self::NonRoot
             | Self::OneOff
@@ -343,6 +348,7 @@ impl LabelFamily {
             | Self::Dns
             | Self::Front
             | Self::Hook
+            | Self::ImageStore
             | Self::NonRoot
             | Self::Once
             | Self::OneOff
@@ -396,6 +402,7 @@ impl LabelFamily {
             | Self::Dns
             | Self::Front
             | Self::Hook
+            | Self::ImageStore
             | Self::NetworkRules
             | Self::NonRoot
             | Self::Once
@@ -439,6 +446,7 @@ impl LabelFamily {
             | Self::Disruption
             | Self::Dns
             | Self::Front
+            | Self::ImageStore
             | Self::NetworkRules
             | Self::NonRoot
             | Self::Once

@@ -117,6 +117,9 @@ label_table! {
         "swarm.hook.post-start": "A command or HTTP request that runs after the container starts.",
         "swarm.hook.pre-stop": "A command or HTTP request that runs before the stop signal.",
     }
+    ImageStore "swarm.image-store" {
+        IMAGE_STORE = "swarm.image-store": "`true`: prefer this node to the managers for storing cluster images. `false`: store none on this node.",
+    }
     NetworkRules "swarm.network.rules" {
         NETWORK_RULES = "swarm.network.rules": "The service's network policy: rules such as `allow web --to db:5432`, separated by commas. Only admins may allow traffic to an address or to a port of the hosts.",
     }

@@ -55,7 +55,7 @@ impl Placement {
 }
 
 /// Whether a node can run an image of a platform; an empty field matches any value.
-fn platform_matches(image: &Platform, node: &Platform) -> bool {
+pub(crate) fn platform_matches(image: &Platform, node: &Platform) -> bool {
     let same = |a: &str, b: &str| a.is_empty() || a.eq_ignore_ascii_case(b);
     same(&image.os, &node.os)
         && same(normal_arch(&image.architecture), normal_arch(&node.architecture))

@@ -13,7 +13,7 @@ use super::transfers::VolumeAgent;
 use crate::api::tests::app_without_engine;
 use crate::app::App;
 use crate::dispatcher::{Dispatcher, SimulatedSession};
-use crate::domain::node::Role;
+use crate::domain::node::{Platform, Role};
 use crate::domain::{Cluster, Format, Timestamp, VolumeClaim};
 use crate::duties;
 use crate::env::{AsyncTaskScope, Clock, Entropy, Env, Instant};
@@ -93,6 +93,8 @@ impl TestCluster {
             node.spec.role = Role::Manager;
             node.description.as_mut().unwrap().agent_format = Some(Format::NEWEST.0);
             node.description.as_mut().unwrap().resources.memory_bytes = gibibytes << 30;
+            node.description.as_mut().unwrap().platform =
+                Platform { architecture: "x86_64".to_owned(), os: "linux".to_owned() };
             objects.push(create(node));
         }
         store.propose(None, objects, TIMEOUT).await.unwrap();
@@ -163,6 +165,7 @@ impl TestCluster {
         if !self.view().stacks.is_empty() {
             duties::start_stack_history(&app);
         }
+        duties::start_cluster_images(&app);
         let control_loop = ControlLoop {
             env: self.env.clone(),
             store: self.store.clone(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::blob_stores::SimulatedBlobStore;
 use super::oracle::{Content, HistoryId, Oracle, Standing, VolumeUse};
 use crate::domain::backup::name::BackupName;
 use crate::domain::container::Mount;
@@ -52,6 +53,7 @@ pub(super) struct Host {
     pub(super) containers: BTreeMap<TaskId, Container>,
     /// The volumes into which a copy is written, as long as the lock lives.
     pub(super) locks: BTreeMap<String, std::sync::Weak<()>>,
+    pub(super) blob_store: SimulatedBlobStore,
     /// Whether the agent lists its volumes again. As on real hosts, not every change causes that.
     pub(super) is_report_due: bool,
 }

@@ -8,12 +8,14 @@
 
 mod action;
 mod advice;
+mod blob_stores;
 mod calls;
 mod cluster;
 mod commands;
 mod deployers;
 mod git_sources;
 mod hosts;
+mod images;
 mod one_offs;
 mod oracle;
 mod player;

@@ -21,7 +21,7 @@ const SEEDS: std::ops::Range<u64> = 0..80;
 const STACK: &str = "shop";
 
 impl Operator {
-    async fn begin_deploy(&self, source: DeploySource) -> Result<DeployNumber, Error> {
+    pub(super) async fn begin_deploy(&self, source: DeploySource) -> Result<DeployNumber, Error> {
         let (app, view) = (self.cluster.app(), self.cluster.view());
         let planned_after = stack_history::deploys(&view, STACK)?.last().map_or(0, |it| it.number);
         let new = NewDeploy { source, files: Some(Vec::new()), planned_after };
@@ -29,7 +29,11 @@ impl Operator {
     }
 
     /// Reports the end of a deployment, as a client with `--detach` does.
-    async fn detach(&self, number: DeployNumber, result: Result<(), Error>) -> Result<(), Error> {
+    pub(super) async fn detach(
+        &self,
+        number: DeployNumber,
+        result: Result<(), Error>,
+    ) -> Result<(), Error> {
         let progress = match &result {
             Ok(()) => DeployProgress::Detached,
             Err(error) => DeployProgress::Failed { reason: error.message.clone() },

@@ -85,6 +85,9 @@ impl VolumeAgent {
     }
 
     pub(super) async fn serve(self, request: Request, mut line: Tunnel) {
+        if matches!(request, Request::Blobs(_)) {
+            return self.serve_blobs(line).await;
+        }
         self.work().await;
         let served = match request {
             Request::VolumeSource(it) => self.give(&it.volume, &mut line).await,
