@@ -12,6 +12,7 @@ mod address;
 mod attachments;
 mod backups;
 mod browser;
+mod builds;
 mod canaries;
 mod chaos;
 mod clients;

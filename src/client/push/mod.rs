@@ -125,7 +125,10 @@ pub(crate) async fn push_images(
 ) -> anyhow::Result<Vec<ClusterImageReference>> {
     let Some(first) = pushes.first() else { return Ok(Vec::new()) };
     let images: Vec<SourceImage> = pushes.iter().flat_map(|it| it.platforms.clone()).collect();
-    let available = look_up(session.client, &first.repository, &images).await?;
+    let mut available = AvailableBlobs::default();
+    for push in pushes {
+        look_up(session.client, push, &mut available).await?;
+    }
     let known_layers = available.layers.len();
     let uploader = BlobUploader::new(session.client, &first.repository);
     let (sender, receiver) = mpsc::channel(BLOB_QUEUE_CAPACITY);
@@ -154,28 +157,31 @@ pub(crate) async fn push_images(
     Ok(references)
 }
 
-/// Asks the cluster which configs and layers of the images it has.
+/// Asks the cluster for the configs and layers of an image that are not known to be available, and adds those that it has.
 async fn look_up(
     client: &Client,
-    repository: &ImageRepository,
-    images: &[SourceImage],
-) -> anyhow::Result<AvailableBlobs> {
-    let diff_ids: BTreeSet<_> = images.iter().flat_map(|it| it.diff_ids.clone()).collect();
-    let configs: BTreeSet<_> = images.iter().map(|it| it.config_digest).collect();
+    push: &ImagePush,
+    available: &mut AvailableBlobs,
+) -> anyhow::Result<()> {
+    let images = &push.platforms;
+    if images.iter().all(|image| available.describe(image).is_some()) {
+        return Ok(());
+    }
+    let mut diff_ids: BTreeSet<_> = images.iter().flat_map(|it| it.diff_ids.clone()).collect();
+    diff_ids.retain(|diff_id| !available.layers.contains_key(diff_id));
     let request = BlobLookupRequest {
-        repository: repository.clone(),
+        repository: push.repository.clone(),
         diff_ids: diff_ids.into_iter().collect(),
-        configs: configs.into_iter().collect(),
+        configs: images.iter().map(|it| it.config_digest).collect(),
     };
     let response = client.look_up_blobs(&request).await?;
-    let layers = response.layers.into_iter().map(|layer| (layer.diff_id, layer)).collect();
-    let mut available = AvailableBlobs { layers, configs: BTreeMap::new() };
+    available.layers.extend(response.layers.into_iter().map(|layer| (layer.diff_id, layer)));
     for image in images {
         if let Some(config) = response.configs.iter().find(|it| it.digest == image.config_digest) {
             available.add_config(image, *config);
         }
     }
-    Ok(available)
+    Ok(())
 }
 
 /// Reads the blobs that are not available from the images' origins, and sends them to `uploads`. The images of the local
