@@ -105,7 +105,16 @@ const HOMES: &[(&str, &[&str])] = &[
     ("bollard", &["runtime"]),
     ("hickory_server", &["dns"]),
     ("bcrypt", &["reverse_proxy/server"]),
-    ("flate2", &["agent/blobs", "cli/hosts/program.rs", "client/push", "reverse_proxy/server"]),
+    (
+        "flate2",
+        &[
+            "agent/blobs",
+            "agent/image_mounts",
+            "cli/hosts/program.rs",
+            "client/push",
+            "reverse_proxy/server",
+        ],
+    ),
     ("md5", &["reverse_proxy/server", "agent/volume/bucket"]),
     ("regex_automata", &["domain/route", "domain/text/pattern.rs", "reverse_proxy/server"]),
     ("rtnetlink", &["overlay"]),
@@ -123,6 +132,8 @@ const HOMES: &[(&str, &[&str])] = &[
     (
         "tar",
         &[
+            "agent/image_mounts",
+            "client/stack/relative_paths",
             "agent/volume",
             "cli/access/bundle.rs",
             "cli/container/copy",

@@ -19,7 +19,9 @@ use crate::domain::container::{DnsConfig, FileTarget};
 use crate::env::ResolverConfig;
 use crate::env::files::private_dir;
 use crate::runtime::group::PAUSE_CONTAINER;
-use crate::runtime::spec::{file_names, secret_files, subpath_directory, subpath_mounts};
+use crate::runtime::spec::{
+    file_names, image_mounts, secret_files, subpath_directory, subpath_mounts,
+};
 use crate::runtime::template::{self, SecretsAndConfigs};
 use crate::runtime::{ContainerCreationInput, DesiredBridgeNetwork, RootUserMapping};
 
@@ -69,17 +71,19 @@ impl TaskFiles {
         })
     }
 
-    /// Creates the mount points of a container's subpath mounts, which must exist when the engine creates the container.
+    /// Creates the mount points of a container's subpath and image mounts, which must exist when the engine creates the
+    /// container.
     fn create_mount_points(
         &self,
         plan: &ContainerCreationInput,
         root: RootUserMapping,
     ) -> io::Result<()> {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidInput, error);
-        for mount in subpath_mounts(plan).map_err(invalid)? {
+        let subpaths = subpath_mounts(plan).map_err(invalid)?.into_iter().map(|it| it.mount_point);
+        for mount_point in subpaths.chain(image_mounts(plan).into_iter().map(|it| it.mount_point)) {
             create_private_directory(&self.subpaths, root)?;
             create_private_directory(&self.subpaths.join(plan.task.id.to_string()), root)?;
-            match fs::create_dir(&mount.mount_point) {
+            match fs::create_dir(&mount_point) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 created => created?,
             }

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::files::TaskFiles;
 use super::hooks::{self, LifecycleHookContainer};
+use super::image_mounts::ImageMountStore;
 use super::shared_state::ClusterLeaveProgress;
 use super::stop_order::TaskStopOrdering;
 use super::{AgentHandle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIONS, network};
@@ -75,6 +76,12 @@ impl AgentHandle {
             warn_cleanup_failed(&error);
         }
         remove_files(&self.settings.run_dir);
+        // A container that could not be removed may still have an image mounted.
+        if left.is_empty()
+            && let Err(error) = ImageMountStore::new(&self.settings.data_dir).remove_all()
+        {
+            warn_cleanup_failed(&error);
+        }
         if let Err(error) = self.deps.env.device.remove(&self.settings.data_dir.join(JOURNAL_FILE))
         {
             warn_cleanup_failed(&error);

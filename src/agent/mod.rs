@@ -26,6 +26,7 @@ mod files;
 pub(crate) mod fuzz;
 mod hooks;
 mod host_paths;
+mod image_mounts;
 mod images;
 mod journal;
 mod leaving;
@@ -305,6 +306,7 @@ impl AgentHandle {
             runtime: Arc::clone(runtime),
             images: self.images.clone(),
             files: TaskFiles::new(&settings.run_dir),
+            image_mounts: image_mounts::ImageMountStore::new(&settings.data_dir),
             node: settings.node,
             node_policy: settings.node_policy.clone(),
             timing: settings.timing,

@@ -8,6 +8,7 @@
 mod api_socket;
 mod at_most_once;
 mod auxiliary_containers;
+mod image_mounts;
 mod lifecycle_hooks;
 mod operations;
 mod policy_check;
@@ -26,6 +27,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use super::drain;
 use super::files::TaskFiles;
+use super::image_mounts::ImageMountStore;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
 use super::probe::StartupAndLivenessState;
 use super::shared_state::SharedState;
@@ -67,6 +69,7 @@ pub(super) struct TaskRunnerContext {
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) images: super::blobs::ClusterImageFetcher,
     pub(super) files: TaskFiles,
+    pub(super) image_mounts: ImageMountStore,
     pub(super) node: crate::domain::NodeId,
     pub(super) node_policy: NodeAdmissionPolicyEnforcer,
     pub(super) timing: Timing,
@@ -294,6 +297,7 @@ impl TaskRunner {
             }
             TaskRunnerOperation::Forget => {
                 self.remove_files().await;
+                self.release_mounted_images().await;
                 return RunnerLoopControl::Exit;
             }
         }

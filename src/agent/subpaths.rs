@@ -110,15 +110,20 @@ fn descriptor_path(file: &File) -> PathBuf {
 pub(super) fn mount(wanted: &SubpathMount, volume: &EngineVolume) -> io::Result<()> {
     check_mounted(volume)?;
     let source = open_beneath(&volume.mountpoint, &wanted.subpath, wanted.if_missing)?;
-    // An init container may have created the subpath as a file, and a file needs a file as its mount point.
-    remove_mount_point(&wanted.mount_point)?;
+    bind(&source, &wanted.mount_point)
+}
+
+/// Mounts an open file or directory at a mount point, in place of an earlier mount.
+pub(super) fn bind(source: &File, mount_point: &Path) -> io::Result<()> {
+    // The mount point was created as a directory, but a file needs a file as its mount point.
+    remove_mount_point(mount_point)?;
     if source.metadata()?.is_dir() {
-        fs::create_dir(&wanted.mount_point)?;
+        fs::create_dir(mount_point)?;
     } else {
-        File::create_new(&wanted.mount_point)?;
+        File::create_new(mount_point)?;
     }
-    let (source_path, none) = (descriptor_path(&source), None::<&str>);
-    Ok(nix::mount::mount(Some(&source_path), &wanted.mount_point, none, MsFlags::MS_BIND, none)?)
+    let (source_path, none) = (descriptor_path(source), None::<&str>);
+    Ok(nix::mount::mount(Some(&source_path), mount_point, none, MsFlags::MS_BIND, none)?)
 }
 
 /// Fails if a network share or tmpfs that the engine has mounted for a volume is not visible to this process. Otherwise

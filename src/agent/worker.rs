@@ -143,8 +143,9 @@ fn sweeper(context: &Arc<TaskRunnerContext>, request: &Arc<Notify>) -> mpsc::Rec
             if !*context.shared.confirmed.borrow() {
                 continue;
             }
-            let files = context.files.clone();
-            let mut found = context.scope.blocking(move || files.tasks()).await.unwrap_or_default();
+            let (files, images) = (context.files.clone(), context.image_mounts.clone());
+            let with_files = move || &files.tasks() | &images.tasks();
+            let mut found = context.scope.blocking(with_files).await.unwrap_or_default();
             match context.runtime.list().await {
                 Ok(tasks) => found.extend(tasks),
                 // The next connection to the engine triggers the next sweep.

@@ -6,10 +6,11 @@ use serde_json::{Value, json};
 use crate::domain::ServiceSpec;
 use crate::domain::container::Mount;
 use crate::domain::volume::host_path::HostPathOptions;
+use crate::domain::volume::image_mount::IMAGE_OPTIONS;
 
 /// Copies settings that a service update omits from the service's current spec into the update's body, and returns the
-/// merged body. The settings are sidecar and init containers, secret environment variables, and mount options that come
-/// from Kubernetes manifests.
+/// merged body. The settings are sidecar and init containers, secret environment variables, the options of image
+/// mounts, and mount options that come from Kubernetes manifests.
 pub(super) fn merge_into_update(body: &[u8], current: &ServiceSpec) -> Option<Vec<u8>> {
     let template = &current.task_template;
     let variables: Vec<_> =
@@ -43,10 +44,11 @@ pub(super) fn merge_into_update(body: &[u8], current: &ServiceSpec) -> Option<Ve
     serde_json::to_vec(&wanted).ok()
 }
 
-/// Whether a mount has options that Docker lacks and that are set only when a Kubernetes manifest is converted to a
-/// service.
+/// Whether a mount has options that Docker's clients drop: those of an image mount before Docker 28, and those that are
+/// set only when a Kubernetes manifest is converted to a service.
 fn has_extensions(mount: &Mount) -> bool {
     mount.created_subpath().is_some()
+        || mount.extra.contains_key(IMAGE_OPTIONS)
         || mount.host_path_options().is_ok_and(|it| it != HostPathOptions::default())
 }
 
@@ -65,6 +67,9 @@ fn restore_mount(sent: &Value, current: &[&Mount]) -> Option<Mount> {
         let subpath = mount.subpath().unwrap_or(subpath).to_owned();
         mount.set_created_subpath(&subpath);
     }
+    if let Some(options) = known.extra.get(IMAGE_OPTIONS) {
+        mount.extra.entry(IMAGE_OPTIONS.to_owned()).or_insert_with(|| options.clone());
+    }
     mount.set_host_path_options(&known.host_path_options().ok()?);
     Some(mount)
 }
@@ -79,11 +84,13 @@ mod tests {
         let sent = json!([
             {"Type": "volume", "Source": "data", "Target": "/a", "VolumeOptions": {"Labels": {"a": "b"}}},
             {"Type": "bind", "Source": "/srv", "Target": "/b"},
+            {"Type": "cluster", "Source": "swarm.invalid/shop/file", "Target": "/c"},
         ]);
         let mut full = sent.clone();
         full[0]["VolumeOptions"]["Subpath"] = "db".into();
         full[0]["CreateSubpath"] = true.into();
         full[1]["HostPathOptions"] = json!({"Type": "DirectoryOrCreate"});
+        full[2]["ImageOptions"] = json!({"Subpath": "file"});
         let current: ServiceSpec = serde_json::from_value(spec(&full)).unwrap();
         let merged = |mounts: &Value| {
             let body = merge_into_update(spec(mounts).to_string().as_bytes(), &current).unwrap();

@@ -86,6 +86,9 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
     if spec.task_template.needs_subpath_support() {
         require_format(state, Format::SUBPATHS, "subPath mounts and shared volumes in memory")?;
     }
+    if spec.task_template.mounted_images().next().is_some() {
+        require_format(state, Format::IMAGE_MOUNTS, "image mounts")?;
+    }
     if spec.task_template.containers().any(|it| !it.devices.is_empty()) {
         require_format(state, Format::DEVICES, "devices")?;
     }

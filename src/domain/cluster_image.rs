@@ -65,10 +65,12 @@ impl ClusterImage {
 }
 
 impl TaskTemplate {
-    /// Returns the cluster images that a task needs. Malformed references, which validation refuses, are left out.
+    /// Returns the cluster images that a task runs or mounts. Malformed references, which validation refuses, are left
+    /// out.
     #[must_use]
     pub fn cluster_images(&self) -> Vec<ClusterImageReference> {
         let images = self.containers().map(|container| container.image.as_str());
-        images.filter_map(|image| ClusterImageReference::parse(image).ok().flatten()).collect()
+        let images = images.filter_map(|image| ClusterImageReference::parse(image).ok().flatten());
+        images.chain(self.mounted_images()).collect()
     }
 }

@@ -156,10 +156,10 @@ impl fmt::Debug for RegistryAuth {
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Mount {
-    /// `bind`, `volume` or `tmpfs`.
+    /// `bind`, `volume`, `tmpfs`, or `cluster` for an image mount.
     #[serde(rename = "Type")]
     pub kind: MountKind,
-    /// Host path or volume name; empty for tmpfs and anonymous volumes.
+    /// Host path, volume name or cluster image; empty for tmpfs and anonymous volumes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub source: String,
     /// Absolute path in the container.
@@ -185,7 +185,9 @@ pub enum MountKind {
     Tmpfs,
     /// A named pipe (Windows): refused by validation.
     Npipe,
-    /// A Docker cluster (CSI) volume. Validation rejects mounts of this kind.
+    /// The files of a cluster image, read-only; Docker's type `image` is read as this kind. Validation rejects other
+    /// sources, such as Docker's cluster (CSI) volumes.
+    #[serde(alias = "image")]
     Cluster,
 }
 

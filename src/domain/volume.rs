@@ -4,6 +4,7 @@ pub mod claim;
 pub mod copy;
 pub mod data_set;
 pub mod host_path;
+pub mod image_mount;
 pub mod image_volume;
 pub mod mount;
 pub mod subpath;

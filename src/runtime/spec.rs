@@ -3,6 +3,7 @@
 //! No other module translates a `ContainerSpec` into a container. This one does no I/O: the files
 //! of secrets, configs and `resolv.conf` are in the plan's directory already.
 
+mod image_mounts;
 mod sources;
 mod subpaths;
 mod variables;
@@ -28,6 +29,7 @@ use crate::domain::network::mac_of;
 use crate::domain::task::attachment;
 use crate::domain::text::base64;
 use crate::domain::{Extra, Nanos, Task, TaskId};
+pub use image_mounts::{ImageMount, image_mounts};
 pub use sources::{
     BindSource, HostPathMount, bind_sources, host_path_mounts, named_volumes, writable_mounts,
 };

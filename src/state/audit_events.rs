@@ -346,7 +346,9 @@ fn values(spec: &ServiceSpec) -> BTreeMap<String, String> {
     let ports = spec.endpoint_spec.iter().flat_map(|it| &it.ports).map(port);
     add("Ports", ports.collect::<Vec<_>>().join(" "));
     let mount = |it: &Mount| match it.kind {
-        MountKind::Bind | MountKind::Volume => format!("{}:{}", it.source, it.target),
+        MountKind::Bind | MountKind::Volume | MountKind::Cluster => {
+            format!("{}:{}", it.source, it.target)
+        }
         _ => it.target.clone(),
     };
     add("Mounts", container.mounts.iter().map(mount).collect::<Vec<_>>().join(" "));

@@ -354,6 +354,7 @@ impl NodeRequirements {
                 .needs_subpath_support()
                 .then_some(Format::SUBPATHS)
                 .max(uses_cluster_images.then_some(Format::CLUSTER_IMAGES))
+                .max(spec.task_template.mounted_images().next().map(|_| Format::IMAGE_MOUNTS))
                 .max(spec.is_one_off().then_some(Format::ONE_OFF_TASKS)),
             image_platforms: state.cluster_image_platforms(&spec.task_template),
             constraints,

@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 use super::csv;
 use super::number;
 use crate::domain::container::{Mount, MountKind};
+use crate::domain::volume::image_mount::IMAGE_OPTIONS;
 
 /// The options for each kind of mount, under the names of the Engine API.
 #[derive(Default)]
@@ -12,6 +13,7 @@ struct MountTypeOptions {
     bind: Map<String, Value>,
     volume: Map<String, Value>,
     tmpfs: Map<String, Value>,
+    image: Map<String, Value>,
     labels: Map<String, Value>,
     driver: String,
     driver_options: Map<String, Value>,
@@ -76,6 +78,9 @@ fn set(
         "volume-subpath" => {
             options.volume.insert("Subpath".to_owned(), value.into());
         }
+        "image-subpath" => {
+            options.image.insert("Subpath".to_owned(), value.into());
+        }
         "volume-label" => add_pair(&mut options.labels, value),
         "volume-driver" => value.clone_into(&mut options.driver),
         "volume-opt" => add_pair(&mut options.driver_options, value),
@@ -118,6 +123,7 @@ fn finish(mut mount: Mount, mut options: MountTypeOptions) -> Result<Mount, Stri
         ("bind-*", MountKind::Bind, "BindOptions", options.bind),
         ("volume-*", MountKind::Volume, "VolumeOptions", options.volume),
         ("tmpfs-*", MountKind::Tmpfs, "TmpfsOptions", options.tmpfs),
+        ("image-*", MountKind::Cluster, IMAGE_OPTIONS, options.image),
     ] {
         if given.is_empty() {
             continue;
@@ -176,6 +182,10 @@ mod tests {
             (
                 "source=v,target=/d,volume-driver=nfs,\"volume-opt=o=a,b\",volume-label=x=y",
                 r#"{"Type":"volume","Source":"v","Target":"/d","VolumeOptions":{"DriverConfig":{"Name":"nfs","Options":{"o":"a,b"}},"Labels":{"x":"y"}}}"#,
+            ),
+            (
+                "type=image,src=swarm.invalid/site,dst=/srv,image-subpath=public",
+                r#"{"Type":"cluster","Source":"swarm.invalid/site","Target":"/srv","ImageOptions":{"Subpath":"public"}}"#,
             ),
             ("type=volume", "target is required"),
             ("type=floppy,target=/a", "invalid value for type: floppy"),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::TaskRunner;
+use super::image_mounts::mount_images;
 use super::policy_check::check_node_policy;
 use super::restart_delay::missing_device;
 use super::start_queue::{acquire_permit, with_permit};
@@ -230,7 +231,7 @@ impl TaskRunner {
         let plan = self.plan(inputs, networks);
         let context = Arc::clone(&self.context);
         let mut ends = self.wanted.clone();
-        if !self.wait_for_volumes(&plan).await {
+        if !self.unpack_mounted_images(&plan).await || !self.wait_for_volumes(&plan).await {
             return;
         }
         let permitted = tokio::select! {
@@ -298,7 +299,9 @@ impl TaskRunner {
         let plan = inputs.as_ref().map(|it| self.plan(it, networks.clone()));
         let begin = async {
             if let Some(plan) = &plan {
-                mount_subpaths(&context, plan, other.as_ref().map_or("", |(_, name)| name)).await?;
+                let container = other.as_ref().map_or("", |(_, name)| name);
+                mount_subpaths(&context, plan, container).await?;
+                mount_images(&context, plan, container).await?;
             }
             // The first container has the network, which all others join.
             let is_first = other.as_ref().map_or(!has_others, |(index, _)| *index == 0);

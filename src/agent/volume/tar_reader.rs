@@ -20,7 +20,7 @@ const MAX_EXTENSION_BYTES: u64 = 64 << 20;
 pub(super) const DISK_USAGE_PREFIX: &str = "swarm.disk-usage=";
 
 /// Iterates over the files of an archive, and implements [`Read`] for the content of the current file.
-pub(super) struct TarReader<R> {
+pub(in crate::agent) struct TarReader<R> {
     source: R,
     /// Number of bytes that remain in the input before the next header.
     unread: u64,
@@ -37,8 +37,8 @@ enum FileExtent {
 
 /// A file in an archive.
 #[derive(Debug)]
-pub(super) struct TarEntry {
-    pub(super) file: VolumeFile,
+pub(in crate::agent) struct TarEntry {
+    pub(in crate::agent) file: VolumeFile,
     /// The disk space that all files of the archive take, if this entry records it.
     pub(super) disk_usage: Option<u64>,
 }
@@ -48,13 +48,13 @@ pub(super) struct TarEntry {
 struct PaxRecords(Vec<PaxRecord>);
 
 impl<R: Read> TarReader<R> {
-    pub(super) const fn new(source: R) -> Self {
+    pub(in crate::agent) const fn new(source: R) -> Self {
         Self { source, unread: 0, extents: VecDeque::new() }
     }
 
     /// Returns the next archive entry, skipping entry types that volumes cannot contain. At the end of the archive, reads
     /// the rest of the input and returns `None`.
-    pub(super) fn next_entry(&mut self) -> io::Result<Option<TarEntry>> {
+    pub(in crate::agent) fn next_entry(&mut self) -> io::Result<Option<TarEntry>> {
         let mut records = PaxRecords::default();
         while let Some(header) = self.next_header()? {
             match header.entry_type() {

@@ -271,7 +271,7 @@ fn mounts(page: &mut PrettyInspectBuilder, container: &ContainerSpec) {
             MountKind::Volume => "volume",
             MountKind::Tmpfs => "tmpfs",
             MountKind::Npipe => "npipe",
-            MountKind::Cluster => "cluster",
+            MountKind::Cluster => "image",
         };
         page.line(format!(" Target:\t{}", mount.target));
         page.line(format!("  Source:\t{}", mount.source));

@@ -112,9 +112,10 @@ fn check_mount(it: &Mount) -> ValidationResult {
         MountKind::Bind => "bind",
         MountKind::Volume => "volume",
         MountKind::Tmpfs => "tmpfs",
+        MountKind::Cluster if it.mounted_image().is_some() => "image",
         MountKind::Npipe | MountKind::Cluster => {
-            let reason = "cluster volumes and named pipes are not supported: use bind, volume or \
-                          tmpfs";
+            let reason = "cluster volumes, named pipes and images of registries cannot be mounted: \
+                          use bind, volume or tmpfs, or an image from `swarm image push`";
             return Err(wrong(field("Mounts.Type"), reason));
         }
     };
@@ -166,7 +167,10 @@ fn check_mount(it: &Mount) -> ValidationResult {
                 return Err(wrong(field("Mounts.VolumeOptions.Labels"), text(&reason)));
             }
         }
-        MountKind::Npipe | MountKind::Cluster => {}
+        MountKind::Cluster => it
+            .check_image_options()
+            .map_err(|reason| wrong(field("Mounts.ImageOptions"), text(&reason)))?,
+        MountKind::Npipe => {}
     }
     Ok(())
 }

@@ -54,7 +54,7 @@ pub fn subpath_mounts(plan: &ContainerCreationInput) -> Result<Vec<SubpathMount>
 }
 
 /// The mount point on the host for the mount with the given index in a container's spec.
-fn mount_point(plan: &ContainerCreationInput, index: usize) -> PathBuf {
+pub(super) fn mount_point(plan: &ContainerCreationInput, index: usize) -> PathBuf {
     // The files of the main container are in `RUN/tasks/TASK`, and those of other containers one level below.
     let depth = if plan.part.is_empty() { 2 } else { 3 };
     let run_dir = plan.files_dir.ancestors().nth(depth).unwrap_or(&plan.files_dir);
@@ -62,14 +62,17 @@ fn mount_point(plan: &ContainerCreationInput, index: usize) -> PathBuf {
     task.join(format!("{index}-{}", plan.part))
 }
 
-/// The engine's mounts for the mounts in a container's spec. A subpath becomes a bind mount of its mount point.
+/// The engine's mounts for the mounts in a container's spec. A subpath or an image becomes a bind mount of its mount point.
 pub(super) fn engine_mounts(plan: &ContainerCreationInput) -> Result<Vec<EngineMount>, Error> {
     let convert = |(index, mount): (usize, &Mount)| {
         let whole = user_mount(mount, plan)?;
-        if mount.subpath().is_none() {
+        let is_image = mount.mounted_image().is_some();
+        if mount.subpath().is_none() && !is_image {
             return Ok(whole);
         }
         let source = Some(mount_point(plan, index).display().to_string());
+        let whole =
+            EngineMount { read_only: is_image.then_some(true).or(whole.read_only), ..whole };
         Ok(EngineMount { typ: Some(MountType::BIND), source, volume_options: None, ..whole })
     };
     plan.spec.task_template.container_spec.mounts.iter().enumerate().map(convert).collect()
