@@ -105,6 +105,21 @@ pub(crate) fn replace(spec: &mut ServiceSpec, image: String) {
     }
 }
 
+/// Pins the cluster images that service specs mount to their tags' current digests, as the daemon would. A tag that
+/// cannot be resolved is left for the daemon to reject with an explanation.
+pub(crate) async fn resolve_mounted(client: &Client, specs: Vec<&mut ServiceSpec>) {
+    let containers = specs.into_iter().flat_map(|spec| spec.task_template.containers_mut());
+    let mounts: Vec<_> = containers.flat_map(|container| &mut container.mounts).collect();
+    for mount in mounts {
+        if mount.mounted_image().is_some_and(|image| image.digest.is_none()) {
+            let image = tagged(&mount.source);
+            if let Ok(found) = inspect_distribution(client, &image, None).await {
+                mount.source = format!("{image}@{}", found.descriptor.digest);
+            }
+        }
+    }
+}
+
 /// Resolves the image tags of several service specs to digests concurrently, each image once. Images that already have a
 /// digest are left unchanged. `given` maps images to registry credentials that take precedence over the user's stored
 /// credentials.

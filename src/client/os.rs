@@ -80,3 +80,15 @@ pub(crate) fn read_input(path: &str, limit: usize) -> io::Result<Vec<u8>> {
     }
     Ok(bytes)
 }
+
+/// Returns the permission bits of a file; `None` on a system that has no such bits.
+#[cfg_attr(unix, expect(clippy::unnecessary_wraps, reason = "other systems return `None`"))]
+pub(crate) fn permission_bits(metadata: &std::fs::Metadata) -> Option<u32> {
+    #[cfg(unix)]
+    return Some(std::os::unix::fs::MetadataExt::mode(metadata) & 0o777);
+    #[cfg(not(unix))]
+    {
+        let _: &std::fs::Metadata = metadata;
+        None
+    }
+}

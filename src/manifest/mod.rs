@@ -14,12 +14,13 @@ mod fields;
 mod kubernetes;
 mod network_policy;
 mod reindent;
+mod relative_path;
 mod render;
 mod source_files;
 pub(crate) mod traefik_file;
 mod tree;
 mod unconverted;
-mod volume_groups;
+pub(crate) mod volume_groups;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,6 +40,7 @@ pub(crate) use deploy_hook::{DeployHook, DeployHookPhase};
 pub(crate) use diagnostics::Diagnostics;
 use diagnostics::SourcePosition;
 pub(crate) use kubernetes::KUSTOMIZATIONS;
+pub(crate) use relative_path::{RelativeMount, RelativePath};
 pub(crate) use source_files::source_files;
 pub(crate) use tree::YamlNode;
 
@@ -127,6 +129,8 @@ pub(crate) struct StackService {
     pub(crate) spec: ServiceSpec,
     pub(crate) secrets: Vec<SecretOrConfigRef>,
     pub(crate) configs: Vec<SecretOrConfigRef>,
+    /// The bind mounts in `spec` whose sources the files give as relative paths.
+    pub(crate) relative_mounts: Vec<RelativeMount>,
     /// The autoscaling policy of the service (`x-autoscale`).
     pub(crate) autoscale: Option<Autoscale>,
     /// Credentials from the files for the registry of the service's image.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::RelativePath;
 use super::diagnostics::SourcePosition;
 
 /// A YAML value with its source position.
@@ -11,6 +12,8 @@ pub(crate) struct YamlNode {
     pub(super) position: SourcePosition,
     pub(super) value: YamlValue,
     pub(super) merge_mode: YamlMergeMode,
+    /// For an item of a Compose service's `volumes`: its source, if the file gave that as a relative path.
+    pub(super) relative_source: Option<Box<RelativePath>>,
 }
 
 /// The value of a YAML node.
@@ -53,7 +56,7 @@ pub(crate) enum YamlMergeMode {
 impl YamlNode {
     /// A node with a position and a value.
     pub(super) const fn at(position: SourcePosition, value: YamlValue) -> Self {
-        Self { position, value, merge_mode: YamlMergeMode::Merge }
+        Self { position, value, merge_mode: YamlMergeMode::Merge, relative_source: None }
     }
 
     /// The text of a scalar.

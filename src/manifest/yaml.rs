@@ -123,7 +123,7 @@ impl<'a> TreeBuilder<'a> {
                 let value = scalar(&text, style, tag.as_deref());
                 self.charge(position, text.len() + VALUE_COST)?;
                 let merge_mode = merge_mode_of(tag.as_deref());
-                self.put(YamlNode { position, value, merge_mode }, anchor)
+                self.put(YamlNode { merge_mode, ..YamlNode::at(position, value) }, anchor)
             }
             Event::SequenceStart(anchor, tag) => {
                 self.begin(position, YamlValue::List(Vec::new()), anchor, tag.as_deref())
@@ -178,7 +178,7 @@ impl<'a> TreeBuilder<'a> {
             return Err(too_deep(position));
         }
         self.charge(position, VALUE_COST)?;
-        let node = YamlNode { position, value, merge_mode: merge_mode_of(tag) };
+        let node = YamlNode { merge_mode: merge_mode_of(tag), ..YamlNode::at(position, value) };
         self.open.push(UnclosedCollection { node, anchor, key: None, merged: Vec::new() });
         Ok(())
     }

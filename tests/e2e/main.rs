@@ -54,6 +54,7 @@ mod probes;
 mod provider;
 mod recovery;
 mod registry;
+mod relative_paths;
 mod remote;
 mod rotation;
 mod secret_leaks;

@@ -6,10 +6,12 @@ use super::files::StackFileFlags;
 use crate::cli::service::follow::ConsoleObserver;
 use crate::cli::shell::CommandContext;
 use crate::cli::text::report::ReportArgs;
+use crate::client::Client;
 use crate::client::observer::ClientWithOutputObserver;
 use crate::client::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
 use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use crate::client::stack::plan::OrphanedServicePolicy;
+use crate::client::stack::relative_paths::{self, RelativePathMode, RelativePathOptions};
 use crate::client::stack::show;
 use crate::domain::Nanos;
 use crate::domain::text::duration;
@@ -36,6 +38,19 @@ struct StackDeployInput {
     /// Build nothing, and keep the built images that the services run
     #[arg(long, conflicts_with = "build")]
     no_build: bool,
+    /// What becomes of mounts such as ./site, even if services then no longer see their data [default: as in the running
+    /// stack; for a new stack, host on a manager's socket and otherwise upload]
+    #[arg(long, value_name = "MODE")]
+    relative_paths: Option<RelativePathsFlag>,
+}
+
+/// The values of `--relative-paths`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum RelativePathsFlag {
+    /// Upload the files to the cluster, and use volumes for writable directories.
+    Upload,
+    /// Mount the same absolute paths from each node's file system.
+    Host,
 }
 
 /// When image tags are resolved to digests in the registry.
@@ -135,8 +150,13 @@ impl StackDeployArgs {
         let mut session = ClientWithOutputObserver { client: &shell.client, out: &mut console };
         let output = if self.quiet { BuildOutput::Captured } else { BuildOutput::Shown };
         let (policy, mut builder) = (self.target.build_policy(), DockerBuilder::new(output));
+        // A path that cannot be deployed is reported before a long build.
+        if stack.1.services.values().any(|service| !service.builds.is_empty()) {
+            let paths = self.target.relative_path_options(session.client);
+            relative_paths::check(session.client, (&stack.0, &stack.1), &paths).await?;
+        }
         build::build_images(&mut session, &mut stack, policy, &mut builder).await?;
-        let planned = self.target.plan_loaded(&mut session, stack).await?;
+        let mut planned = self.target.plan_loaded(&mut session, stack).await?;
         let timeout = self.timeout.map(|it| it.duration()).filter(|it| !it.is_zero());
         let options = DeployOptions { detach, atomic, with_registry_auth, timeout };
         planned.apply(&mut session, options).await
@@ -171,6 +191,15 @@ impl StackDeployInput {
         };
         let leftovers =
             if self.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
-        PlannedDeploy::new(session, stack, lookup, leftovers).await
+        let paths = self.relative_path_options(session.client);
+        PlannedDeploy::new(session, stack, lookup, leftovers, &paths).await
+    }
+
+    fn relative_path_options(&self, client: &Client) -> RelativePathOptions {
+        let chosen_mode = self.relative_paths.map(|mode| match mode {
+            RelativePathsFlag::Upload => RelativePathMode::Upload,
+            RelativePathsFlag::Host => RelativePathMode::Host,
+        });
+        RelativePathOptions::for_client(client, chosen_mode)
     }
 }

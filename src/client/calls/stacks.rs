@@ -10,6 +10,7 @@ use crate::client::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder}
 use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use crate::client::stack::files::StackFiles;
 use crate::client::stack::plan::OrphanedServicePolicy;
+use crate::client::stack::relative_paths::RelativePathOptions;
 use crate::client::stack::remove::{self, ServiceRemovalOrder};
 use crate::client::stack::{rollback, stack_filter};
 use crate::client::{Client, Error, ServiceInfo};
@@ -95,7 +96,8 @@ impl Client {
         let lookup = if stack.keep_tags { ImageResolution::Never } else { ImageResolution::Always };
         let leftovers =
             if stack.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
-        let planned = PlannedDeploy::new(&mut session, read, lookup, leftovers).await?;
+        let paths = RelativePathOptions::for_client(self, None);
+        let mut planned = PlannedDeploy::new(&mut session, read, lookup, leftovers, &paths).await?;
         let StackDeploy { atomic, detach, with_registry_auth, .. } = *stack;
         let options = DeployOptions { detach, atomic, with_registry_auth, timeout: None };
         planned.apply(&mut session, options).await?;

@@ -13,12 +13,14 @@ use super::plan::{
     self, DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, OrphanedServicePolicy, PlanAction,
     PlanStep, StackPlan,
 };
+use super::relative_paths::{self, RelativePathOptions};
 use super::timeout::DeployTimeout;
 use super::{
     checks, dry_run, list_with_canaries, preserve, rollback, routes, scaling, stack_filter,
 };
 use crate::client::engine_api::services::ServiceUpdateOptions;
 use crate::client::observer::ClientWithOutputObserver;
+use crate::client::push::GeneratedImage;
 use crate::client::{Client, auth, image, reply};
 use crate::domain::ServiceSpec;
 use crate::domain::container::RegistryAuth;
@@ -67,6 +69,8 @@ pub(crate) struct PlannedDeploy {
     history_head: HistoryHead,
     /// The services that an interrupted attempt at this deployment has changed, and that are awaited and rolled back with it.
     pub(crate) unfinished: BTreeSet<String>,
+    /// The images with the files of relative paths, which are pushed before the plan is applied.
+    images: Vec<GeneratedImage>,
 }
 
 impl PlannedDeploy {
@@ -79,7 +83,11 @@ impl PlannedDeploy {
         (name, mut stack): (String, Stack),
         lookup: ImageResolution,
         leftovers: OrphanedServicePolicy,
+        paths: &RelativePathOptions,
     ) -> anyhow::Result<Self> {
+        let paths = relative_paths::resolve(session.client, (&name, &mut stack), paths).await?;
+        let specs = stack.services.values_mut().map(|service| &mut service.spec);
+        image::resolve_mounted(session.client, specs.collect()).await;
         let mut present = read_current_state(session.client, &name, &stack).await?;
         // Services may have different credentials for the same registry, such as those of two projects.
         let given = stack.services.values().flat_map(|service| {
@@ -111,6 +119,7 @@ impl PlannedDeploy {
         let specs = stack.services.values_mut().map(|it| &mut it.spec).collect();
         preserve::keep_admin_labels(session, specs, &present.services).await?;
         let mut plan = plan::plan(&name, &stack, &present, leftovers)?;
+        plan.paths = paths.outcomes;
         checks::check_policy(&plan, &cluster.spec.spec_policy())?;
         dry_run::check(session.client, &name, &plan).await?;
         routes::add_route_notes(session.client, &mut plan).await?;
@@ -121,6 +130,7 @@ impl PlannedDeploy {
             source: DeploySource::CommandLine,
             history_head,
             unfinished: [].into(),
+            images: paths.images,
         })
     }
 
@@ -138,6 +148,7 @@ impl PlannedDeploy {
             source,
             history_head,
             unfinished: [].into(),
+            images: Vec::new(),
         }
     }
 
@@ -146,11 +157,12 @@ impl PlannedDeploy {
     /// # Errors
     /// Fails if a step fails or a service does not converge.
     pub(crate) async fn apply(
-        &self,
+        &mut self,
         session: &mut ClientWithOutputObserver<'_>,
         options: DeployOptions,
     ) -> anyhow::Result<()> {
-        let Self { name, stack, plan, source, history_head, unfinished } = self;
+        relative_paths::upload(session, &self.plan.paths, std::mem::take(&mut self.images)).await?;
+        let Self { name, stack, plan, source, history_head, unfinished, .. } = &*self;
         for step in &plan.steps {
             for note in &step.notes {
                 session.out.note(format_args!("{} {}: {note}", step.kind.as_str(), step.name))?;

@@ -25,6 +25,7 @@ mod jobs;
 mod mount_notes;
 pub(crate) mod plan;
 mod preserve;
+pub(crate) mod relative_paths;
 pub(crate) mod remove;
 pub(crate) mod restore;
 pub(crate) mod rollback;

@@ -1,5 +1,6 @@
 //! The notes of a plan about mounts that will show other data than before.
 
+use super::relative_paths::is_path_volume;
 use crate::domain::ServiceSpec;
 use crate::domain::admission::mounted_path;
 use crate::domain::container::{ContainerSpec, Mount, MountKind};
@@ -29,12 +30,12 @@ fn named_containers(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &Containe
 }
 
 /// Returns a warning if a service update changes which data a mount shows, and the mount has a subpath before or after
-/// the update.
+/// the update, or was the volume of a relative path.
 fn subpath_note(before: &Mount, after: &Mount) -> Option<String> {
     let target = &after.target;
     let subpaths = [subpath(before), subpath(after)];
     if !(before.is_persistent_volume() || before.kind == MountKind::Bind)
-        || subpaths == [None, None]
+        || subpaths == [None, None] && !is_path_volume(before)
     {
         return None;
     }
@@ -70,6 +71,7 @@ fn location(mount: &Mount) -> String {
     });
     let whole = match mount.kind {
         MountKind::Bind => format!("the host path {}", mount.source),
+        MountKind::Cluster => format!("the image {}", mount.source),
         _ => share.unwrap_or_else(|| format!("the volume {}", mount.source)),
     };
     mount

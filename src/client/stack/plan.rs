@@ -9,6 +9,7 @@ use serde_json::json;
 pub(crate) use self::step::{DesiredStackObject, ObjectKind, PlanAction, PlanStep};
 use super::changes::changes;
 use super::preserve::preserve_external_changes;
+use super::relative_paths::RelativePathOutcome;
 use super::scaling::{self, AutoscalePolicyChange};
 use super::{canaries, checks, hooks, jobs, mount_notes, wildcard};
 use crate::client::image::tagged;
@@ -51,6 +52,8 @@ pub(crate) struct StackPlan {
     /// The Helm-style hook jobs whose completion the deployment waits for, by service name, each with the deployment
     /// phase in which it runs.
     pub(crate) hooks: BTreeMap<String, DeployHookPhase>,
+    /// What the relative paths of the stack's bind mounts become.
+    pub(crate) paths: Vec<RelativePathOutcome>,
 }
 
 impl StackPlan {
@@ -117,7 +120,7 @@ pub(crate) fn plan(
     removals.extend(outdated_version_steps(&steps, present));
     steps.extend(removals);
     canaries::add_notes(&mut steps, &present.services, |action| action == PlanAction::Remove);
-    let mut plan = StackPlan { steps, deploy, hooks: BTreeMap::new() };
+    let mut plan = StackPlan { steps, deploy, ..StackPlan::default() };
     hooks::schedule(&mut plan, stack, present);
     jobs::plan_runs(&mut plan, stack, present);
     Ok(plan)

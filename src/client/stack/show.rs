@@ -15,6 +15,10 @@ pub(crate) fn text(plan: &StackPlan) -> String {
 /// Formats the steps of a plan that change something or have notes, as lines of text.
 pub(crate) fn step_lines(plan: &StackPlan) -> Vec<String> {
     let mut lines = Vec::new();
+    for path in &plan.paths {
+        lines.push(format!("  {:<8}{}", "path", path.summary()));
+        lines.extend(path.notes.iter().map(|note| format!("    {note}")));
+    }
     for step in &plan.steps {
         if step.action == PlanAction::Keep && step.notes.is_empty() {
             continue;
@@ -73,5 +77,9 @@ pub(crate) fn json(plan: &StackPlan) -> Value {
         })
     };
     let objects: Vec<Value> = plan.steps.iter().map(object).collect();
-    json!({"changes": plan.changing_steps().count(), "objects": objects})
+    let mut whole = json!({"changes": plan.changing_steps().count(), "objects": objects});
+    if !plan.paths.is_empty() {
+        whole["paths"] = json!(plan.paths);
+    }
+    whole
 }

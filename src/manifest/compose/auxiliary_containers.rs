@@ -8,7 +8,7 @@ use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
 use crate::domain::labels::extensions;
 use crate::manifest::fields::YamlMappingReader;
 use crate::manifest::tree::{MappingEntry, YamlNode};
-use crate::manifest::{DependencyCondition, StackService, order};
+use crate::manifest::{DependencyCondition, RelativeMount, StackService, order};
 use crate::values::files::SecretOrConfigRef;
 use crate::values::number;
 
@@ -104,6 +104,8 @@ pub(super) fn attach_to_main_services(
         let given = |it: SecretOrConfigRef| SecretOrConfigRef { auxiliary: name.clone(), ..it };
         owner.secrets.extend(service.secrets.into_iter().map(given));
         owner.configs.extend(service.configs.into_iter().map(given));
+        let mounted = |it: RelativeMount| RelativeMount { auxiliary: name.clone(), ..it };
+        owner.relative_mounts.extend(service.relative_mounts.into_iter().map(mounted));
     }
     for (name, service) in services {
         let size =

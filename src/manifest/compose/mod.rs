@@ -15,6 +15,7 @@ mod interpolate;
 mod merge;
 mod mounts;
 mod objects;
+mod paths;
 mod portable;
 mod ports;
 mod project;

@@ -7,22 +7,24 @@ use super::shared_memory;
 use crate::domain::admission::MountAccess;
 use crate::domain::container::{Mount, MountKind};
 use crate::domain::volume::subpath;
+use crate::manifest::RelativeMount;
 use crate::manifest::fields::YamlMappingReader;
 use crate::manifest::tree::YamlNode;
 use crate::manifest::unconverted::{UnconvertedField, compose as unconverted};
 use crate::values::number;
 
-/// Reads all mounts of a service.
+/// Reads all mounts of a service. Also returns the bind mounts among them whose sources were relative paths.
 pub(super) fn read(
     service: &YamlMappingReader<'_>,
     objects: &DeclaredObjects,
     stack: &str,
-) -> Vec<Mount> {
+) -> (Vec<Mount>, Vec<RelativeMount>) {
+    let mut relative = Vec::new();
     let key_path = |number: usize| format!("{}.{number}", service.path_of("volumes"));
     let volumes = service.list("volumes").iter().enumerate().filter_map(|(number, item)| {
         let path = key_path(number);
         let mut mount = match item.text() {
-            Some(text) => parse_short_syntax(text, service).map_err(|message| {
+            Some(text) => read_short_syntax(text, item, service).map_err(|message| {
                 service.log.error(item.position, format!("{path}: {message}"));
             }),
             None => read_long_syntax(item, &path, service),
@@ -31,12 +33,17 @@ pub(super) fn read(
         if mount.kind == MountKind::Volume && !mount.source.is_empty() {
             resolve_volume(&mut mount, item, (service, objects, stack));
         }
+        // A template is expanded on the node, so the source names a path of that node.
+        if let Some(path) = item.relative_source.as_deref().filter(|it| !it.name.contains("{{")) {
+            let (target, path) = (mount.target.clone(), path.clone());
+            relative.push(RelativeMount { auxiliary: String::new(), target, path });
+        }
         Some(mount)
     });
     let mut mounts: Vec<Mount> = volumes.collect();
     mounts.extend(service.parsed_list("tmpfs", |text| tmpfs(text, service)));
     shared_memory::read(service, &mut mounts);
-    mounts
+    (mounts, relative)
 }
 
 /// Sets the name that a mount's volume has in the swarm, and the options that create the volume.
@@ -68,6 +75,23 @@ fn resolve_volume(
         for (name, value) in made {
             options.entry(name).or_insert(value);
         }
+    }
+}
+
+/// Reads a mount in the short form. A source that was a relative path is not parsed again, because the directory of the
+/// Compose file may contain a colon, as on Windows.
+fn read_short_syntax(
+    text: &str,
+    item: &YamlNode,
+    service: &YamlMappingReader<'_>,
+) -> Result<Mount, String> {
+    let source = item.relative_source.as_ref().map(|it| it.local.display().to_string());
+    match source.as_ref().and_then(|source| Some((source, text.strip_prefix(source.as_str())?))) {
+        Some((source, rest)) if source.contains(':') => {
+            let mount = parse_short_syntax(&format!("/{rest}"), service)?;
+            Ok(Mount { source: source.clone(), ..mount })
+        }
+        _ => parse_short_syntax(text, service),
     }
 }
 
@@ -132,7 +156,7 @@ fn read_long_syntax(
     let fields = YamlMappingReader::new(item, path.to_owned(), service.log);
     let kind = fields.parsed("type", |text| {
         serde_json::from_value(Value::from(text.to_lowercase()))
-            .map_err(|_| format!("{text:?} is not one of bind, volume or tmpfs"))
+            .map_err(|_| format!("{text:?} is not one of bind, volume, tmpfs or image"))
     });
     let mut mount = Mount {
         kind: kind.unwrap_or_default(),
@@ -167,16 +191,34 @@ fn read_long_syntax(
         tmpfs.ignore_unknown();
         options("TmpfsOptions", size.into_iter().chain(mode).collect());
     }
+    let image_subpath = read_image_subpath(&fields, mount.kind);
     check_options(&mount, &fields);
+    if mount.kind == MountKind::Cluster {
+        mount = Mount::of_image(mount.source, &image_subpath, mount.target);
+    }
     if mount.target.is_empty() {
         fields.error("target", "a mount must have a target");
     }
-    if mount.kind == MountKind::Bind && !mount.source.starts_with('/') {
+    if mount.kind == MountKind::Bind
+        && !mount.source.starts_with('/')
+        && item.relative_source.is_none()
+    {
         let message = "invalid mount config for type \"bind\": field Source must not be empty";
         fields.error("source", message);
     }
     fields.reject_unknown();
     Ok(mount)
+}
+
+/// Reads the `image` section of a mount, and returns its subpath; empty if the whole image is mounted.
+fn read_image_subpath(fields: &YamlMappingReader<'_>, kind: MountKind) -> String {
+    let Some(image) = fields.nested("image") else { return String::new() };
+    if kind != MountKind::Cluster {
+        fields.error("image", "these options apply only to a mount with `type: image`");
+    }
+    let subpath = image.parsed("subpath", |path| subpath::check(path).map(|()| path.to_owned()));
+    image.ignore_unknown();
+    subpath.unwrap_or_default()
 }
 
 /// Reads the `bind` section of a mount, and returns the engine's `BindOptions`.

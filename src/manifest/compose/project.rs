@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
+use super::paths::PathResolver;
 use super::{build, dotenv, merge, portable, ports};
 use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
 use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::{Map, YamlMergeMode, YamlNode, YamlValue};
+use crate::manifest::tree::{Map, YamlNode, YamlValue};
 use crate::manifest::{ClientEnvironment, StackLoadOptions, decode, network_policy, yaml};
 
 /// The maximum number of files that `include` and `extends` may add.
@@ -28,6 +29,8 @@ struct ComposeFileContext {
 struct ComposeProjectReader<'a> {
     outside: &'a ClientEnvironment<'a>,
     log: &'a Diagnostics,
+    /// The directory of the first Compose file.
+    project_dir: PathBuf,
     /// A cache of the Compose files that services refer to with `extends`, so that each is read only once.
     extended: RefCell<BTreeMap<PathBuf, YamlNode>>,
     files: Cell<usize>,
@@ -40,15 +43,16 @@ pub(in crate::manifest) fn load(
     outside: &ClientEnvironment<'_>,
     log: &Diagnostics,
 ) -> YamlNode {
+    let first = request.files.first().map(PathBuf::as_path).unwrap_or_else(|| Path::new("-"));
+    let dir = normalize_path(outside.dir, parent_dir(first));
     let reader = ComposeProjectReader {
         outside,
         log,
+        project_dir: dir.clone(),
         extended: RefCell::default(),
         files: Cell::default(),
         interpolated_bytes: Cell::default(),
     };
-    let first = request.files.first().map(PathBuf::as_path).unwrap_or_else(|| Path::new("-"));
-    let dir = normalize_path(outside.dir, parent_dir(first));
     let variables = reader.variables(&dir, &request.env_files, &BTreeMap::new());
     let scope = ComposeFileContext { dir, variables };
     let mut root = YamlNode { value: YamlValue::Map(Map::new()), ..YamlNode::default() };
@@ -107,7 +111,7 @@ fn parent_dir(path: &Path) -> &Path {
 }
 
 /// Makes a path absolute and removes `.` and `..`.
-fn normalize_path(dir: &Path, path: &Path) -> PathBuf {
+pub(super) fn normalize_path(dir: &Path, path: &Path) -> PathBuf {
     let mut cleaned = PathBuf::new();
     for part in dir.join(path).components() {
         match part {
@@ -329,7 +333,10 @@ impl ComposeProjectReader<'_> {
             }
         };
         let number = self.log.add_file(&shown, text.clone());
+        let paths =
+            PathResolver { outside: self.outside, dir: &scope.dir, project_dir: &self.project_dir };
         for mut document in yaml::parse(&text, number, self.log) {
+            let below_pwd = paths.mounts_below_pwd(&document);
             match &mut document.value {
                 YamlValue::Null => continue,
                 YamlValue::Map(map) => {
@@ -350,9 +357,9 @@ impl ComposeProjectReader<'_> {
                 }
             }
             merge::normalize(&mut document, self.log);
-            self.resolve_paths(&mut document, &scope.dir);
-            let absolute = |path: &str| self.absolute(path, &scope.dir);
+            let absolute = |path: &str| paths.absolute(path).display().to_string();
             build::resolve(&mut document, &absolute, &|name| self.variable(scope, name));
+            paths.resolve(&mut document, &below_pwd);
             merge::merge(&mut whole, document);
         }
         whole
@@ -420,69 +427,5 @@ impl ComposeProjectReader<'_> {
         } else {
             Ok(expanded)
         }
-    }
-
-    /// Makes the relative paths in a file absolute.
-    fn resolve_paths(&self, file: &mut YamlNode, dir: &Path) {
-        for section in ["secrets", "configs"] {
-            let objects = file.get_mut(section).and_then(YamlNode::map_mut).into_iter().flatten();
-            for (_, member) in objects {
-                self.resolve_path(member.node.get_mut("file"), dir);
-            }
-        }
-        let services = file.get_mut("services").and_then(YamlNode::map_mut).into_iter().flatten();
-        for (_, member) in services {
-            for item in items(&mut member.node, "env_file") {
-                if item.map().is_some() {
-                    self.resolve_path(item.get_mut("path"), dir);
-                } else {
-                    self.resolve_path(Some(item), dir);
-                }
-            }
-            for item in items(&mut member.node, "volumes") {
-                if item.get("type").and_then(YamlNode::text) == Some("bind") {
-                    self.resolve_path(item.get_mut("source"), dir);
-                }
-                let YamlValue::Text { text, .. } = &mut item.value else { continue };
-                if let Some((source, rest)) = text.split_once(':')
-                    && source.starts_with(['.', '~'])
-                {
-                    *text = format!("{}:{rest}", self.absolute(source, dir));
-                }
-            }
-        }
-    }
-
-    fn resolve_path(&self, node: Option<&mut YamlNode>, dir: &Path) {
-        if let Some(node) = node
-            && let YamlValue::Text { text, .. } = &mut node.value
-            && !text.is_empty()
-        {
-            *text = self.absolute(text, dir);
-        }
-    }
-
-    /// Makes a path absolute, relative to `dir`, or to the user's home directory if the path begins with `~`.
-    fn absolute(&self, text: &str, dir: &Path) -> String {
-        let home = text.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
-        let path = match (home, (self.outside.variable)("HOME")) {
-            (Some(rest), Some(home)) => {
-                normalize_path(Path::new(&home), Path::new(rest.trim_start_matches('/')))
-            }
-            _ => normalize_path(dir, Path::new(text)),
-        };
-        path.display().to_string()
-    }
-}
-
-/// Returns the items of the list under the key `name`.
-fn items<'a>(node: &'a mut YamlNode, name: &str) -> &'a mut [YamlNode] {
-    match node.get_mut(name) {
-        Some(YamlNode {
-            value: YamlValue::List(list),
-            merge_mode: YamlMergeMode::Merge | YamlMergeMode::Override,
-            ..
-        }) => list,
-        _ => &mut [],
     }
 }

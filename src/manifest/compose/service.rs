@@ -55,7 +55,8 @@ pub(super) fn read(
     *container = read_container(&fields, outside);
     container.image = image;
     container.labels = with_stack_label(fields.pairs("labels"), stack);
-    container.mounts = mounts::read(&fields, objects, stack);
+    let relative_mounts;
+    (container.mounts, relative_mounts) = mounts::read(&fields, objects, stack);
     let has_engine = container.mounts.iter().any(|it| is_socket(&it.source));
     if has_engine && !spec.labels.contains_key(LABEL_API) {
         let message = format!(
@@ -73,6 +74,7 @@ pub(super) fn read(
     let service = StackService {
         secrets: references(name, &fields, "secrets", &objects.secrets),
         configs: references(name, &fields, "configs", &objects.configs),
+        relative_mounts,
         depends_on: dependencies(&fields),
         autoscale: deploy::autoscale(&fields, &spec),
         registry_auth: None,

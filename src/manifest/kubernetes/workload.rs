@@ -116,6 +116,7 @@ pub(super) fn read<'a>(object: &KubeObject<'a>, store: &ObjectStore<'_>) -> Opti
             spec,
             secrets: pod.secrets,
             configs: pod.configs,
+            relative_mounts: Vec::new(),
             autoscale: None,
             registry_auth: pod.registry_auth,
             depends_on: BTreeMap::new(),

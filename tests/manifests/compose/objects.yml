@@ -7,6 +7,7 @@ services:
     volumes:
       - {type: bind, source: /a, target: /a, read_only: true, bind: {create_host_path: true, propagation: rshared, recursive: disabled}}
       - {type: volume, source: data, target: /b, volume: {nocopy: true, subpath: b}}
+      - {type: image, source: swarm.invalid/t/site, target: /d, image: {subpath: public}}
       - {type: tmpfs, target: /c, tmpfs: {size: 1m, mode: 0700}}
     secrets: [{source: token, target: key, uid: 1, gid: 2, mode: 0400, x-env: TOKEN}]
     configs: [site]

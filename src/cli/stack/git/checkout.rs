@@ -17,6 +17,7 @@ use crate::client::stack::default_files;
 use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use crate::client::stack::files::StackFiles;
 use crate::client::stack::plan::{OrphanedServicePolicy, PlanAction};
+use crate::client::stack::relative_paths::{self, RelativePathOptions, StackFilesLocation};
 use crate::client::stack::rollback::DeployRolledBack;
 use crate::domain::stack::DeploySource;
 use crate::manifest::StackLoadOptions;
@@ -87,9 +88,13 @@ async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow:
         if spec.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
     let policy = if spec.build_all { BuildPolicy::Always } else { BuildPolicy::Automatic };
     let mut builder = ClusterBuilder { stack: stack.0.clone(), bytes_left: image_bytes_max };
+    let checkout = std::env::current_dir().context("cannot determine the checkout's directory")?;
+    let paths =
+        RelativePathOptions { location: StackFilesLocation::Checkout(checkout), chosen_mode: None };
+    relative_paths::check(&client, (&stack.0, &stack.1), &paths).await?;
     build::build_images(&mut session, &mut stack, policy, &mut builder).await?;
     let in_files: BTreeSet<_> = stack.1.services.values().map(|it| it.spec.name.clone()).collect();
-    let mut planned = PlannedDeploy::new(&mut session, stack, lookup, orphans).await?;
+    let mut planned = PlannedDeploy::new(&mut session, stack, lookup, orphans, &paths).await?;
     planned.source = DeploySource::Git { url: spec.url.to_string(), commit: commit.to_string() };
     planned.unfinished = &changed_services & &in_files;
     for step in planned.plan.steps.iter().filter(|step| step.action != PlanAction::Keep) {

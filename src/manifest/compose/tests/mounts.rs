@@ -74,3 +74,38 @@ fn mount_options_are_converted_named_or_refused() {
         assert!(messages(line).contains(expected), "{line}: {}", messages(line));
     }
 }
+
+#[test]
+fn relative_sources_are_recorded_through_includes_extends_and_sidecars() {
+    let main = "
+include: [parts/db.yml]
+services:
+  web:
+    extends: {file: ../common/base.yml, service: base}
+    volumes:
+      - ./site/:/srv:ro
+      - {type: bind, source: conf, target: /conf}
+      - ${PWD}/a:/pwd
+      - ~/.ssh:/home
+      - /app/absolute:/absolute
+      - ./logs/{{.Task.Slot}}:/logs
+      - /mnt:/replaced
+  proxy: {image: a, network_mode: 'service:web', volumes: ['.:/all:ro']}";
+    let mut world = world([
+        ("/app/stack.yml", main),
+        ("/app/parts/db.yml", "services: {db: {image: a, volumes: ['./data:/data']}}"),
+        ("/common/base.yml", "services: {base: {image: a, volumes: ['./x:/x', './y:/replaced']}}"),
+    ]);
+    let recorded = |world: &super::World| {
+        let (stack, _) = world.stack(&["stack.yml"]).unwrap();
+        let mounts = stack.services.values().flat_map(|it| &it.relative_mounts);
+        let texts = mounts.map(|it| format!("{}:{}{}", it.path.name, it.auxiliary, it.target));
+        texts.collect::<Vec<_>>().join(" ")
+    };
+    assert!(!recorded(&world).contains("/pwd"));
+    world.variables.insert("PWD", "/app");
+    assert_eq!(
+        recorded(&world),
+        "./parts/data:/data ../common/x:/x ./site:/srv ./conf:/conf ./a:/pwd .:proxy/all"
+    );
+}

@@ -1,0 +1,48 @@
+//! Makes cluster images of local files, and pushes them.
+
+use super::archive;
+use super::local_files::UploadListing;
+use super::outcome::RelativePathOutcome;
+use crate::client::Client;
+use crate::client::observer::ClientWithOutputObserver;
+use crate::client::push::GeneratedImage;
+use crate::domain::Format;
+use crate::domain::cluster_image::ImageRepository;
+
+/// Packs the files of a listing as an image, which is not pushed yet.
+///
+/// # Errors
+/// Fails if a file cannot be read, or the cluster cannot mount images.
+pub(super) async fn pack(
+    client: &Client,
+    repository: ImageRepository,
+    listing: UploadListing,
+) -> anyhow::Result<GeneratedImage> {
+    anyhow::ensure!(
+        client.cluster_format().await?.is_none_or(|format| format.has(Format::IMAGE_MOUNTS)),
+        "this cluster's release cannot store directories or large files: upgrade all nodes and wait \
+         ten minutes, or use `--relative-paths host` to mount the paths from the nodes"
+    );
+    GeneratedImage::new(client, repository, move |out| archive::write(&listing, out)).await
+}
+
+/// Prints what each relative path becomes, and pushes the images of those paths.
+///
+/// # Errors
+/// Fails if an image cannot be pushed.
+pub(in crate::client::stack) async fn upload(
+    session: &mut ClientWithOutputObserver<'_>,
+    outcomes: &[RelativePathOutcome],
+    images: Vec<GeneratedImage>,
+) -> anyhow::Result<()> {
+    for outcome in outcomes {
+        session.out.note(format_args!("{}", outcome.summary()))?;
+        for note in &outcome.notes {
+            session.out.note(format_args!("{}: {note}", outcome.path))?;
+        }
+    }
+    for image in images {
+        image.push(session).await?;
+    }
+    Ok(())
+}
