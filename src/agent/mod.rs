@@ -146,8 +146,7 @@ pub enum Error {
     },
 }
 
-/// Handle of a running agent. Cloning is cheap; the agent ends with the scope in which it was
-/// started.
+/// Handle of a running agent. Cloning is cheap; the agent ends with the scope in which it was started.
 #[derive(Clone, Debug)]
 pub struct AgentHandle {
     shared: Arc<SharedState>,

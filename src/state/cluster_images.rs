@@ -68,21 +68,33 @@ impl State {
         ClusterImagePlatforms(images.map(platforms).collect())
     }
 
-    /// Adds the current digest to each image of a task that names a cluster image by its tag only.
+    /// Adds the current digest to each image that a task runs or mounts and that names a cluster image by its tag only.
     ///
     /// # Errors
-    /// Fails if the name of a cluster image is malformed, or the cluster has no image with the tag.
+    /// Fails if the name of a cluster image is malformed, the cluster has no image with the tag, or nodes cannot mount it.
     pub fn pin_cluster_images(&self, template: &mut TaskTemplate) -> Result<(), String> {
         for container in template.containers_mut() {
-            let parsed = ClusterImageReference::parse(&container.image)
-                .map_err(|error| error.to_string())?;
-            let Some(reference) = parsed.filter(|it| it.digest.is_none()) else { continue };
-            let image = self
-                .resolve_cluster_image(&reference)
-                .ok_or_else(|| reference.not_found_message())?;
-            let tag = Some(reference.tag_or_default().to_owned());
-            container.image = ClusterImageReference { tag, ..image.reference() }.to_string();
+            self.pin_cluster_image(&mut container.image)?;
+            for mount in container.mounts.iter_mut().filter(|it| it.mounted_image().is_some()) {
+                self.pin_cluster_image(&mut mount.source)?;
+            }
         }
+        let mounted = template.mounted_images().filter_map(|it| self.resolve_cluster_image(&it));
+        // A dry run has records without content for the images that are not pushed yet.
+        for image in mounted.filter(|it| !it.content.platforms.is_empty()) {
+            let refuse = |reason| format!("cannot mount image {}: {reason}", image.repository);
+            image.content.mounted_layer().map_err(refuse)?;
+        }
+        Ok(())
+    }
+
+    fn pin_cluster_image(&self, name: &mut String) -> Result<(), String> {
+        let parsed = ClusterImageReference::parse(name).map_err(|error| error.to_string())?;
+        let Some(reference) = parsed.filter(|it| it.digest.is_none()) else { return Ok(()) };
+        let image =
+            self.resolve_cluster_image(&reference).ok_or_else(|| reference.not_found_message())?;
+        let tag = Some(reference.tag_or_default().to_owned());
+        *name = ClusterImageReference { tag, ..image.reference() }.to_string();
         Ok(())
     }
 
