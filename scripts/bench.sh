@@ -6,6 +6,7 @@
 #                                        only the raft log on the disk, an idle cluster, the network between tasks, redeploying
 #                                        a stack, the reverse proxy compared with others, or the planner
 #   scripts/bench.sh tunnels             only encryption and network policy, compared with wireguard-go and the previous release
+#   scripts/bench.sh ship [RUNS]         only deploying a changed line from a laptop, compared with a registry and Docker Swarm
 #   scripts/bench.sh api [MANAGERS…]     only requests to managers, with 1, 3, 5 and 7 of them or as many as given
 #   scripts/bench.sh volumes [MIB] [RUNS]
 #                                        only moving a volume to another host, compared with rsync (default 10240 and 3); the disk
@@ -138,6 +139,11 @@ volumes)
     now() { date +%s%N; }
     . scripts/bench-volumes.sh
     section=$(volumes "${2:-10240}" "${3:-3}"); print_section "$section"; exit ;;
+ship)
+    build_release
+    now() { date +%s%N; }
+    . scripts/bench-ship.sh
+    section=$(set -e; ship "${2:-7}"); print_section "$section"; exit ;;
 stacks)
     build_release
     now() { date +%s%N; }
