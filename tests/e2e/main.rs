@@ -29,6 +29,7 @@ mod drills;
 mod engine;
 mod external;
 mod faults;
+mod first_deployment;
 mod flood;
 mod front;
 mod git;
