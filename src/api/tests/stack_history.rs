@@ -59,7 +59,7 @@ impl TestApi {
     async fn restore_shop(&self, number: u64) -> anyhow::Result<String> {
         let (client, mut out) = (self.client(), DeployReport::default());
         let mut session = ClientWithOutputObserver { client: &client, out: &mut out };
-        let planned = Box::pin(plan_restore(&mut session, "shop", number)).await?;
+        let mut planned = Box::pin(plan_restore(&mut session, "shop", number)).await?;
         let options = DeployOptions { detach: true, ..DeployOptions::default() };
         Box::pin(planned.apply(&mut session, options)).await?;
         self.reap().await;
