@@ -22,6 +22,25 @@ impl PathSyntax {
             && matches!(text.as_bytes(), [letter, b':', b'\\' | b'/', ..] if letter.is_ascii_alphabetic())
     }
 
+    /// Whether a path is an absolute path of Windows, which cannot exist on a node: one on a drive or on a network share.
+    pub(crate) fn is_windows_path(self, path: &str) -> bool {
+        self.starts_with_drive(path) || (self == Self::Windows && path.starts_with('\\'))
+    }
+
+    /// Splits the short form of a mount, `SOURCE:TARGET:OPTIONS`, at its colons, except the colon of a drive. `c:/data` and
+    /// `c:/data:ro` mount the volume `c`, because no target follows the supposed drive.
+    pub(crate) fn split_mount(self, text: &str) -> Vec<&str> {
+        let mut parts: Vec<&str> = text.split(':').collect();
+        if let [drive, path, target, ..] = parts[..]
+            && self.starts_with_drive(text)
+            && target.starts_with('/')
+        {
+            parts.remove(0);
+            parts[0] = &text[..drive.len() + 1 + path.len()];
+        }
+        parts
+    }
+
     /// Returns a path with `/` as its only separator, which every system accepts.
     pub(crate) fn with_slashes(self, path: &str) -> String {
         match self {
@@ -58,6 +77,14 @@ mod tests {
         }
         assert_eq!(Windows.with_slashes(r".\a\b"), "./a/b");
         assert_eq!(Unix.with_slashes(r"a\b"), r"a\b");
+    }
+
+    #[test]
+    fn the_colon_of_a_drive_does_not_split_a_mount() {
+        assert_eq!(Windows.split_mount(r"C:\site:/www:ro"), [r"C:\site", "/www", "ro"]);
+        assert_eq!(Windows.split_mount("c:/data:ro"), ["c", "/data", "ro"]);
+        assert_eq!(Unix.split_mount("C:/site:/www"), ["C", "/site", "/www"]);
+        assert!(Windows.is_windows_path(r"\\nas\site") && !Windows.is_windows_path("/srv"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::manifest::diagnostics::Diagnostics;
 use crate::manifest::tree::{Map, MappingEntry, YamlMergeMode, YamlNode, YamlValue};
+use crate::values::local_path::PathSyntax;
 
 /// Top-level sections whose objects have labels.
 const LABELLED_SECTIONS: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
@@ -192,7 +193,7 @@ fn identity(item: &YamlNode, name: &str) -> Option<String> {
         "volumes" => match text {
             None => member("target"),
             Some(text) => {
-                let mut parts = text.split(':');
+                let mut parts = PathSyntax::NATIVE.split_mount(text).into_iter();
                 let first = parts.next()?;
                 Some(parts.next().unwrap_or(first).to_owned())
             }

@@ -11,6 +11,7 @@ use crate::manifest::RelativeMount;
 use crate::manifest::fields::YamlMappingReader;
 use crate::manifest::tree::YamlNode;
 use crate::manifest::unconverted::{UnconvertedField, compose as unconverted};
+use crate::values::local_path::PathSyntax;
 use crate::values::number;
 
 /// Reads all mounts of a service. Also returns the bind mounts among them whose sources were relative paths.
@@ -87,7 +88,7 @@ fn read_short_syntax(
 ) -> Result<Mount, String> {
     let source = item.relative_source.as_ref().map(|it| it.local.display().to_string());
     match source.as_ref().and_then(|source| Some((source, text.strip_prefix(source.as_str())?))) {
-        Some((source, rest)) if source.contains(':') => {
+        Some((source, rest)) if source.contains(':') || !source.starts_with('/') => {
             let mount = parse_short_syntax(&format!("/{rest}"), service)?;
             Ok(Mount { source: source.clone(), ..mount })
         }
@@ -95,9 +96,27 @@ fn read_short_syntax(
     }
 }
 
+/// Returns the source of a mount in the short form; `None` if the mount has only a target.
+pub(super) fn short_source(text: &str) -> Option<&str> {
+    match PathSyntax::NATIVE.split_mount(text)[..] {
+        [source, _, ..] => Some(source),
+        [] | [_] => None,
+    }
+}
+
+fn check_not_windows_path(source: &str) -> Result<(), String> {
+    if PathSyntax::NATIVE.is_windows_path(source) {
+        return Err(format!(
+            "{source} is a Windows path, which no node has: write ./PATH to deploy these files with the stack, or /PATH \
+             for files on the node"
+        ));
+    }
+    Ok(())
+}
+
 /// Parses the short form: `SOURCE:TARGET:OPTIONS`, `SOURCE:TARGET`, or a target alone.
 fn parse_short_syntax(text: &str, service: &YamlMappingReader<'_>) -> Result<Mount, String> {
-    let parts: Vec<&str> = text.split(':').collect();
+    let parts = PathSyntax::NATIVE.split_mount(text);
     let (source, target, options) = match parts.as_slice() {
         [target] => ("", *target, ""),
         [source, target] => (*source, *target, ""),
@@ -110,6 +129,7 @@ fn parse_short_syntax(text: &str, service: &YamlMappingReader<'_>) -> Result<Mou
     if !target.starts_with('/') {
         return Err(format!("the target {target:?} is not an absolute path"));
     }
+    check_not_windows_path(source)?;
     let is_path = source.starts_with('/');
     let kind = if is_path { MountKind::Bind } else { MountKind::Volume };
     let mut mount =
@@ -204,7 +224,10 @@ fn read_long_syntax(
         && item.relative_source.is_none()
     {
         let message = "invalid mount config for type \"bind\": field Source must not be empty";
-        fields.error("source", message);
+        fields.error(
+            "source",
+            check_not_windows_path(&mount.source).err().as_deref().unwrap_or(message),
+        );
     }
     fields.reject_unknown();
     Ok(mount)

@@ -1,12 +1,14 @@
 //! Makes the relative paths in a Compose file absolute, and records which sources of bind mounts were relative.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::{Path, PathBuf, is_separator};
 
+use super::mounts::short_source;
 use super::project::normalize_path;
 use crate::manifest::diagnostics::SourcePosition;
 use crate::manifest::tree::{YamlMergeMode, YamlNode, YamlValue};
 use crate::manifest::{ClientEnvironment, RelativePath};
+use crate::values::local_path::{HOME_VARIABLE, PathSyntax};
 
 /// Resolves the relative paths of one Compose file.
 pub(super) struct PathResolver<'a> {
@@ -60,7 +62,7 @@ impl PathResolver<'_> {
     fn resolve_mount(&self, mount: &mut YamlNode, below_pwd: &BTreeSet<SourcePosition>) {
         let is_below_pwd = below_pwd.contains(&mount.position);
         let source = match mount.text() {
-            Some(text) => text.split_once(':').map(|(source, _)| source),
+            Some(text) => short_source(text),
             None if mount.get("type").and_then(YamlNode::text) == Some("bind") => {
                 mount.get("source").and_then(YamlNode::text)
             }
@@ -69,6 +71,14 @@ impl PathResolver<'_> {
         let Some(source) = source.filter(|it| !it.is_empty()).map(str::to_owned) else { return };
         let local = self.absolute(&source);
         let is_relative = match &mut mount.value {
+            // On Windows, such a path can only be one of the node, and must not get a drive.
+            _ if PathSyntax::NATIVE == PathSyntax::Windows && source.starts_with('/') => false,
+            YamlValue::Text { text, .. }
+                if is_below_pwd && PathSyntax::NATIVE.is_windows_path(&source) =>
+            {
+                text.replace_range(..source.len(), &local.display().to_string());
+                true
+            }
             YamlValue::Text { text, .. } if source.starts_with(['.', '~']) => {
                 text.replace_range(..source.len(), &local.display().to_string());
                 source.starts_with('.')
@@ -96,10 +106,11 @@ impl PathResolver<'_> {
     /// Makes a path absolute, relative to the file's directory, or to the user's home directory if the path begins
     /// with `~`.
     pub(super) fn absolute(&self, text: &str) -> PathBuf {
-        let home = text.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with('/'));
-        match (home, (self.outside.variable)("HOME")) {
+        let home =
+            text.strip_prefix('~').filter(|rest| rest.is_empty() || rest.starts_with(is_separator));
+        match (home, (self.outside.variable)(HOME_VARIABLE)) {
             (Some(rest), Some(home)) => {
-                normalize_path(Path::new(&home), Path::new(rest.trim_start_matches('/')))
+                normalize_path(Path::new(&home), Path::new(rest.trim_start_matches(is_separator)))
             }
             _ => normalize_path(self.dir, Path::new(text)),
         }

@@ -13,6 +13,7 @@ use crate::manifest::diagnostics::SourcePosition;
 use crate::manifest::tree::{Map, MappingEntry, YamlNode, YamlValue};
 use crate::manifest::unconverted::compose as unconverted;
 use crate::manifest::{ClientEnvironment, decode};
+use crate::values::local_path::PathSyntax;
 use crate::values::number;
 
 /// The `x-` key that holds the stack's name in the output of `swarm stack config`.
@@ -154,12 +155,14 @@ fn declare_volumes(root: &mut YamlNode) {
     if root.get("volumes").and_then(YamlNode::map).is_some_and(|map| !map.is_empty()) {
         return;
     }
+    let is_path =
+        |source: &str| source.starts_with('/') || PathSyntax::NATIVE.is_windows_path(source);
     let mut names = Map::new();
     for_each_at_path(root, &["services", "*", "volumes", "*"], &mut |mount| {
-        let short = mount.text().and_then(|text| text.split_once(':')).map(|(source, _)| source);
+        let short = mount.text().and_then(super::mounts::short_source);
         let is_volume = mount.get("type").and_then(YamlNode::text) == Some("volume");
         let long = mount.get("source").and_then(YamlNode::text).filter(|_| is_volume);
-        if let Some(name) = short.or(long).filter(|name| !name.starts_with('/')) {
+        if let Some(name) = short.or(long).filter(|name| !is_path(name)) {
             names.insert(name.to_owned(), MappingEntry::default());
         }
     });
