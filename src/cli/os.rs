@@ -15,13 +15,15 @@ use tokio::process::Command;
 
 pub(crate) use self::platform::{
     ResizeListener, TerminalModeGuard, TerminationListener, create_private_directory,
-    create_private_file, create_symlink, open_directory, output_stream, set_mode,
+    create_symlink, open_directory, output_stream, set_mode,
 };
 #[cfg(unix)]
 use self::unix as platform;
 #[cfg(windows)]
 use self::windows as platform;
-pub(crate) use crate::client::os::{MonotonicInstant, now, read_input, sleep, spawn, timeout};
+pub(crate) use crate::client::os::{
+    MonotonicInstant, create_private_file, now, read_input, sleep, spawn, timeout,
+};
 
 /// A signal that this process has received.
 #[derive(Clone, Copy, Debug)]

@@ -81,6 +81,15 @@ pub(crate) fn read_input(path: &str, limit: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Creates a file for reading and writing that only its owner can open. Fails if the file already exists. On Windows, the file
+/// gets the access rights of its directory, which are private within the user's profile.
+pub(crate) fn create_private_file(path: &Path) -> io::Result<std::fs::File> {
+    let mut options = std::fs::OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.read(true).write(true).create_new(true).open(path)
+}
+
 /// Returns the permission bits of a file; `None` on a system that has no such bits.
 #[cfg_attr(unix, expect(clippy::unnecessary_wraps, reason = "other systems return `None`"))]
 pub(crate) fn permission_bits(metadata: &std::fs::Metadata) -> Option<u32> {

@@ -1,8 +1,8 @@
 //! The terminal, signals and file modes of Linux and macOS. `windows.rs` has the same items.
 
-use std::fs::{DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Read as _, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use futures::future::select_all;
@@ -94,11 +94,6 @@ pub(super) fn read_stdin(buffer: &mut [u8]) -> io::Result<usize> {
 /// Returns a writer for standard output or standard error that accepts any bytes and ANSI escape sequences.
 pub(crate) fn output_stream(stream: impl Write + Send + 'static) -> Box<dyn Write + Send> {
     Box::new(stream)
-}
-
-/// Creates a file that only its owner can read. Fails if the file already exists.
-pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// Creates a directory that only its owner can read, with its missing parents.

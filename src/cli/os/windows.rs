@@ -138,12 +138,6 @@ pub(crate) fn output_stream(
     Box::new(LossyUtf8Writer::new(stream))
 }
 
-/// Creates a file with the access rights of its directory, which are private within the user's profile. Fails if the file
-/// already exists.
-pub(crate) fn create_private_file(path: &Path) -> io::Result<File> {
-    File::create_new(path)
-}
-
 /// Creates a directory and its missing parents, with inherited access rights, which are private within the user's profile.
 pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)

@@ -2,7 +2,7 @@
 //!
 //! A file loses its name as soon as it is open, so that it disappears with the process, however that ends.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -49,16 +49,12 @@ pub(super) struct SpoolWriter<'a> {
 impl SpoolFile {
     /// Creates an empty file in the system's directory for temporary files.
     pub(super) fn create() -> io::Result<Self> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let mut attempt = 0;
         loop {
             let name = format!("swarm-push-{}-{}-{attempt}", std::process::id(), os::now().0);
             let path = std::env::temp_dir().join(name);
             attempt += 1;
-            match options.open(&path) {
+            match os::create_private_file(&path) {
                 Ok(file) => {
                     std::fs::remove_file(&path).map_err(|error| describe_failure(&error))?;
                     return Ok(Self { file: Arc::new(Mutex::new(file)), length: 0 });
