@@ -7,6 +7,7 @@
 #   scripts/release.sh publish TAG      uploads these files to a draft release on GitHub; needs gh
 #
 # Targets: x86_64- and aarch64-unknown-linux-musl (need musl-gcc), x86_64- and aarch64-apple-darwin, x86_64-pc-windows-msvc.
+# SWARM_RELEASE_URL, if set for `build`, is the address of the published files, from which `swarm init ssh://…` downloads a program.
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/.."

@@ -38,6 +38,9 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$TARGET" --no-self-update
       - if: runner.os == 'Linux'
         run: sudo apt-get update && sudo apt-get install --yes musl-tools
+      # The command line downloads the Linux program for a host from this address.
+      - if: github.ref_type == 'tag'
+        run: echo "SWARM_RELEASE_URL=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME" >>"$GITHUB_ENV"
       - run: scripts/release.sh build "$TARGET"
       - if: runner.os == 'Linux'
         run: scripts/release.sh package "$TARGET"
