@@ -34,6 +34,31 @@ use crate::transport::ManagerLink;
 
 /// The name of the blob store's directory in the agent's data directory.
 const STORE_DIRECTORY: &str = "blobs";
+
+/// Removes the agent's data directory when its node leaves a cluster, except for the blobs that the node holds. Restoring a
+/// backup makes all former managers leave and join again, and they may have the only copies of the cluster's images.
+///
+/// # Errors
+/// Fails if a file cannot be listed or removed.
+pub(crate) fn remove_data_except_held_blobs(data_dir: &Path) -> std::io::Result<()> {
+    let store = data_dir.join(STORE_DIRECTORY);
+    let held = store.join(store::BlobRetention::Held.directory());
+    if !std::fs::read_dir(&held).is_ok_and(|mut blobs| blobs.next().is_some()) {
+        return crate::env::files::remove_dir(data_dir);
+    }
+    for entry in std::fs::read_dir(data_dir)?.chain(std::fs::read_dir(&store)?) {
+        let entry = entry?;
+        if held.starts_with(entry.path()) {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())?;
+        } else {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
 /// The interval at which expired files are removed, while there are files that can expire.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 

@@ -60,6 +60,7 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, mpsc, watch};
 
+pub(crate) use blobs::remove_data_except_held_blobs;
 pub use journal::JournalError;
 pub use leaving::{ClusterLeaveMode, remove_leftovers};
 pub use node_policy::NodeAdmissionPolicyEnforcer;

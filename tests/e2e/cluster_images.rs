@@ -75,3 +75,25 @@ fn a_damaged_blob_is_replaced_and_a_lost_one_stops_no_task() {
     lab.swarm(1, &["service", "update", "--detach", "--force", "web"]);
     wait_for_version(&lab, 2, "2");
 }
+
+#[test]
+fn a_restored_cluster_finds_its_images_on_a_manager_that_has_left() {
+    let lab = Lab::cluster(1, 1);
+    build(&lab, "1", 1);
+    lab.swarm(1, &["image", "push", "--quiet", "web:1", "shop/web:1"]);
+    let path = |name: &str| crate::lab::state().join(name).display().to_string();
+    let (file, key) = (path("images.swarm"), path("key"));
+    std::fs::write(&key, "correct horse battery\n").unwrap();
+    lab.swarm(1, &["backup", "create", "--passphrase-file", &key, &file]);
+    lab.swarm(1, &["leave", "--force"]);
+    lab.swarm(
+        1,
+        &["backup", "restore", "--passphrase-file", &key, "--advertise-addr", "10.99.0.1", &file],
+    );
+    let holders = ["image", "ls", "--cluster", "--format", "{{.Nodes}}"];
+    lab.until("the new node holds the image", || lab.swarm(1, &holders) == "host-1");
+    let create = ["service", "create", "--detach", "--name", "web", "--stop-signal", "KILL"];
+    lab.stock(1, &[&create[..], &["swarm.invalid/shop/web:1", "sleep", "inf"]].concat());
+    wait_for_version(&lab, 1, "1");
+    assert!(lab.try_swarm(1, &["image", "rm", "shop/web:1"]).err.contains("is in use by web"));
+}

@@ -40,7 +40,7 @@ pub(super) enum BlobRetention {
 }
 
 impl BlobRetention {
-    const fn directory(self) -> &'static str {
+    pub(super) const fn directory(self) -> &'static str {
         match self {
             Self::Held => "held",
             Self::Cached => "cached",

@@ -8,9 +8,9 @@ use tokio::sync::broadcast::error::RecvError;
 
 use super::{inventories, update};
 use crate::app::{App, ChangeOrigin, Error, RequestStateSnapshot};
-use crate::domain::NodeId;
 use crate::domain::cluster_image::ClusterImage;
 use crate::domain::cluster_image::blob_store::BlobStoreError;
+use crate::domain::{Format, Node, NodeId};
 use crate::raft::Store;
 use crate::state::image_replication::{ImageHolderPolicy, ImageReplicationStep};
 use crate::state::{Event, Object};
@@ -55,7 +55,9 @@ async fn replicate_on_changes(app: &App, store: Store) {
 fn affects_holders(event: &Event) -> bool {
     match (&event.object, &event.before) {
         (Object::Node(node), Some(Object::Node(before))) => {
-            node.spec != before.spec || node.status.reachability != before.status.reachability
+            let facts =
+                |it: &Node| (it.status.reachability, it.agent_supports(Format::CLUSTER_IMAGES));
+            node.spec != before.spec || facts(node) != facts(before)
         }
         (Object::Node(_) | Object::ClusterImage(_), _) => true,
         _ => false,

@@ -70,10 +70,7 @@ impl NodeHandle {
             Ok(Some(record)) => MembershipRecord { is_remnant: true, ..record }.save(state_dir),
             Ok(None) | Err(_) => Ok(()),
         };
-        let agent = match std::fs::remove_dir_all(state_dir.join("agent")) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(()),
-        };
+        let agent = crate::agent::remove_data_except_held_blobs(&state_dir.join("agent"));
         let removed = [
             marked.map_err(anyhow::Error::from),
             // The certificate goes first: after a crash, a manager's certificate without its log would let this node vote twice
