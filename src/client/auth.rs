@@ -51,7 +51,7 @@ pub(crate) async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Opti
 /// # Errors
 /// Fails if Docker's config cannot be read or the credential helper fails.
 pub(crate) async fn credentials(registry: &str) -> anyhow::Result<Option<Value>> {
-    let path = config_path();
+    let Some(path) = config_path() else { return Ok(None) };
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -65,11 +65,12 @@ pub(crate) async fn credentials(registry: &str) -> anyhow::Result<Option<Value>>
     }
 }
 
-fn config_path() -> PathBuf {
-    let dir = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from);
-    let home =
-        || PathBuf::from(std::env::var_os(HOME_VARIABLE).unwrap_or_default()).join(".docker");
-    dir.unwrap_or_else(home).join("config.json")
+/// Returns the path of Docker's configuration file. Without a home directory there is none: a relative path would let the
+/// files of a deployment choose the credential helper.
+fn config_path() -> Option<PathBuf> {
+    let directory = |name| std::env::var_os(name).filter(|it| !it.is_empty()).map(PathBuf::from);
+    let in_home = || Some(directory(HOME_VARIABLE)?.join(".docker"));
+    Some(directory("DOCKER_CONFIG").or_else(in_home)?.join("config.json"))
 }
 
 /// Runs a Docker credential helper program, which reads a registry's name from standard input and writes the credentials
