@@ -44,7 +44,7 @@ pub(crate) trait Observer: Send {
 /// The progress of a transfer in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ByteProgress<'a> {
-    /// What is being done, such as `Uploading to shop/web`.
+    /// What is being done, such as `Uploading shop/web`.
     pub(crate) label: &'a str,
     pub(crate) done: u64,
     /// The size of the transfer, as far as it is known; it may grow.

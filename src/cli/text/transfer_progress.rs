@@ -1,6 +1,7 @@
 //! The progress display of a transfer: its bytes, its rate and the time left.
 //!
-//! On a terminal one line is redrawn and finally erased. Elsewhere a line is appended every few seconds.
+//! On a terminal one line is redrawn and finally erased. Elsewhere a line is appended every few seconds, unless it
+//! would repeat the last one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -27,6 +28,8 @@ pub(crate) struct TransferProgressDisplay {
     shown_at: Duration,
     /// Whether a line is on the terminal that must be erased.
     is_drawn: bool,
+    /// The line that was last appended to a file or pipe.
+    last_line: String,
 }
 
 impl TransferProgressDisplay {
@@ -50,7 +53,11 @@ impl TransferProgressDisplay {
         self.shown_at = elapsed;
         let line = self.line(progress, elapsed);
         match screen {
-            StdoutKind::Plain => Some(format!("{line}\n")),
+            StdoutKind::Plain if line == self.last_line => None,
+            StdoutKind::Plain => {
+                self.last_line = line;
+                Some(format!("{}\n", self.last_line))
+            }
             StdoutKind::Terminal(columns) => {
                 self.is_drawn = true;
                 Some(format!("{ERASE_LINE}{}", ellipsis(&line, columns.saturating_sub(1))))
@@ -102,6 +109,7 @@ mod tests {
         let line = report(&mut display, 12, 530).unwrap();
         assert_eq!(line, "Uploading: 530MB of 900MB, 1MB/s, 7 min left\n");
         assert_eq!(report(&mut display, 30, 530).unwrap(), "Uploading: 530MB of 900MB\n");
+        assert_eq!(report(&mut display, 40, 530), None);
         assert_eq!(display.finish(), "");
     }
 }

@@ -148,7 +148,8 @@ impl LocalDocker {
     /// # Errors
     /// Fails with the command's error message, or after a timeout.
     pub(crate) async fn output(&self, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
-        let name = arguments.first().copied().unwrap_or_default();
+        let words = arguments.iter().copied().take_while(|word| !word.starts_with('-'));
+        let name = words.collect::<Vec<_>>().join(" ");
         let output = os::timeout(QUERY_TIMEOUT, self.command().args(arguments).output()).await;
         let output = output.with_context(|| format!("`docker {name}` timed out"))?;
         let output = output.map_err(|error| not_started(&error))?;

@@ -59,6 +59,28 @@ struct UploadProgress {
     sent_bytes: u64,
     /// The notes for the user that are not printed yet.
     notes: Vec<String>,
+    phase: PushPhase,
+}
+
+/// What a push is waiting for.
+#[derive(Clone, Copy, Debug, Default)]
+enum PushPhase {
+    /// More layers are being read, so the total size may still grow.
+    Compressing,
+    #[default]
+    Uploading,
+    /// The manager copies the uploaded blobs to other nodes.
+    Committing,
+}
+
+impl PushPhase {
+    const fn label(self) -> &'static str {
+        match self {
+            Self::Compressing => "Compressing and uploading",
+            Self::Uploading => "Uploading",
+            Self::Committing => "Storing",
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -107,7 +129,6 @@ impl<'a> BlobUploader<'a> {
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
         let mut work = pin!(work);
-        let label = format!("Uploading to {}", self.repository);
         loop {
             let result = os::timeout(PROGRESS_INTERVAL, &mut work).await;
             let (notes, done, total) = {
@@ -115,6 +136,7 @@ impl<'a> BlobUploader<'a> {
                 let total = progress.blobs.iter().map(|it| it.descriptor.size).sum();
                 (std::mem::take(&mut progress.notes), progress.offsets.values().sum(), total)
             };
+            let label = format!("{} {}", self.progress.lock().phase.label(), self.repository);
             if result.is_some() || !notes.is_empty() {
                 out.transfer_finished()?;
             }
@@ -135,13 +157,21 @@ impl<'a> BlobUploader<'a> {
         mut blobs: mpsc::Receiver<SpooledBlob>,
     ) -> anyhow::Result<()> {
         let mut running = FuturesUnordered::new();
+        self.progress.lock().phase = PushPhase::Compressing;
         loop {
             tokio::select! {
-                Some(blob) = blobs.recv() => running.push(self.add(blob)),
+                blob = blobs.recv() => match blob {
+                    Some(blob) => running.push(self.add(blob)),
+                    None => break,
+                },
                 Some(result) = running.next() => result?,
-                else => return Ok(()),
             }
         }
+        self.progress.lock().phase = PushPhase::Uploading;
+        while let Some(result) = running.next().await {
+            result?;
+        }
+        Ok(())
     }
 
     /// Uploads a blob, and keeps it in case another manager needs it for the commit.
@@ -155,6 +185,7 @@ impl<'a> BlobUploader<'a> {
         &self,
         request: CommitImageRequest,
     ) -> anyhow::Result<ClusterImageReference> {
+        self.progress.lock().phase = PushPhase::Committing;
         let mut retries = 0;
         loop {
             let error = match self.client.commit_image(&request).await {

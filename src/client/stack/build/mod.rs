@@ -12,7 +12,7 @@ mod selection;
 mod tests;
 
 use anyhow::{Context as _, bail};
-use futures::future::{BoxFuture, try_join};
+use futures::future::BoxFuture;
 
 pub(crate) use self::cluster_builder::ClusterBuilder;
 pub(crate) use self::docker_builder::{BuildOutput, DockerBuilder};
@@ -70,9 +70,8 @@ pub(crate) async fn build_images(
         keep_running_images(stack, &containers);
         return Ok(());
     }
-    let all_nodes = FilterArgs::default();
-    let supported = push::check_cluster_stores_images(session.client);
-    let ((), nodes) = try_join(supported, session.client.list_nodes(&all_nodes)).await?;
+    push::check_cluster_stores_images(session.client).await?;
+    let nodes = session.client.list_nodes(&FilterArgs::default()).await?;
     let mut built: Vec<(&BuildSpec, ImagePlatform, SourceImage)> = Vec::new();
     let (mut pushes, mut pushed, mut images) = (Vec::new(), Vec::new(), Vec::new());
     for container in &containers {
