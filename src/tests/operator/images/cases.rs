@@ -78,7 +78,8 @@ async fn a_deployer_reaches_no_image_or_layer_of_another_stack() {
     operator.upload(blog, "blog/web", &disguised).await.unwrap();
     let error = operator.commit(blog, "blog/web", &disguised).await.unwrap_err();
     assert!(error.message.contains("lists other layers"), "{error}");
-    assert_eq!(operator.upload(blog, "blog/web", &secret).await, Ok(2));
+    // The disguised image had the same config, so only the layer is missing.
+    assert_eq!(operator.upload(blog, "blog/web", &secret).await, Ok(1));
     operator.commit(blog, "blog/web:1", &secret).await.unwrap();
     for (number, (name, is_allowed)) in
         [("shop/web:1", false), ("shared:1", true), ("blog/web:1", true)].into_iter().enumerate()
