@@ -152,8 +152,7 @@ names! {
     RegistryRefuses = "registry-refuses", Warning, 0;
     /// The CA does not issue a certificate for a route's host name.
     CertificateMissing = "certificate-missing", Warning, 0;
-    /// Restoring or recovering the cluster has suspended user accounts or identity providers, and no admin has reviewed
-    /// them yet.
+    /// A restore or recovery has suspended user accounts or identity providers, and no admin has reviewed them yet.
     AccessSuspended = "access-suspended", Warning, 0;
     /// A node came back with an expired certificate.
     NodeReturned = "node-returned", Warning, 0;
@@ -474,8 +473,7 @@ fn even_managers(state: &State) -> Option<Alarm> {
     })
 }
 
-/// The alarm for a rotation of the root certificate that waits for nodes which do not trust the new
-/// root yet.
+/// The alarm for a rotation of the root certificate that waits for nodes which do not trust the new root yet.
 fn rotation(state: &State) -> Option<Alarm> {
     let trust = &state.cluster.as_ref()?.trust;
     trust.rotation.as_ref()?;
