@@ -200,7 +200,7 @@ bare_host_up() {
     LAB_ENGINE=$LAB_ENGINE ip netns exec "$h" unshare --mount --pid --fork --uts --ipc --kill-child --propagation private \
         "$here/lab-bare-host.sh" "$host" "$h" "$d" "$variants" >>"$d/dockerd.log" 2>&1 </dev/null &
     up=$!
-    until { [ "$k" = $LAPTOP ] || [ -n "$(ss --net "$h" -Hltn 'sport = 22')" ]; } &&
+    until { [ "$k" = $LAPTOP ] || [ -n "$(nsenter --net="/run/netns/$h" ss -Hltn 'sport = 22')" ]; } &&
         { [[ $variants == *" no-engine "* ]] || curl -sfm 10 -o /dev/null --unix-socket "$d/sock/docker.sock" http://engine/_ping; }; do
         { kill -0 "$up" 2>/dev/null && [ $SECONDS -lt $deadline ]; } || { tail -5 "$d/dockerd.log" >&2; fail "host $k did not start"; }
         sleep 0.2

@@ -206,10 +206,11 @@ restart_daemon() { # supervisor
         (umask 077; { cat "/proc/$supervisor/environ"; tr '\0' '\n' <"/proc/$supervisor/cmdline" |
             sed 's/^--supervise$/--background/' | tr '\n' '\0'; } >"$command")
         kill "$supervisor"
-        seconds=0
+        deadline=$(($(date +%s) + 60))
         while [ -n "$(daemon_in "$run_dir/daemon.pid")" ]; do
-            [ $((seconds += 1)) -le 60 ] || fail "the daemon did not stop within 60 s"
-            sleep 1
+            [ "$(date +%s)" -le $deadline ] || fail "the daemon did not stop within 60 s"
+            # Tasks wait for DNS meanwhile. Not every sleep accepts a fraction.
+            sleep 0.1 2>/dev/null || sleep 1
         done
     fi
     trap - HUP PIPE

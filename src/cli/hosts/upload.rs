@@ -84,7 +84,9 @@ pub(super) async fn upload_all(
         tokio::select! {
             results = &mut all => break results,
             () = os::sleep(POLL_INTERVAL) => {
-                out.transfer(ByteProgress { label: &label, done: sent.load(Ordering::Relaxed), total })?;
+                let done = sent.load(Ordering::Relaxed);
+                let label = if done < total { label.as_str() } else { "Verifying the upload" };
+                out.transfer(ByteProgress { label, done, total })?;
             }
         }
     };
