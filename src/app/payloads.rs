@@ -89,6 +89,10 @@ pub(crate) async fn update_secret_labels(
     let read = app.read_to_change().await?;
     let secret = lookup::secret(&read.view, text)?;
     let spec = request.labels_only(&secret.spec, secret.data.expose())?;
+    // A deployment compares contents with an update at revision 0, which must not cost a Raft entry.
+    if at == Revision(0) {
+        return Err(Error::control(GrpcStatusCode::OutOfSequence, "update out of sequence"));
+    }
     let object = Object::Secret(Arc::new(Secret { spec, ..(**secret).clone() }));
     app.propose(&read.store, by, put(object, Precondition::SpecAt(at))).await?;
     Ok(())
