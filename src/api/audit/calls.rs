@@ -156,7 +156,9 @@ impl AuditedRequest {
             (_, Some(word)) => word,
             (_, None) => "change",
         };
-        new_event(action, kind, name)
+        let event = new_event(action, kind, name);
+        let stack = if kind == "stack" { event.name.clone() } else { String::new() };
+        AuditEvent { stack, ..event }
     }
 
     /// Returns the audit event to record before the request is handled, if any. Of a local user's Docker Engine requests,

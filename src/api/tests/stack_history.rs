@@ -12,7 +12,8 @@ use crate::client::{Client, DeployReport, StackDeploy};
 use crate::domain::access::STACK;
 use crate::domain::stack::MAX_DEPLOY_FILES_BYTES;
 use crate::domain::{Format, ServiceSpec};
-use crate::state::ObjectKey;
+use crate::state::{ObjectKey, State};
+use crate::wire::object::{decode_object, encode_object};
 
 const SHOP: &str = "# The shop.
 services:
@@ -149,6 +150,17 @@ async fn a_rollback_restores_services_secrets_networks_and_policies_but_runs_no_
     assert!(api.sources().await[4].starts_with("5 rollback to 1"));
     assert!(api.restore_shop(1).await.unwrap().ends_with("nothing to do"));
     assert_eq!(api.sources().await.len(), 5);
+}
+
+#[tokio::test]
+async fn the_history_survives_the_encoding_of_snapshots_and_backups() {
+    let api = TestApi::manager().await;
+    api.deploy_shop(SHOP, "one").await;
+    let view = api.store().view();
+    let objects = view.objects().map(|it| decode_object(&encode_object(&it)).unwrap());
+    let restored = State::restore(view.position, view.clock, objects);
+    assert_eq!(restored.stack_named("shop").unwrap().deploys.len(), 1);
+    assert_eq!((&restored.stacks, &restored.stack_contents), (&view.stacks, &view.stack_contents));
 }
 
 #[tokio::test]

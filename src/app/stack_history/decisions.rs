@@ -104,7 +104,9 @@ pub(super) fn settle(edit: &mut StackHistoryEdit<'_>, now: Timestamp) {
     let reason = "the client was lost before it had made all changes: deploy again to continue";
     end(edit, DeployOutcome::Interrupted, reason, now);
     // The expired lease lets the client continue if it comes back.
-    edit.stack.deploys.last_mut().into_iter().for_each(|it| it.lease_expires_at = expired_lease);
+    if let Some(record) = edit.stack.deploys.last_mut() {
+        record.lease_expires_at = expired_lease;
+    }
 }
 
 /// Records the changes that were made to a stack without a deployment. `before` is the cluster state before those

@@ -90,6 +90,8 @@ async fn maintain(
     stack: &str,
     decide: impl Fn(&mut StackHistoryEdit<'_>, Timestamp) + Send + Sync,
 ) {
+    // A new leader looks at all stacks, and most of them need no request.
+    tokio::task::yield_now().await;
     let now = app.env.clock.now().max(view.clock);
     let mut trial = StackHistoryEdit::new(view, stack);
     decide(&mut trial, now);

@@ -109,12 +109,14 @@ pub(crate) fn restore_plan(
     let mut steps: Vec<_> = target.networks.iter().filter(is_missing).map(network_step).collect();
     // A canary runs a version that the recorded deployment did not have.
     steps.extend(canaries::partition(&present.services).1.iter().map(|it| removal(&it.spec.name)));
-    // Removals come before the other services, which may need their ports and routes.
-    for (name, service) in &current.services {
-        if !target.services.contains_key(name) && !service.is_hook() {
-            steps.push(removal(name));
-        }
-    }
+    let added = current
+        .services
+        .iter()
+        .filter(|(name, it)| !target.services.contains_key(*name) && !it.is_hook());
+    // A service that was added since serves until the others are restored, unless one of them may need its ports.
+    let (first, last): (Vec<_>, Vec<_>) =
+        added.partition(|(_, it)| it.spec.endpoint_spec.iter().any(|it| !it.ports.is_empty()));
+    steps.extend(first.iter().map(|(name, _)| removal(name)));
     for recorded in in_dependency_order(target) {
         let name = &recorded.spec.name;
         let now = current.services.get(name).map(AsRef::as_ref);
@@ -122,6 +124,7 @@ pub(crate) fn restore_plan(
         step.present = existing.get(name.as_str()).map(|it| (it.id.clone(), it.version.index));
         steps.push(step);
     }
+    steps.extend(last.iter().map(|(name, _)| removal(name)));
     StackPlan { steps, deploy, ..StackPlan::default() }
 }
 

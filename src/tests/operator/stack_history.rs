@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::commands::{Command, Random, ServiceChange, sequence};
-use super::stack::{ServiceFile, ServiceMode};
+use super::stack::{Access, ServiceFile, ServiceMode};
 use super::{Operator, check_sequences};
 use crate::app::stack_history::{self, NewDeploy};
 use crate::app::{ChangeOrigin, Error, services};
@@ -153,6 +153,21 @@ async fn a_deployment_without_a_client_gets_its_outcome_from_any_leader() {
         ServiceFile { name: "db", constraint: Some("node.hostname==none".to_owned()), ..web() };
     operator.deploy_recorded(&[web(), unplaceable]).await.unwrap();
     assert_eq!(operator.history_after(11 * 60).await[3..], ["command line: failed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_that_would_keep_a_task_from_its_data_is_refused() {
+    let operator = Operator::new(1).await;
+    let db = ServiceFile { name: "db", mounts: vec![("a", Access::Write)], ..web() };
+    let elsewhere =
+        ServiceFile { constraint: Some("node.hostname==none".to_owned()), ..db.clone() };
+    for file in [elsewhere, db] {
+        operator.deploy_recorded(&[file]).await.unwrap();
+        operator.history_after(15).await;
+    }
+    let refused = operator.roll_back_to(0).await.unwrap_err();
+    assert!(refused.message.contains("holds the data of volume a"), "{refused}");
+    assert_eq!(operator.history_after(15).await.len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
