@@ -173,6 +173,9 @@ fn explain(output: &str, credentials: Option<&str>) -> String {
     if output.contains("could not read Username") || output.contains("Authentication failed") {
         return "the server wants other credentials, or has no such repository: name a secret with a valid token with --credentials".to_owned();
     }
+    if output.contains("Host key verification failed") {
+        return "the server's SSH host key is not among the pinned keys: verify the server's key, and name a file with it with --known-hosts".to_owned();
+    }
     if output.contains("returned error: 30") {
         return "the server responds with a redirect, which is not followed: use the repository's current URL, which may end in .git".to_owned();
     }

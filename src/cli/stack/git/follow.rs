@@ -26,11 +26,11 @@ const FILE_BYTES_MAX: usize = 64 << 10;
 #[expect(clippy::struct_excessive_bools, reason = "one per flag")]
 #[command(after_help = "Examples:
   swarm stack follow shop https://git.example.com/shop.git
-  swarm stack follow --branch live -c deploy/stack.yml --credentials shop-token shop https://git.example.com/shop.git
-  swarm stack follow --credentials shop-key --known-hosts hosts.txt shop git@git.example.com:shop.git
+  swarm stack follow -b live -c stack.yml --credentials token shop https://git.example.com/shop.git
+  swarm stack follow --credentials key --known-hosts hosts.txt shop git@git.example.com:shop.git
 
-Waits for the first deployment. Every new commit is deployed atomically, with a deployer's rights for
-the stack. Repeating the command replaces all settings. See also `swarm stack git`.")]
+Waits for the first deployment. Every new commit is deployed atomically, with a deployer's rights
+for the stack. Repeating the command replaces all settings. See also `swarm stack git`.")]
 pub(crate) struct StackFollowArgs {
     /// Stack name
     stack: String,
