@@ -261,3 +261,30 @@ pub(crate) fn set_registry_auth(spec: &mut ServiceSpec, auth: Option<RegistryAut
     spec.task_template.container_spec.pull_options =
         auth.map(|registry_auth| PullOptions { registry_auth });
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::domain::Cluster;
+    use crate::state::fixtures::cluster;
+
+    #[test]
+    fn a_created_subpath_needs_its_format() {
+        let mount = json!({
+            "Type": "volume", "Source": "data", "Target": "/a", "VolumeOptions": {"Subpath": "a"}, "CreateSubpath": true,
+        });
+        let spec = json!({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "nginx", "Mounts": [mount]}}});
+        let resolve_in = |format| {
+            let mut state = State::default();
+            state.cluster = Some(Arc::new(Cluster { format, ..cluster() }));
+            resolve(&state, &mut serde_json::from_value(spec.clone()).unwrap())
+        };
+        let refused = resolve_in(Format(4)).unwrap_err();
+        assert!(refused.message.contains("subPath mounts and shared volumes"), "{refused}");
+        resolve_in(Format::SUBPATHS).unwrap();
+    }
+}

@@ -14,20 +14,6 @@ async fn check(api: &TestApi, method: Method, path: &str, body: &str, expected: 
 const NOT_A_MANAGER: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
 
 #[tokio::test]
-async fn a_created_subpath_needs_its_format() {
-    let api = TestApi::manager().await;
-    let mount = json!({
-        "Type": "volume", "Source": "data", "Target": "/a", "VolumeOptions": {"Subpath": "a"}, "CreateSubpath": true,
-    });
-    let spec = json!({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "nginx", "Mounts": [mount]}}});
-    let mut cluster = (**api.store().view().cluster.as_ref().unwrap()).clone();
-    cluster.format = crate::domain::Format(4);
-    put(&api.store(), vec![Object::Cluster(Arc::new(cluster))]).await;
-    let refused = api.post("/services/create", &spec).await;
-    assert!(refused.message().contains("subPath mounts and shared volumes"), "{refused:?}");
-}
-
-#[tokio::test]
 async fn outside_of_a_swarm() {
     let api = TestApi::inactive().await;
     for path in ["/nodes", "/services", "/tasks", "/secrets", "/configs", "/swarm", "/nodes/x"] {
