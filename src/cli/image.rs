@@ -40,7 +40,8 @@ Images that a rollback needs and images that were built or loaded on a node are 
         after_help = "Examples:
   swarm image rm shop/web:1
 
-An image that a service or a rollback needs cannot be removed. An image with several tags loses only the named tag."
+An image that a service or a rollback needs cannot be removed.
+An image with several tags loses only the named tag."
     )]
     Rm {
         /// The images, as REPOSITORY[:TAG] or REPOSITORY@DIGEST

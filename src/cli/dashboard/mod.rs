@@ -26,7 +26,8 @@ use page::DashboardHandler;
   swarm dashboard
   swarm -H ssh://root@host-1 dashboard
 
-In a terminal, the command opens the default browser, or the one that BROWSER names. Press Ctrl-C to stop the dashboard.")]
+In a terminal, the command opens the default browser, or the one that BROWSER names.
+Press Ctrl-C to stop the dashboard.")]
 pub(crate) struct DashboardArgs {
     /// Port to listen on, on the loopback interface (default: any free port)
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]

@@ -10,8 +10,8 @@ use crate::client::stack::remove::{self, ServiceRemovalOrder};
 #[command(after_help = "Examples:
   swarm stack rm shop
 
-A service is removed after the services that depend on it have stopped. Volumes are kept; the stack's
-history is removed.")]
+A service is removed after the services that depend on it have stopped. Volumes are kept;
+the stack's history is removed.")]
 pub(crate) struct StackRemoveArgs {
     /// Stack names
     #[arg(value_name = "STACK", required = true)]

@@ -5,8 +5,7 @@
 
 use std::io::{self, Write};
 
-use flate2::Compression;
-use flate2::write::DeflateEncoder;
+use flate2::{Compress, Compression, FlushCompress};
 
 use super::spool::{SpoolWriter, SpooledBlob};
 use crate::domain::cluster_image::{ContentHasher, ImageLayer};
@@ -17,6 +16,8 @@ pub(super) const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// An empty deflate block that is marked as the last one.
 const FINAL_BLOCK: [u8; 2] = [0x03, 0x00];
+/// The end of the empty stored block with which a sync flush reaches a byte boundary.
+const SYNC_MARKER: [u8; 4] = [0, 0, 0xff, 0xff];
 /// The number of uncompressed bytes that one thread compresses at a time.
 const BLOCK_BYTES: usize = 1 << 20;
 /// The maximum number of threads, which also limits the memory for blocks.
@@ -95,8 +96,35 @@ impl Write for LayerCompressor<'_> {
 
 /// Compresses a block to deflate data that ends at a byte boundary and does not end the stream.
 fn deflate(block: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = DeflateEncoder::new(Vec::new(), LEVEL);
-    encoder.write_all(block)?;
-    encoder.flush()?;
-    Ok(std::mem::take(encoder.get_mut()))
+    // The compressor omits the sync flush if its output is full, so the buffer has room for the worst case.
+    let mut output = Vec::with_capacity(2 * block.len() + 1024);
+    let mut compressor = Compress::new(LEVEL, false);
+    compressor.compress_vec(block, &mut output, FlushCompress::Sync)?;
+    if compressor.total_in() != block.len() as u64 || !output.ends_with(&SYNC_MARKER) {
+        return Err(io::Error::other("the compression of a block of the layer is incomplete"));
+    }
+    Ok(output)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+
+    use super::*;
+
+    #[test]
+    fn incompressible_blocks_of_any_length_join_into_one_stream() {
+        let mut state = 1_u64;
+        let mut next_byte = || {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            state.to_be_bytes()[0]
+        };
+        let noise: Vec<u8> = std::iter::repeat_with(&mut next_byte).take(140_000).collect();
+        let blocks: Vec<_> = (30_000..noise.len()).step_by(997).map(|end| &noise[..end]).collect();
+        let mut joined: Vec<u8> = blocks.iter().flat_map(|it| deflate(it).unwrap()).collect();
+        joined.extend(FINAL_BLOCK);
+        let mut content = Vec::new();
+        flate2::read::DeflateDecoder::new(joined.as_slice()).read_to_end(&mut content).unwrap();
+        assert!(content == blocks.concat());
+    }
 }
