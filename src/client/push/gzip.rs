@@ -113,14 +113,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn incompressible_blocks_of_any_length_join_into_one_stream() {
+    fn blocks_that_end_while_the_compressor_has_pending_output_join_into_one_stream() {
         let mut state = 1_u64;
         let mut next_byte = || {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             state.to_be_bytes()[0]
         };
-        let noise: Vec<u8> = std::iter::repeat_with(&mut next_byte).take(140_000).collect();
-        let blocks: Vec<_> = (30_000..noise.len()).step_by(997).map(|end| &noise[..end]).collect();
+        let noise: Vec<u8> = std::iter::repeat_with(&mut next_byte).take(127_300).collect();
+        let blocks: Vec<_> = (127_200..127_300).map(|end| &noise[..end]).collect();
         let mut joined: Vec<u8> = blocks.iter().flat_map(|it| deflate(it).unwrap()).collect();
         joined.extend(FINAL_BLOCK);
         let mut content = Vec::new();
