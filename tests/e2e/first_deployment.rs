@@ -1,7 +1,7 @@
 //! The README's four commands take a folder on a laptop to HTTPS on three hosts that have only sshd and an engine. The
 //! cluster then needs neither the laptop, nor one of its hosts, nor any engine's images.
 
-use crate::lab::{Lab, image_tar, state};
+use crate::lab::{Lab, state};
 
 const COMPOSE_FILE: &str = "
 services:
@@ -36,7 +36,7 @@ fn write_folder(lab: &Lab) {
     for directory in ["web", "static"] {
         std::fs::create_dir_all(folder.join(directory)).unwrap();
     }
-    std::fs::copy(image_tar(), folder.join("web/root.tar")).unwrap();
+    lab.laptop(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh >shop/web/root.tar"));
     std::fs::write(folder.join("web/Dockerfile"), DOCKERFILE).unwrap();
     std::fs::write(folder.join("compose.yaml"), COMPOSE_FILE).unwrap();
     lab.laptop(
