@@ -259,6 +259,7 @@ pub(crate) struct DaemonPaths {
 }
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process parses one command")]
 enum CliAction {
     /// Initialize a swarm
     Init(swarm::membership::InitArgs),

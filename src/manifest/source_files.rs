@@ -16,8 +16,9 @@ const MASKED_HEADER: &str = "# Reformatted, because the values of secrets are hi
 pub(crate) fn source_files(log: &Diagnostics, dir: &Path) -> Vec<DeployFile> {
     let mut files: Vec<DeployFile> = Vec::new();
     for (name, text) in log.files() {
-        let name =
-            Path::new(&name).strip_prefix(dir).map_or(name.clone(), |it| it.display().to_string());
+        let name = Path::new(&name)
+            .strip_prefix(dir)
+            .map_or_else(|_| name.clone(), |it| it.display().to_string());
         if files.iter().all(|known| known.name != name) {
             files.push(DeployFile { name, text: without_secrets(&text) });
         }

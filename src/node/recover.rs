@@ -33,6 +33,10 @@ use crate::identity::issue_manager_credentials;
 use crate::raft::{self, SalvagedState, archive};
 use crate::state::{Change, Object, ObjectKey, Precondition, State};
 
+/// The error message for a recovery on a worker.
+const NOT_A_MANAGER: &str = "this node is not a manager: run the recovery on the manager that was up last, \
+     or restore a backup with `swarm backup restore`";
+
 /// How long a recovery waits to find out whether the managers still have a quorum.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The error message for a recovery while the managers have a quorum.
@@ -95,11 +99,7 @@ impl NodeHandle {
             });
         };
         let Some(raft_id) = running.record.raft else {
-            return Err(NodeControlError::Unavailable(
-                "this node is not a manager: run the recovery on the manager that was up last, \
-                 or restore a backup with `swarm backup restore`"
-                    .to_owned(),
-            ));
+            return Err(NodeControlError::Unavailable(NOT_A_MANAGER.to_owned()));
         };
         let (listen, advertise) = resolve_addresses(&request.addresses, Some(&running.record))?;
         self.refuse_quorum(running).await?;

@@ -172,7 +172,7 @@ async fn edit(
         change(&read.view, &mut new)?;
         let new = Arc::clone(result.insert(Arc::new(new)));
         let expect = Precondition::At(old.meta.revision);
-        let put = (new != *old).then(|| Change::Put { object: Object::GitSource(new), expect });
+        let put = (new != *old).then_some(Change::Put { object: Object::GitSource(new), expect });
         Ok(put.into_iter().collect())
     })
     .await?;

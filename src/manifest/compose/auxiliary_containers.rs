@@ -107,6 +107,14 @@ pub(super) fn attach_to_main_services(
         let mounted = |it: RelativeMount| RelativeMount { auxiliary: name.clone(), ..it };
         owner.relative_mounts.extend(service.relative_mounts.into_iter().map(mounted));
     }
+    share_memory_with_sidecars(services, &members);
+}
+
+/// Gives the sidecars of each service that sets `shm_size` the same shared memory.
+fn share_memory_with_sidecars(
+    services: &mut BTreeMap<String, StackService>,
+    members: &BTreeMap<&String, &MappingEntry>,
+) {
     for (name, service) in services {
         let size =
             members.get(name).and_then(|it| number::bytes(it.node.get("shm_size")?.text()?).ok());

@@ -46,7 +46,9 @@ impl SimulatedBlobStore {
         if self.is_full {
             return Err(BlobStoreError::DiskFull("the disk is full".to_owned()));
         }
-        assert_eq!(ContentDigest::of(&content), blob.digest);
+        if ContentDigest::of(&content) != blob.digest {
+            return Err(BlobStoreError::Mismatch(format!("blob {} has other bytes", blob.digest)));
+        }
         self.blobs.insert(blob, (content, now));
         Ok(())
     }

@@ -110,7 +110,7 @@ impl GitOperator {
             }
             3 => {
                 git_sources::pause(app, by, "shop", GitPauseReason::User).await?;
-                self.frozen_at.get_or_insert(self.git.deployed().len() + 1);
+                self.frozen_at.get_or_insert_with(|| self.git.deployed().len() + 1);
             }
             4 | 5 => {
                 git_sources::resume(app, by, "shop").await?;

@@ -50,7 +50,7 @@ impl GitServer {
     pub(crate) fn commit(&self, files: &[(&str, &str)]) -> String {
         for (name, content) in files {
             let path = self.directory.join(name);
-            std::fs::create_dir_all(path.parent().unwrap_or(Path::new("/"))).unwrap();
+            std::fs::create_dir_all(path.parent().unwrap_or_else(|| Path::new("/"))).unwrap();
             std::fs::write(path, content).unwrap();
         }
         self.git(&["add", "--all"]);

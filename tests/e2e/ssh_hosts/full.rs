@@ -99,7 +99,6 @@ fn under_load(lab: &Lab, act: impl FnOnce() + Send) {
         clients.into_iter().flat_map(|it| it.join().unwrap()).collect::<Vec<_>>()
     });
     let count = count.into_inner();
-    println!("{count} requests during the upgrade");
     assert!(failures.is_empty() && count > 100, "{} of {count}: {failures:?}", failures.len());
 }
 
@@ -124,7 +123,7 @@ fn upgrade_loses_no_request_and_stops_at_a_node_that_fails() {
         "swarm service create --name shop --replicas 4 --route http://shop.test --publish 8080:80 {IMAGE} \
          sh -c 'hostname >/www/index.html; exec httpd -f -p 80 -h /www'"
     ));
-    let serves = || (1..=4).all(|host| request(host, 80).and(request(host, 8080)).is_ok());
+    let serves = || (1..=4).all(|host| request(host, 80).is_ok() && request(host, 8080).is_ok());
     lab.until("all hosts serve the site", || lab.in_network_namespace(99, serves));
     let containers = || [1, 2, 3, 4].map(|host| lab.containers(host, "shop"));
     let (before, old, new) = (containers(), lab.laptop("cksum <old"), lab.laptop("cksum <swarm"));

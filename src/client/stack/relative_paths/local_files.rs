@@ -145,7 +145,7 @@ impl UploadListing {
     /// Lists a single file under the given name.
     pub(super) fn of_file(path: &Path, name: &str, modes: FileModeOrigin) -> anyhow::Result<Self> {
         let mut listing = Self { modes, ..Self::default() };
-        listing.add(name.to_owned(), path.to_owned(), &fs::metadata(path)?)?;
+        listing.add(name.to_owned(), path, &fs::metadata(path)?)?;
         Ok(listing)
     }
 
@@ -190,22 +190,22 @@ impl UploadListing {
             };
             if !EXCLUDED_NAMES.contains(&name) {
                 let metadata = local.symlink_metadata().with_context(unreadable)?;
-                self.add(format!("{prefix}{name}"), local, &metadata)?;
+                self.add(format!("{prefix}{name}"), &local, &metadata)?;
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, name: String, local: PathBuf, metadata: &Metadata) -> anyhow::Result<()> {
+    fn add(&mut self, name: String, local: &Path, metadata: &Metadata) -> anyhow::Result<()> {
         let (kind, mode) = if metadata.is_symlink() {
-            (UploadEntryKind::SymbolicLink { target: fs::read_link(&local)? }, 0o777)
+            (UploadEntryKind::SymbolicLink { target: fs::read_link(local)? }, 0o777)
         } else if metadata.is_dir() {
-            (UploadEntryKind::Directory, container_mode(&local, metadata, self.modes)?)
+            (UploadEntryKind::Directory, container_mode(local, metadata, self.modes)?)
         } else if metadata.is_file() {
             self.bytes = self.bytes.saturating_add(metadata.len());
             (
                 UploadEntryKind::File { size: metadata.len() },
-                container_mode(&local, metadata, self.modes)?,
+                container_mode(local, metadata, self.modes)?,
             )
         } else {
             self.skipped.push(name);
@@ -221,7 +221,7 @@ impl UploadListing {
             MAX_IMAGE_MOUNT_BYTES >> 20
         );
         self.entries.push(UploadEntry { name: name.clone(), local: local.clone(), kind, mode });
-        if metadata.is_dir() { self.add_children(&local, &format!("{name}/")) } else { Ok(()) }
+        if metadata.is_dir() { self.add_children(local, &format!("{name}/")) } else { Ok(()) }
     }
 
     /// Returns the names of the entries that only root may read in a container.
