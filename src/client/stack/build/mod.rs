@@ -14,6 +14,7 @@ mod tests;
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 
+#[cfg(feature = "cli")]
 pub(crate) use self::cluster_builder::ClusterBuilder;
 pub(crate) use self::docker_builder::{BuildOutput, DockerBuilder};
 use self::reuse::BuildInputs;

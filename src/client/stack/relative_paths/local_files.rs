@@ -220,7 +220,7 @@ impl UploadListing {
              files into the service's image",
             MAX_IMAGE_MOUNT_BYTES >> 20
         );
-        self.entries.push(UploadEntry { name: name.clone(), local: local.clone(), kind, mode });
+        self.entries.push(UploadEntry { name: name.clone(), local: local.to_owned(), kind, mode });
         if metadata.is_dir() { self.add_children(local, &format!("{name}/")) } else { Ok(()) }
     }
 
