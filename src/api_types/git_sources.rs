@@ -61,6 +61,7 @@ pub(crate) struct GitWebhookSecretResponse {
 
 /// The request to deploy a checked-out commit, which the sandbox of a git job passes to the command line's code.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "cli"), expect(unreachable_pub, reason = "the command line exports it"))]
 pub struct CheckoutDeployRequest {
     pub(crate) stack: String,
     pub(crate) spec: GitSourceSpec,
@@ -75,6 +76,7 @@ pub struct CheckoutDeployRequest {
 
 /// The result of deploying a checked-out commit.
 #[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "cli"), expect(unreachable_pub, reason = "the command line exports it"))]
 pub struct CheckoutDeployResult {
     /// The reason why the deployment failed; absent if it succeeded.
     pub(crate) error: Option<String>,
