@@ -44,7 +44,7 @@ An image that a service or a rollback needs cannot be removed.
 An image with several tags loses only the named tag."
     )]
     Rm {
-        /// The images, as `REPOSITORY[:TAG]` or REPOSITORY@DIGEST
+        /// The images, as REPOSITORY, REPOSITORY:TAG or REPOSITORY@DIGEST
         #[arg(required = true, value_name = "IMAGE")]
         images: Vec<String>,
     },
