@@ -15,6 +15,7 @@
 //! - `health`: the condition of the cluster, as alarms and a report
 //! - `api_types`: the request and response bodies that the API and its client share
 //! - `template`: Go's templates, as Docker's users write them
+//! - `ui`: the files of the dashboard
 //!
 //! Everything else:
 //! - `chunk_channel`: blocking readers and writers for channels of chunks
@@ -126,6 +127,8 @@ mod template;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
 pub mod transport;
+#[cfg(feature = "daemon")]
+mod ui;
 mod values;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]

@@ -16,6 +16,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("health", &["domain", "state"]),
     ("api_types", &["domain"]),
     ("template", &[]),
+    ("ui", &[]),
     ("chunk_channel", &[]),
     ("env", &["domain"]),
     ("wire", &["domain", "state"]),
@@ -36,7 +37,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         &["domain", "chunk_channel", "env", "wire", "identity", "transport", "runtime", "overlay"],
     ),
     ("app", &["domain", "state", "health", "env", "raft", "dispatcher"]),
-    ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app"]),
+    ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app", "ui"]),
     ("duties", &["domain", "env", "raft", "leader", "dispatcher", "acme", "alerts", "app"]),
     ("git", &["domain", "api_types", "env", "app", "api"]),
     ("values", &["domain"]),
@@ -123,6 +124,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("netlink_packet_wireguard", &["overlay/underlay"]),
     ("percent_encoding", &["domain/text/url.rs"]),
     ("axum", &["api"]),
+    ("tokio_tungstenite", &["api/websocket.rs", "api/tests"]),
     ("chrono", &["domain/service/cron.rs", "domain/service/time_zone.rs"]),
     ("xattr", &["agent/volume"]),
     ("ruzstd", &["agent/volume"]),
@@ -173,7 +175,7 @@ const NOT_LABELS: &[&str] =
     &["swarm.service\"", "swarm.invalid\"", "swarm.sock\"", "swarm.disk-usage=\""];
 
 /// Folders that may not use async, the clock, randomness or I/O.
-const PURE: &[&str] = &["domain", "state", "planner", "health", "api_types", "template"];
+const PURE: &[&str] = &["domain", "state", "planner", "health", "api_types", "template", "ui"];
 const IMPURE_WORDS: &[&str] =
     &["async ", "tokio::", "SystemTime", "Instant", "std::fs", "std::net::Tcp", "std::process"];
 
@@ -544,7 +546,8 @@ fn code_is_safe_outside_of_the_library_for_c() {
     let mut problems = Vec::new();
     for (name, text) in library().iter().filter(|(name, _)| !name.starts_with("c/")) {
         for (number, line) in text.lines().enumerate() {
-            if code(line).contains("unsafe") {
+            // The keywords of a Content Security Policy have a hyphen.
+            if code(line).replace("unsafe-", "").contains("unsafe") {
                 problems.push(format!("{name}:{}: `unsafe` belongs in src/c", number + 1));
             }
         }

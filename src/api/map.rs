@@ -24,8 +24,11 @@ use super::view_history::RecentStateSnapshots;
 use crate::api_types::map::{
     ClusterOverviewAlert, ClusterOverviewExternalInstance, ClusterOverviewNode,
     ClusterOverviewRows, ClusterOverviewService, ClusterOverviewTask, ClusterOverviewUpdate,
+    ServicePermission,
 };
 use crate::app::Caller;
+use crate::app::authorization::{self, PermissionScope, ResourceKind};
+use crate::domain::access::Permission;
 use crate::domain::node::Role;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::instance::ExternalInstance;
@@ -90,15 +93,31 @@ impl ClusterMapStream {
             }
             Some(_) | None => snapshot(&view),
         };
-        keep_visible(&mut line, &self.caller, &view);
+        adapt_to_caller(&mut line, &self.caller, &view);
         self.history.remember(&view);
         (self.seen, self.has_begun) = (Some(view), true);
         Some((format!("{}\n", json!(line)).into(), self))
     }
 }
 
+/// Removes from a dashboard update what the caller may not see, and adds the caller's permissions to each service.
+pub(super) fn adapt_to_caller(line: &mut ClusterOverviewUpdate, caller: &Caller, view: &View) {
+    keep_visible(line, caller, view);
+    for (id, row) in line.services.iter_mut().flatten() {
+        let Some(row) = row else { continue };
+        let checks = [
+            (ServicePermission::Deploy, PermissionScope::One(ResourceKind::Service), id.as_str()),
+            (ServicePermission::Exec, PermissionScope::Exec, row.name.as_str()),
+        ];
+        let allowed = checks.into_iter().filter(|(_, scope, service)| {
+            authorization::is_allowed(view, caller, (Permission::Deploy, *scope), service)
+        });
+        row.allowed = allowed.map(|(permission, ..)| permission).collect();
+    }
+}
+
 /// Removes from a dashboard update the rows of services that the caller may not see.
-pub(super) fn keep_visible(line: &mut ClusterOverviewUpdate, caller: &Caller, view: &View) {
+fn keep_visible(line: &mut ClusterOverviewUpdate, caller: &Caller, view: &View) {
     if caller.sees_everything() {
         return;
     }
@@ -208,6 +227,7 @@ fn service(state: &Replicated, service: &Service) -> Option<ClusterOverviewServi
         stack: spec.labels.get("com.docker.stack.namespace").cloned(),
         depends_on: needs.map(str::to_owned).collect(),
         instances: service.instances.iter().map(instance).collect(),
+        allowed: Vec::new(),
     })
 }
 

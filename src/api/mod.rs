@@ -85,6 +85,7 @@ mod usage;
 mod version;
 mod view_history;
 mod volumes;
+mod websocket;
 
 pub use crate::app::UseCases;
 pub use crate::app::usage::UsageSource;

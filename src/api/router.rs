@@ -1,6 +1,7 @@
 //! The router built from the route table, the handling of the version prefix, and the headers of every response.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
@@ -19,7 +20,7 @@ use super::error::Error;
 use super::extract::BODY_BYTES_MAX;
 use super::route_entry::ApiRoute;
 use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN, split_prefix};
-use super::{access, secret_masking, table, task_containers};
+use super::{access, secret_masking, table, task_containers, websocket};
 use crate::app::Caller;
 use crate::env::{ApiRequestClass, Env, StatusClass};
 
@@ -117,13 +118,18 @@ impl LocallyHandledRoutes {
     }
 }
 
-/// Wraps a route's handlers in the authentication middleware.
+/// Wraps a route's handlers in the authentication middleware, and that in the middleware for streams over WebSockets.
 fn with_auth(
     ctx: &HandlerContext,
     path: &'static str,
     serve: MethodRouter<HandlerContext>,
 ) -> MethodRouter<HandlerContext> {
-    serve.layer(from_fn_with_state((ctx.clone(), table::all(), path), access::auth_middleware))
+    serve
+        .layer::<_, Infallible>(from_fn_with_state(
+            (ctx.clone(), table::all(), path),
+            access::auth_middleware,
+        ))
+        .layer(from_fn_with_state(ctx.clone(), websocket::json_lines_middleware))
 }
 
 /// Classifies a request, for metrics and for deciding whether it continues after its client disconnects.

@@ -143,9 +143,9 @@ impl RemoteApi {
     ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let remote = Arc::new(RemoteConnection::new(addr, certificate));
+        let remote = Arc::new(RemoteConnection::new(addr, certificate, token));
         let (watched, ctx) = (Arc::clone(&remote), self.ctx.clone());
-        self.scope.spawn("review", async move { watched.watch_authorization(&ctx, token).await });
+        self.scope.spawn("review", async move { watched.watch_authorization(&ctx).await });
         let (api, scope) = (self.api.clone(), self.scope.clone());
         self.scope.spawn(
             "remote connection",

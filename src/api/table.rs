@@ -68,7 +68,7 @@ const ROUTES: &[ApiRoute] = &[
     // The dashboard's static files are public; its data requires a login.
     route!(GET, "/", dashboard::redirect_to_ui, Ask, Swarm),
     route!(GET, "/ui/", dashboard::page, Ask, Swarm),
-    route!(GET, "/ui/{file}", dashboard::file, Ask, Swarm),
+    route!(GET, "/ui/{*path}", dashboard::file, Ask, Swarm),
     route!(GET, "/x/v1/login", code_flow::list_providers, Ask, Swarm),
     route!(POST, "/x/v1/login", login::login, Ask, Swarm),
     route!(GET, "/x/v1/login/{provider}", code_flow::begin, Ask, Swarm),

@@ -1,6 +1,8 @@
 //! The bodies of `/x/v1/login`, `/x/v1/me` and `/x/v1/token`. The dashboard and CI pipelines call these routes; the client
 //! library does not.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::domain::access::RoleGrant;
@@ -38,10 +40,33 @@ pub(crate) struct ExchangedToken {
     pub(crate) until: String,
 }
 
-/// The response to `GET /x/v1/me`: the name and role grants of the authenticated caller.
+/// The response to `GET /x/v1/me`: the name, role grants and permissions of the authenticated caller.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct CallerResponse {
     pub(crate) name: String,
     pub(crate) grants: Vec<RoleGrant>,
+    /// The permissions that the caller has for the whole cluster. Only the dashboard reads this field.
+    #[serde(skip_deserializing)]
+    pub(crate) allowed: Vec<ClusterPermission>,
+    /// The stacks that the caller's grants name and that the caller may deploy.
+    #[serde(default)]
+    pub(crate) deployable_stacks: BTreeSet<String>,
+    /// Whether the caller is a browser that has logged in at a manager, and can therefore log out.
+    #[serde(default)]
+    pub(crate) has_session: bool,
+}
+
+/// A permission for the whole cluster, in the response to `GET /x/v1/me`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ClusterPermission {
+    /// The caller may see the objects of all stacks.
+    SeeAll,
+    /// The caller may deploy every stack.
+    DeployAll,
+    /// The caller may change nodes.
+    Operate,
+    /// The caller is an admin.
+    Administer,
 }

@@ -72,6 +72,19 @@ pub(crate) struct ClusterOverviewService {
     pub(crate) stack: Option<String>,
     pub(crate) depends_on: Vec<String>,
     pub(crate) instances: Vec<ClusterOverviewExternalInstance>,
+    /// What the caller may do with the service. Only the dashboard reads this field.
+    #[serde(skip_deserializing)]
+    pub(crate) allowed: Vec<ServicePermission>,
+}
+
+/// A permission of the caller for one service, as shown in the live cluster overview (`GET /x/v1/map`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ServicePermission {
+    /// The caller may change the service.
+    Deploy,
+    /// The caller may run commands in the service's containers.
+    Exec,
 }
 
 /// An instance of a service that runs outside the cluster, as shown in the live cluster overview (`GET /x/v1/map`).

@@ -5,6 +5,7 @@
 
 pub(crate) mod accounts;
 pub(crate) mod audit;
+pub(crate) mod browser;
 pub(crate) mod cluster_backups;
 pub(crate) mod cluster_images;
 pub(crate) mod git_sources;

@@ -127,6 +127,23 @@ pub(crate) fn denial_reason(
     }
 }
 
+/// Whether the caller may make a request, by the same checks as `swarm can`.
+pub(crate) fn is_allowed(
+    state: &State,
+    caller: &Caller,
+    call: (Permission, PermissionScope),
+    id: &str,
+) -> bool {
+    match caller {
+        Caller::Anonymous => false,
+        Caller::Root => true,
+        Caller::Account(account) => {
+            authorize(state, account, call, id).is_ok()
+                && authorize_content(state, account, call, id).is_ok()
+        }
+    }
+}
+
 /// Runs, ahead of time, the authorization checks that normally run only when a change to a service is proposed through
 /// Raft. For example, these checks deny any change to a service to which an admin has granted host access.
 fn authorize_content(

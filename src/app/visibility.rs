@@ -11,6 +11,11 @@ impl Caller {
         self.sees(NO_LABELS)
     }
 
+    /// Whether the caller has a permission for the whole cluster.
+    pub(crate) fn has_permission(&self, permission: Permission) -> bool {
+        self.authorize(permission).is_ok()
+    }
+
     /// Whether the caller may see an object with these labels.
     pub(crate) fn sees(&self, labels: &Labels) -> bool {
         match self {

@@ -15,7 +15,6 @@ use super::changes::{CallbackEvent, WatchedStackState};
 use super::runtime::{client, handle};
 use super::types::containerv_callback;
 use crate::api_types::map::ClusterOverviewUpdate;
-use crate::client::extensions::map::ClusterOverviewOptions;
 use crate::client::{Client, Error, os};
 
 /// The capacity of the queue of events for the C callback. While it is full, the daemon's cluster state stream is not
@@ -119,7 +118,7 @@ async fn follow(
     sender: mpsc::Sender<CallbackEvent>,
 ) {
     loop {
-        if let Ok(mut stream) = client.stream_map(ClusterOverviewOptions::default()).await {
+        if let Ok(mut stream) = client.stream_map().await {
             while let Ok(Some(line)) = stream.next_object::<ClusterOverviewUpdate>().await {
                 for event in watched.next(line) {
                     if sender.send(event).await.is_err() {

@@ -36,6 +36,7 @@ mod error;
 pub(crate) mod extensions;
 pub(crate) mod filters;
 pub(crate) mod follow;
+pub(crate) mod forward;
 pub(crate) mod image;
 pub(crate) mod log_frames;
 pub(crate) mod observer;

@@ -1,4 +1,4 @@
-//! Simple service actions (scale, restart, run, roll back) that the CLI and the dashboard share.
+//! Simple service actions (scale, run, roll back) that the CLI and the libraries share.
 
 use anyhow::{Context, bail};
 
@@ -14,16 +14,6 @@ pub(crate) async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Re
     let _updated =
         client.update_service(&service, &service.spec, ServiceUpdateOptions::default()).await?;
     Ok(service.id)
-}
-
-/// Replaces all tasks of a service according to its update policy. A job runs again.
-pub(crate) async fn restart(client: &Client, name: &str) -> anyhow::Result<()> {
-    let mut service = client.inspect_service(name).await?;
-    service.spec.task_template.force_update += 1;
-    client
-        .update_service(&service, &service.spec, ServiceUpdateOptions::default())
-        .await
-        .map(|_| ())
 }
 
 /// Runs a job now and returns the service's ID.

@@ -14,6 +14,7 @@ use super::super::error::Error;
 use super::super::extract::ApiRequest;
 use super::super::oidc_client::form;
 use super::login;
+use crate::api_types::browser::cookie as request_cookie;
 use crate::api_types::login::LoginProvider;
 use crate::app;
 use crate::app::logins::browser::{self, SessionCredentials};
@@ -105,7 +106,7 @@ pub(in crate::api) async fn callback(
     };
     let reply = AuthorizationResponse {
         provider: &name,
-        cookie: login::value(&headers, COOKIE),
+        cookie: request_cookie(&headers, COOKIE),
         state: text("state"),
         issuer: req.params.get("iss"),
         code: req.params.get("code").ok_or_else(why),

@@ -27,6 +27,8 @@ pub(in crate::api) struct RemoteConnection {
     pub(super) addr: SocketAddr,
     /// The digest of the client certificate, if the client presented one.
     pub(super) certificate: Option<String>,
+    /// The token that closes the connection when it is cancelled, and that is cancelled when the connection ends.
+    pub(in crate::api) closed: CancellationToken,
     /// The credentials used on this API connection, each with a copy of its account from the time of authentication.
     identities: Mutex<Vec<(Credential, Account)>>,
     /// The newest authorized request on this API connection. In HTTP/1.1, no earlier request can still have an open
@@ -64,9 +66,13 @@ impl InFlightAuthorizedRequest {
 }
 
 impl RemoteConnection {
-    pub(in crate::api) fn new(addr: SocketAddr, certificate: Option<&[u8]>) -> Self {
+    pub(in crate::api) fn new(
+        addr: SocketAddr,
+        certificate: Option<&[u8]>,
+        closed: CancellationToken,
+    ) -> Self {
         let certificate = certificate.map(super::digest);
-        Self { addr, certificate, identities: Mutex::default(), request: Mutex::default() }
+        Self { addr, certificate, closed, identities: Mutex::default(), request: Mutex::default() }
     }
 
     fn identities(&self) -> MutexGuard<'_, Vec<(Credential, Account)>> {
@@ -107,16 +113,12 @@ impl RemoteConnection {
     }
 
     /// Closes the connection when it is no longer authorized; returns once it is closed.
-    pub(in crate::api) async fn watch_authorization(
-        &self,
-        ctx: &HandlerContext,
-        connection: CancellationToken,
-    ) {
+    pub(in crate::api) async fn watch_authorization(&self, ctx: &HandlerContext) {
         let clock = &ctx.deps.env.clock;
         let began = clock.instant();
         loop {
             tokio::select! {
-                () = connection.cancelled() => return,
+                () = self.closed.cancelled() => return,
                 () = clock.sleep(REVALIDATION_INTERVAL) => {}
             }
             let is_strange = self.identities().is_empty();
@@ -125,7 +127,7 @@ impl RemoteConnection {
             }
             if is_strange || !self.is_still_authorized(ctx) {
                 tracing::debug!(from = %self.addr, is_strange, "closing an unauthorized remote connection");
-                return connection.cancel();
+                return self.closed.cancel();
             }
         }
     }

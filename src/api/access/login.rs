@@ -1,4 +1,4 @@
-//! Browser sessions: the session cookie, the header with the page secret, and the requests for which they are accepted.
+//! Browser sessions: logging in and out, and the session cookie. `api_types::browser` says which requests may use one.
 
 use std::time::Duration;
 
@@ -11,45 +11,30 @@ use super::super::context::{HandlerContext, json};
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::PresentedCredential;
-use crate::api_types::login::{CallerResponse, ExchangedToken, LoginRequest, LoginResponse};
+use crate::api_types::browser as browser_rules;
+use crate::api_types::login::{
+    CallerResponse, ClusterPermission, ExchangedToken, LoginRequest, LoginResponse,
+};
 use crate::app::logins::browser::{self, SESSION_TTL};
 use crate::app::logins::exchange;
 use crate::app::{Caller, ErrorKind};
 use crate::domain::Timestamp;
-use crate::domain::access::{AccessRole, AccessSpec, Credential, RoleGrant};
+use crate::domain::access::{AccessRole, AccessSpec, Credential, Permission, RoleGrant};
 
 /// The session cookie's name and its `SameSite` attribute.
 pub(super) const COOKIE: (&str, &str) = ("__Host-swarm", "Strict");
-/// The request header that carries the page secret, a CSRF token that must accompany the session cookie.
-const PAGE_SECRET_HEADER: &str = "x-swarm-page";
 
-/// Whether the `Origin` or `Sec-Fetch-Site` header shows that a web page of another origin made the request. Clients
-/// other than browsers send neither header.
+/// Whether a web page of another origin made the request.
 pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
-    let text = |name| headers.get(name).and_then(|it| it.to_str().ok());
-    let host = text(header::HOST.as_str()).unwrap_or_default();
-    let origin = text(header::ORIGIN.as_str());
-    origin.is_some_and(|origin| origin != format!("https://{host}"))
-        || matches!(text("sec-fetch-site"), Some("cross-site" | "same-site"))
+    browser_rules::is_cross_origin(headers, "https")
 }
 
-/// Returns the session cookie if this request may authenticate with it. Only the dashboard's routes accept the cookie;
-/// Docker API routes and requests that are proxied to an engine never do.
+/// Returns the session cookie if the request authenticates with it: the route is open to browsers, and the request has no
+/// `Authorization` header.
 pub(super) fn cookie<'a>(method: &Method, route: &str, headers: &'a HeaderMap) -> Option<&'a str> {
-    let is_pages = route.starts_with("/x/v1/") || route.starts_with("/api/");
-    let changes = !matches!(*method, Method::GET | Method::HEAD);
-    let is_open = is_pages
-        && !route.contains("/engine/")
-        && !headers.contains_key(header::UPGRADE)
-        && (!changes || headers.contains_key(header::ORIGIN));
-    if is_open { value(headers, COOKIE.0) } else { None }
-}
-
-/// The value of a cookie.
-pub(super) fn value<'a>(headers: &'a HeaderMap, cookie: &str) -> Option<&'a str> {
-    let all = headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok());
-    let mut pairs = all.flat_map(|it| it.split(';')).filter_map(|it| it.trim().split_once('='));
-    pairs.find(|(name, _)| *name == cookie).map(|(_, value)| value)
+    let is_used = browser_rules::is_session_request(method, route, headers)
+        && !headers.contains_key(header::AUTHORIZATION);
+    browser_rules::cookie(headers, COOKIE.0).filter(|_| is_used)
 }
 
 /// Returns the credential of a browser's session.
@@ -59,7 +44,7 @@ pub(super) fn token(
     headers: &HeaderMap,
     now: Timestamp,
 ) -> Option<Credential> {
-    browser::verify_session(access, cookie, headers.get(PAGE_SECRET_HEADER)?.as_bytes(), now)
+    browser::verify_session(access, cookie, browser_rules::page_secret(headers)?.as_bytes(), now)
 }
 
 /// `POST /x/v1/login`: logs a browser in with an API token and sets the session cookie.
@@ -117,43 +102,28 @@ pub(super) fn with_cookie(
     response
 }
 
-/// `GET /x/v1/me`: returns the caller's name and role grants.
-pub(in crate::api) async fn me(req: ApiRequest) -> Response {
-    let (name, grants) = match &req.by.caller {
+/// `GET /x/v1/me`: returns the caller's name, role grants and cluster-wide permissions. It does not read the cluster state.
+pub(in crate::api) async fn me(headers: HeaderMap, req: ApiRequest) -> Response {
+    let caller = &req.by.caller;
+    let (name, grants) = match caller {
         Caller::Account(account) => (account.name.as_str(), account.grants.clone()),
         Caller::Root => ("root", vec![RoleGrant::of(AccessRole::Admin)]),
         Caller::Anonymous => ("", Vec::new()),
     };
-    json(StatusCode::OK, &CallerResponse { name: name.to_owned(), grants })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {
-        let of = |(name, value): &(&'static str, &str)| {
-            (header::HeaderName::from_static(name), value.parse().unwrap())
-        };
-        pairs.iter().map(of).collect()
-    }
-
-    #[test]
-    fn session_cookie_is_accepted_only_for_dashboard_requests() {
-        let of = |method, route, more: &[(&'static str, &str)]| {
-            let all = headers(&[&[("cookie", "a=b; __Host-swarm=c")], more].concat());
-            cookie(&method, route, &all).map(str::to_owned)
-        };
-        assert_eq!(of(Method::GET, "/x/v1/status", &[]).as_deref(), Some("c"));
-        assert_eq!(of(Method::GET, "/services", &[]), None);
-        assert_eq!(of(Method::GET, "/x/v1/nodes/{id}/engine/{*path}", &[]), None);
-        assert_eq!(of(Method::GET, "/x/v1/status", &[("upgrade", "websocket")]), None);
-        assert_eq!(of(Method::POST, "/api/containers", &[]), None);
-        let own = [("origin", "https://a.test:2376"), ("host", "a.test:2376")];
-        assert_eq!(of(Method::POST, "/api/containers", &own).as_deref(), Some("c"));
-        assert!(!is_cross_origin(&headers(&own)) && !is_cross_origin(&headers(&[("host", "a")])));
-        let other = [("origin", "https://a.test:30000"), ("host", "a.test:2376")];
-        assert!(is_cross_origin(&headers(&other)));
-        assert!(is_cross_origin(&headers(&[("sec-fetch-site", "same-site")])));
-    }
+    let allowed = [
+        (Permission::See, ClusterPermission::SeeAll),
+        (Permission::Deploy, ClusterPermission::DeployAll),
+        (Permission::Run, ClusterPermission::Operate),
+        (Permission::Admin, ClusterPermission::Administer),
+    ];
+    let allowed = allowed.into_iter().filter(|(required, _)| caller.has_permission(*required));
+    let stacks = grants.iter().filter_map(|grant| grant.stack.clone());
+    let response = CallerResponse {
+        name: name.to_owned(),
+        allowed: allowed.map(|(_, permission)| permission).collect(),
+        deployable_stacks: stacks.filter(|stack| caller.deploys_stack(stack)).collect(),
+        has_session: cookie(&Method::GET, "/x/v1/me", &headers).is_some(),
+        grants,
+    };
+    json(StatusCode::OK, &response)
 }

@@ -248,7 +248,6 @@ async fn authenticate_and_authorize(
         return Err((Error::forbidden(text).into_response(), actor));
     }
     let cookie = login::cookie(&parts.method, path, &parts.headers);
-    let cookie = cookie.filter(|_| !parts.headers.contains_key(header::AUTHORIZATION));
     let credential =
         if cookie.is_some() { None } else { presented_credential(&parts.headers, connection) };
     if cookie.is_none() && credential.is_none() {

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use http::{HeaderMap, Method, Request, StatusCode, Uri};
+use http::{HeaderMap, Method, Request, StatusCode, Uri, header};
 
 use super::super::context::HandlerContext;
 use super::super::node_control::LocalNodeState;
@@ -56,6 +56,8 @@ impl ForwardedReadRequest {
         };
         let mut request = Request::new(Body::empty());
         (*request.uri_mut(), *request.headers_mut()) = (self.uri, self.headers);
+        // This node upgrades the client's connection itself if the response is a stream.
+        request.headers_mut().remove(header::UPGRADE);
         let forwarded = ctx.engine.forward_over(manager, request, self.version.0).await;
         forwarded.unwrap_or(response)
     }

@@ -26,7 +26,7 @@ pub(super) async fn map(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let mut map = super::map::snapshot(&read.view);
-    super::map::keep_visible(&mut map, &req.by.caller, &read.view);
+    super::map::adapt_to_caller(&mut map, &req.by.caller, &read.view);
     Ok(read.json(&map))
 }
 

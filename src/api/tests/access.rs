@@ -19,7 +19,7 @@ impl TestApi {
         let (sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(here)).await.unwrap();
         self.scope.spawn("client", async move {
-            connection.await.ok();
+            connection.with_upgrades().await.ok();
         });
         (sender, token)
     }

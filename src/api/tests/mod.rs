@@ -1,6 +1,7 @@
 //! Tests of the API over a real socket, with a store in memory.
 
 mod access;
+mod browser;
 mod canaries;
 mod cli;
 mod cluster_images;

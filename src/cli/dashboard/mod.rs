@@ -1,11 +1,10 @@
 //! `swarm dashboard`: shows the cluster in a browser while the command runs.
 //!
-//! This process serves the page on the loopback interface, and sends requests to the daemon like every other
-//! command. The page's URL contains a single-use token; afterwards a session cookie identifies the browser.
+//! The daemon serves the page. This process is a reverse proxy for it on the loopback interface (`proxy`), and reaches the
+//! daemon like every other command. The printed URL has a single-use token, which starts the browser's `session`.
 
-mod confirmation;
-mod live;
-mod page;
+mod proxy;
+mod session;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -18,7 +17,8 @@ use tokio::net::TcpListener;
 use crate::api_types::status::StatusResponse;
 use crate::cli::os;
 use crate::cli::shell::{CommandContext, StdoutKind};
-use page::DashboardHandler;
+use proxy::DashboardProxy;
+use session::DashboardSession;
 
 /// The arguments of `swarm dashboard`, which serves the web dashboard on this machine.
 #[derive(Args, Clone, Debug)]
@@ -53,13 +53,9 @@ impl DashboardArgs {
             Err(error) => bail!("cannot listen on {addr}: {error}; choose another --port"),
         };
         let addr = listener.local_addr().context("cannot get the listener's address")?;
-        let token = os::random_token()?;
-        let page = Arc::new(DashboardHandler::new(
-            shell.client.clone(),
-            token.clone(),
-            os::random_token()?,
-        ));
-        let url = format!("http://{addr}/?token={token}");
+        let session = DashboardSession::new()?;
+        let url = format!("http://{addr}/?token={}", session.token);
+        let proxy = Arc::new(DashboardProxy { client: shell.client.clone(), session });
         shell.out.line(&url)?;
         // A program that reads the URL needs its single-use token for itself.
         let wants_browser = !self.no_browser && shell.out.screen() != StdoutKind::Plain;
@@ -72,26 +68,30 @@ impl DashboardArgs {
         tokio::select! {
             biased;
             () = os::interrupted() => Ok(()),
-            error = accept(&listener, &page) => Err(error).context("the dashboard stopped accepting connections"),
+            error = accept(&listener, &proxy) => Err(error).context("the dashboard stopped accepting connections"),
         }
     }
 }
 
 /// Accepts connections until an error occurs.
-async fn accept(listener: &TcpListener, page: &Arc<DashboardHandler>) -> std::io::Error {
+async fn accept(listener: &TcpListener, proxy: &Arc<DashboardProxy>) -> std::io::Error {
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => return error,
         };
-        let page = Arc::clone(page);
+        if let Err(error) = stream.set_nodelay(true) {
+            tracing::debug!(%error, "cannot set TCP_NODELAY on a browser connection");
+        }
+        let proxy = Arc::clone(proxy);
         os::spawn(async move {
             let service = hyper::service::service_fn(|request| {
-                let page = Arc::clone(&page);
-                async move { Ok::<_, std::convert::Infallible>(page.handle(request).await) }
+                let proxy = Arc::clone(&proxy);
+                async move { Ok::<_, std::convert::Infallible>(proxy.handle(request).await) }
             });
             let connection = hyper::server::conn::http1::Builder::new()
-                .serve_connection(TokioIo::new(stream), service);
+                .serve_connection(TokioIo::new(stream), service)
+                .with_upgrades();
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "browser connection failed");
             }

@@ -20,7 +20,7 @@ fn providers_path() -> ApiPath {
 impl Client {
     /// Returns the name of the caller's account if it lacks the admin role, and `None` for an admin.
     async fn non_admin_caller(&self) -> anyhow::Result<Option<String>> {
-        let CallerResponse { name, grants } = match self.get(&ApiPath::new(["x", "v1", "me"])).await
+        let CallerResponse { name, grants, .. } = match self.get(&ApiPath::new(["x", "v1", "me"])).await
         {
             // A daemon without this route has no accounts.
             Err(error) if is_not_found(&error) => return Ok(None),

@@ -6,7 +6,7 @@ pub(crate) mod cluster_backups;
 pub(crate) mod cluster_images;
 pub(crate) mod git_sources;
 mod images;
-pub(crate) mod map;
+mod map;
 mod network_rules;
 mod routes;
 pub(crate) mod services;
