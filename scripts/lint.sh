@@ -14,7 +14,7 @@ source_files() { # extensions interpreters, both as regular expressions
         first_line=
         [[ $file == *.rs ]] || IFS= read -r -n 100 first_line <"$file" || true
         if [[ $file =~ $extension || $first_line =~ $shebang ]]; then echo "$file"; fi
-    done < <(find .ci scripts src tests \( -path tests/fuzz/corpus -o -name node_modules \) -prune -o -type f -print | sort)
+    done < <(find .ci scripts src tests \( -path tests/fuzz/corpus -o -path src/ui/vendor -o -name node_modules \) -prune -o -type f -print | sort)
 }
 
 lint_shell() {
@@ -35,13 +35,13 @@ lint_python() {
 }
 
 lint_javascript() {
-    local files eslint tsc
+    local files modules
     install_npm
     mapfile -t files < <(source_files 'js|mjs|cjs' node)
-    eslint=$(./scripts/tool.sh eslint)
-    tsc=$(./scripts/tool.sh tsc)
-    NODE_PATH=${eslint%/.bin/eslint} check eslint "$eslint" --config scripts/lint/eslint.config.cjs --max-warnings 0 "${files[@]}"
-    check tsc "$tsc" --project scripts/lint/tsconfig.json
+    modules=$(./scripts/tool.sh node-modules)
+    NODE_PATH=$modules check eslint "$modules/.bin/eslint" --config scripts/lint/eslint.config.cjs --max-warnings 0 "${files[@]}"
+    check tsc "$modules/.bin/tsc" --project scripts/lint/tsconfig.json --baseUrl "$modules"
+    check "vendored libraries" ./scripts/vendor-ui.sh --check
 }
 
 # Runs a linter and records its failure, so that one run reports the findings of all linters.

@@ -10,13 +10,13 @@
 #   scripts/tool.sh provider   an OIDC provider library, npm's oidc-provider; needs node
 #   scripts/tool.sh shellcheck from Debian's shellcheck
 #   scripts/tool.sh ruff|mypy  from the Python packages in scripts/lint/requirements.txt
-#   scripts/tool.sh eslint|tsc from the npm packages in scripts/lint/package-lock.json; needs node
+#   scripts/tool.sh node-modules  the directory of the npm packages in scripts/npm/package-lock.json; needs node
 #   scripts/tool.sh cross-cargo   Rust with the standard libraries of other systems, and zig beside it, from conda-forge; needs micromamba
 #   scripts/tool.sh actionlint    from conda-forge; needs micromamba
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tools=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/tools")
-lint_config=$PWD/scripts/lint
+scripts=$PWD/scripts
 SHELLCHECK_VERSION=0.9.0
 CROSS_RUST_VERSION=1.96
 
@@ -122,7 +122,7 @@ fetch_shellcheck() {
 
 fetch_python_linters() {
     PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --only-binary :all: \
-        --target lib --requirement "$lint_config/requirements.txt"
+        --target lib --requirement "$scripts/lint/requirements.txt"
     cat >mypy <<'SH'
 #!/bin/sh
 PYTHONPATH=$(dirname "$0")/lib exec python3 -m mypy "$@"
@@ -131,8 +131,8 @@ SH
     ln -s lib/bin/ruff ruff
 }
 
-fetch_javascript_linters() {
-    cp "$lint_config"/{package.json,package-lock.json,.npmrc} .
+fetch_npm_packages() {
+    cp "$scripts"/npm/{package.json,package-lock.json,.npmrc} .
     npm ci --loglevel=error --no-audit --no-fund --ignore-scripts --include=dev
 }
 
@@ -150,7 +150,7 @@ conda_environment() { # name program packages…
 }
 
 # Part of a directory's name, so that a change to the pinned versions causes a new installation.
-checksum() { sha256sum <"$lint_config/$1" | cut -c1-12; }
+checksum() { sha256sum <"$scripts/$1" | cut -c1-12; }
 
 case ${1:-} in
 dockerd) unpacked dockerd bin/dockerd fetch_dockerd ;;
@@ -161,8 +161,8 @@ moto) unpacked moto moto_server fetch_moto ;;
 traefik) command -v traefik || unpacked traefik traefik fetch_traefik ;;
 provider) unpacked provider node_modules/oidc-provider/lib/index.js fetch_provider ;;
 shellcheck) unpacked "shellcheck-$SHELLCHECK_VERSION" usr/bin/shellcheck fetch_shellcheck ;;
-ruff | mypy) unpacked "python-linters-$(checksum requirements.txt)" "$1" fetch_python_linters ;;
-eslint | tsc) unpacked "javascript-linters-$(checksum package-lock.json)" "node_modules/.bin/$1" fetch_javascript_linters ;;
+ruff | mypy) unpacked "python-linters-$(checksum lint/requirements.txt)" "$1" fetch_python_linters ;;
+node-modules) unpacked "npm-$(checksum npm/package-lock.json)" node_modules fetch_npm_packages ;;
 cross-cargo) conda_environment "cross-rust-$CROSS_RUST_VERSION" cargo zig=0.13 \
     {rust,rust-src,rust-std-aarch64-apple-darwin,rust-std-x86_64-pc-windows-msvc}="$CROSS_RUST_VERSION" ;;
 actionlint) conda_environment actionlint actionlint actionlint ;;
