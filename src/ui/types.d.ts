@@ -3,7 +3,11 @@
 
 /** A node in `GET /x/v1/map`. */
 export interface ClusterNode {
+  /** The key of the row in the stream. */
+  ID: string;
   Name: string;
+  Addr: string | null;
+  Labels: Record<string, string>;
   State: string;
   Availability: string;
   Manager: boolean;
@@ -13,6 +17,9 @@ export interface ClusterNode {
 
 /** A service in `GET /x/v1/map`. */
 export interface Service {
+  /** The key of the row in the stream. */
+  ID: string;
+  Allowed?: ServicePermission[];
   Name: string;
   Mode: string;
   Replicas: number | null;
@@ -35,17 +42,20 @@ export interface Service {
   Instances: { Address: string; Health: string; Message: string }[];
 }
 
-/** A task in `GET /x/v1/map`, or an endpoint of an external service, which is rendered like a task. */
+/** A task in `GET /x/v1/map`. */
 export interface Task {
+  /** The key of the row in the stream. */
+  ID: string;
   Service: string;
+  Node: string | null;
+  Slot: number | null;
   State: string;
   Error: string;
-  Node?: string | null;
-  Slot?: number | null;
-  Live?: boolean;
-  Paused?: boolean;
-  /** The address of the endpoint; absent for real tasks. */
-  ExternalAddress?: string;
+  /** Whether the task is meant to run and has not ended. */
+  Live: boolean;
+  Paused: boolean;
+  /** The time of the last status change, in milliseconds since the epoch. */
+  At: number;
 }
 
 /** A line of `GET /x/v1/map`: the changed objects by ID, with `null` for removed ones. */
@@ -58,16 +68,28 @@ export interface MapUpdate {
   Tasks?: Record<string, Task | null>;
 }
 
+/** An active alarm in `GET /x/v1/status`. */
+export interface Alarm {
+  Name: string;
+  Subject: string;
+  Severity: string;
+  Since: string;
+  Text: string;
+}
+
 /** The response of `GET /x/v1/status`. */
 export interface ClusterStatus {
+  Version: string;
+  Name: string;
   Verdict: string;
-  Well?: boolean;
-  /** `Leader` is the leader's address, or `true` for an account that may not read the status. */
-  Raft?: { Leader: string | boolean | null } | null;
-  Alarms: { Name: string; Subject: string; Severity: string; Since: string; Text: string }[];
-  Cluster?: {
-    Hints?: { Service: string; Text: string }[];
-    Behind?: { Service: string; Reason: string }[];
+  Well: boolean;
+  Raft: { Leader: string | null } | null;
+  Alarms: Alarm[];
+  Cluster: {
+    Leader: string | null;
+    Managers: { Total: number; Reachable: number; Quorum: number };
+    Hints: { Service: string; Text: string }[];
+    Behind: { Service: string; Reason: string }[];
   } | null;
 }
 
@@ -90,56 +112,35 @@ export interface Link {
   Count: number;
 }
 
-/** Request counts of the last minute. `Statuses` has one count for each class of status codes, from 1xx to 5xx. */
-export interface RequestCounts {
-  Requests: number;
-  Statuses: number[];
+/** The response of `GET /x/v1/usage`. */
+export interface UsageResponse {
+  Nodes: UsageSeries[];
+  Tasks: UsageSeries[];
 }
 
-/** A route of the reverse proxy in `GET /x/v1/routes`. */
-export interface Route {
-  Addresses: string[];
-  Services: { Name: string; Share: number | null; LastMinute: RequestCounts & { MeanMicroseconds: number } }[];
-  /** The requests to which no task responded. */
-  Unanswered: RequestCounts;
-  Certificate: { Until: string | null; State: string; Error: string | null } | null;
-}
+export type ClusterPermission = "see-all" | "deploy-all" | "operate" | "administer";
+export type ServicePermission = "deploy" | "exec";
 
 /** The response of `GET /x/v1/me`. */
 export interface Account {
   Name: string;
   Grants: { Role: string; Stack?: string | null; Label?: string | null }[];
+  Allowed?: ClusterPermission[];
+  DeployableStacks?: string[];
+  /** Whether the browser has logged in at a manager, and so can log out. */
+  HasSession?: boolean;
 }
 
-/** The payload of each kind of event that a data source reports. */
-export interface Events {
-  map: MapUpdate;
-  status: ClusterStatus;
-  /** The connection to the cluster has failed. */
-  lost: { Error: string };
-  /** There is no session, or it has ended. */
-  signedOut: null;
-  usage: { Nodes?: UsageSeries[]; Tasks?: UsageSeries[] };
-  links: { Links: Link[] };
-  routes: { Routes: Route[] };
+/** The present condition of something, which selects its colour. */
+export type Tone = "good" | "busy" | "warning" | "bad" | "idle";
+
+/** Anything that can be rendered. */
+export type Children = import("./vendor/preact.js").ComponentChildren;
+
+/** The parameters of a query string. Those without a value are left out. */
+export type Query = Record<string, string | number | boolean | null | undefined>;
+
+/** The properties of a page: the decoded segments of its address after the first, such as a name and a tab. */
+export interface PageProps {
+  path: string[];
 }
-
-/** A callback that receives the events of a data source. */
-export type Listener = <Kind extends keyof Events>(kind: Kind, payload: Events[Kind]) => void;
-
-/** A change to a service. `sure` is set once the user has confirmed it. */
-export type Action = ({ action: "scale"; replicas: number } | { action: "restart" | "rollback" }) & { sure?: boolean };
-
-/** An action with the ID of its service: the body of `POST /act`. */
-export type ActionRequest = Action & { service: string };
-
-/** The attributes of an HTML element. `true` sets an empty attribute, and `false` or `null` sets none. */
-export type Attributes = Record<string, string | number | boolean | null | undefined | EventListener>;
-
-/** A child of an HTML element. `false`, `null`, `undefined` and the empty string are skipped. */
-export type Child = Node | string | false | null | undefined;
-
-/** A function that creates an HTML element. */
-export type ElementFactory = <Tag extends keyof HTMLElementTagNameMap>(
-  tag: Tag, attributes?: Attributes, ...children: Child[]
-) => HTMLElementTagNameMap[Tag];

@@ -1,0 +1,26 @@
+#!/bin/bash
+# Runs Node with the dashboard's test tools beside the hosts of a running lab (lab.sh), whose hosts have the image swarm/test.
+#
+#   scripts/dashboard-test.sh fixture     deploys the stacks that the tests expect
+#   scripts/dashboard-test.sh ARGUMENT…   runs node, such as with --test tests/dashboard/logs.test.mjs
+#
+# Environment: LAB_NAME, LAB_STATE and SWARM_BIN as for lab.sh; DASHBOARD_FILES (a folder to take the dashboard's files from, such
+# as src/ui); DASHBOARD_SCREENSHOTS (a folder for pictures of the pages).
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/lib.sh
+export LAB_NAME=${LAB_NAME:-swl} LAB_STATE=${LAB_STATE:-/var/tmp/swarm-lab} SWARM_BIN=${SWARM_BIN:-$PWD/target/debug/swarm}
+export SWARM_SOCKET=$LAB_STATE/h1/sock/swarm.sock
+
+if [ "${1:-}" = fixture ]; then
+    "$SWARM_BIN" stack deploy --detach --resolve-image never --compose-file tests/dashboard/fixture/broken.yml broken
+    "$SWARM_BIN" stack deploy --quiet --resolve-image never --compose-file tests/dashboard/fixture/shop.yml shop
+    exit
+fi
+install_npm
+install_browser
+NODE_PATH=$(./scripts/tool.sh node-modules)
+export NODE_PATH
+unset HTTPS_PROXY HTTP_PROXY https_proxy http_proxy
+# nsenter keeps the mount namespace, in which lab.sh finds the hosts.
+exec nsenter --net="/run/netns/$LAB_NAME-ul" node "$@"

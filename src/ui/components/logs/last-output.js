@@ -1,0 +1,2 @@
+/** @type {(props: object) => null} */
+export const LastOutput = () => null;

@@ -1,0 +1,52 @@
+// The colours for what the manager reports of services, tasks and nodes. A colour describes the present, never a past failure.
+
+/** @import { ClusterNode, Service, Task, Tone } from "../types.js" */
+
+/** @type {Tone[]} */
+const WORST_FIRST = ["bad", "warning", "busy", "good", "idle"];
+
+/**
+ * Returns a sort key that puts troubled things first.
+ * @param {Tone} tone
+ */
+export const toneRank = (tone) => WORST_FIRST.indexOf(tone);
+
+/** @param {Tone[]} tones */
+export const worstTone = (tones) => WORST_FIRST.find((tone) => tones.includes(tone)) ?? "idle";
+
+/** @param {Tone} tone */
+export const isTroubled = (tone) => tone === "bad" || tone === "warning";
+
+/**
+ * @param {Service} service
+ * @returns {Tone}
+ */
+export function serviceTone(service) {
+  if (service.Failing || /paused/.test(service.Update ?? "")) return "bad";
+  if (service.Running < service.Wanted) return "busy";
+  if (service.Completed) return service.Running > 0 ? "busy" : "good";
+  if (service.Wanted === 0) return "idle";
+  return /updating|started/.test(service.Update ?? "") ? "busy" : "good";
+}
+
+/**
+ * Returns the tone of a task. One that has ended is grey, unless `service` is still failing.
+ * @param {Task} task
+ * @param {Service} [service]
+ * @returns {Tone}
+ */
+export function taskTone(task, service) {
+  if (task.Paused) return "idle";
+  if (!task.Live) return service?.Failing && ["failed", "rejected"].includes(task.State) ? "bad" : "idle";
+  if (task.State === "running") return task.Error ? "warning" : "good";
+  return task.Error ? "warning" : "busy";
+}
+
+/**
+ * @param {ClusterNode} node
+ * @returns {Tone}
+ */
+export function nodeTone(node) {
+  if (node.State !== "ready") return node.State === "down" ? "bad" : "warning";
+  return node.Availability === "active" ? "good" : "idle";
+}
