@@ -10,7 +10,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 export LAB_NAME=${LAB_NAME:-swl} LAB_STATE=${LAB_STATE:-/var/tmp/swarm-lab} SWARM_BIN=${SWARM_BIN:-$PWD/target/debug/swarm}
-export SWARM_SOCKET=$LAB_STATE/h1/sock/swarm.sock
+export SWARM_SOCKET=$LAB_STATE/$LAB_NAME-h1/sock/swarm.sock
 
 if [ "${1:-}" = fixture ]; then
     "$SWARM_BIN" stack deploy --detach --resolve-image never --compose-file tests/dashboard/fixture/broken.yml broken
