@@ -13,7 +13,9 @@ use super::oidc_client::HttpOidcClient;
 use super::rate_limit::RateLimiters;
 use super::view_history::RecentStateSnapshots;
 use super::{ApiDependencies, NodeControlWithOidcHttp};
+use crate::api_types::accounts::RemoteApiPortStatus;
 use crate::app::App;
+use crate::app::accounts::wait_for_remote_api;
 use crate::app::audit::AuditDeduplicationCache;
 use crate::app::local_images::FailedImageLookups;
 use crate::app::logins::issuers::IssuerCache;
@@ -104,6 +106,12 @@ impl HandlerContext {
     /// request. Changes must be computed from such a snapshot.
     pub(super) async fn read_to_change(&self) -> Result<RequestStateSnapshot, Error> {
         Ok(self.app.read_to_change().await?)
+    }
+
+    /// Waits until the remote API port reflects the changes so far, so that a client can connect as soon as it has the
+    /// response, and returns the state of the port.
+    pub(super) async fn remote_api_port_status(&self) -> RemoteApiPortStatus {
+        RemoteApiPortStatus { port_error: wait_for_remote_api(&self.app).await }
     }
 }
 

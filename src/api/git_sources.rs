@@ -127,7 +127,8 @@ pub(super) async fn enable_webhook(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let (secret, managers) = webhook::enable(&ctx.app, &req.by, &stack).await?;
-    Ok(json(StatusCode::OK, &GitWebhookSecretResponse { secret, managers }))
+    let status = ctx.remote_api_port_status().await;
+    Ok(json(StatusCode::OK, &GitWebhookSecretResponse { secret, managers, status }))
 }
 
 /// `DELETE /x/v1/git-sources/{name}/webhook-secret`: disables the webhook.

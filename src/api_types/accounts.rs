@@ -34,6 +34,9 @@ pub(crate) struct AccountKeyResponse {
     /// Whether the token or client certificate is still valid, but expires soon and should be replaced.
     #[serde(default)]
     pub(crate) expires_soon: bool,
+    /// Whether the request for this list was authenticated with the token or client certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) current: bool,
 }
 
 /// The body of `POST /x/v1/users`.
@@ -106,6 +109,18 @@ pub(crate) struct RemoteApiAccessDetails {
     pub(crate) managers: Vec<String>,
     /// The port of the remote API; 0 if it is disabled.
     pub(crate) port: u16,
+    #[serde(flatten)]
+    pub(crate) status: RemoteApiPortStatus,
+}
+
+/// The state of the serving manager's remote API port after a change that may let a client sign in. It is also the response
+/// to the update of an account or identity provider.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RemoteApiPortStatus {
+    /// A message that says why the manager cannot open the port, and what to do. The change itself was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) port_error: Option<String>,
 }
 
 /// The response to `GET /x/v1/users/{name}/may`: whether the account is authorized to make a given API request.

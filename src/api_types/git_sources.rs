@@ -57,6 +57,8 @@ pub(crate) struct GitWebhookSecretResponse {
     pub(crate) secret: String,
     /// The addresses of the managers, each of which accepts the webhook on its remote API port.
     pub(crate) managers: Vec<std::net::IpAddr>,
+    #[serde(flatten)]
+    pub(crate) status: super::accounts::RemoteApiPortStatus,
 }
 
 /// The request to deploy a checked-out commit, which the sandbox of a git job passes to the command line's code.

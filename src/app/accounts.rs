@@ -23,6 +23,8 @@ use crate::state::{Change, Object, Precondition, State};
 const TOKEN_PREFIX: &str = "swt_";
 /// The default validity period of an access key.
 const DEFAULT_KEY_TTL: Duration = Duration::from_secs(90 * 24 * 3600);
+/// How long a request waits for this manager to open the remote API port.
+const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the cluster's access configuration: all accounts and identity providers.
 pub(crate) fn access(state: &State) -> AccessSpec {
@@ -237,6 +239,18 @@ pub(super) async fn prepare_remote_api(app: &App) -> Result<Vec<IpAddr>, Error> 
     let port = RemoteApiConnectionInfo::load_or_create(app, &app.read_to_change().await?, None)?;
     change(app, &ChangeOrigin::daemon(), |access| port.write(access)).await?;
     Ok(port.managers)
+}
+
+/// Waits until this manager listens on the remote API port, if the changes so far let any client sign in. Returns a
+/// message for the user if the port cannot be opened.
+pub(crate) async fn wait_for_remote_api(app: &App) -> Option<String> {
+    let reconciled = app.env.clock.timeout(PORT_TIMEOUT, app.control.reconcile_access_port()).await;
+    let reason = reconciled.unwrap_or_else(|_| Err("the attempt timed out".to_owned())).err()?;
+    Some(format!(
+        "remote clients cannot connect to this manager, because it cannot open port {}: {reason}; \
+         free the port, or set api-port in the node settings to another one",
+        app.control.access_port()
+    ))
 }
 
 /// Whether `text` is valid as a host name or IP address in a certificate.

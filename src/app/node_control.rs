@@ -428,6 +428,10 @@ pub trait NodeControl: Send + Sync + Debug {
     /// Returns the TLS API port for remote clients; 0 if this node does not open one.
     fn access_port(&self) -> u16;
 
+    /// Brings the TLS API port in line with this manager's cluster state now: opens the port if a client can sign in, and
+    /// renews its certificate if the managers have a new name. The error says why the port cannot be opened.
+    fn reconcile_access_port(&self) -> BoxFuture<'_, Result<(), String>>;
+
     /// Connects this worker to a manager's API in order to forward read requests. The manager serves them only if the
     /// cluster allows workers to read.
     fn connect_to_manager(&self) -> BoxFuture<'_, Result<DuplexStream, String>>;

@@ -144,7 +144,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
             env: env.clone(),
             scope: scope.clone(),
         };
-        scope.spawn("client-port", port.run());
+        scope.spawn("client-port", port.run(node.clone()));
     }
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),

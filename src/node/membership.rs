@@ -17,6 +17,7 @@ use super::keyring::Keyring;
 use super::locked::{DeferredManagerConnection, LockedNode};
 use super::manager::{ManagerStartMode, RunningManager};
 use super::record::MembershipRecord;
+use super::remote_api::RemoteApiPortHandle;
 use super::resume::is_transient;
 use super::settings::NodeSettings;
 use super::vitals::NodeHealthSources;
@@ -52,6 +53,7 @@ pub(super) struct NodeMembershipState {
     pub(super) dispatcher: watch::Sender<Option<Dispatcher>>,
     pub(super) parts: watch::Sender<NodeHealthSources>,
     pub(super) keyring: Keyring,
+    pub(super) remote_api_port: RemoteApiPortHandle,
     /// The worker components that keep running while this manager node is locked by autolock. Code that needs both this
     /// mutex and `running` takes `running` first.
     pub(super) locked: Mutex<Option<LockedNode>>,
@@ -104,6 +106,7 @@ pub(crate) fn start(settings: NodeSettings, env: Env, scope: &AsyncTaskScope) ->
     let inner = NodeMembershipState {
         keyring: Keyring::new(&settings.state_dir, &env),
         locked: Mutex::new(None),
+        remote_api_port: RemoteApiPortHandle::default(),
         settings,
         env,
         scope: scope.clone(),

@@ -254,6 +254,10 @@ impl NodeControl for NodeHandle {
         self.inner.settings.api_port
     }
 
+    fn reconcile_access_port(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.inner.remote_api_port.reconcile())
+    }
+
     fn connect_to_manager(&self) -> BoxFuture<'_, Result<DuplexStream, String>> {
         Box::pin(self.connect_to_manager_api(None))
     }

@@ -2,11 +2,13 @@
 //! in or a git webhook is enabled.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
+use super::membership::NodeHandle;
 use crate::api::RemoteApi;
 use crate::domain::Timestamp;
 use crate::domain::cluster::CertificateAuthority;
@@ -28,6 +30,28 @@ const CLOSE_DELAY: Duration = Duration::from_secs(5);
 /// How long the remote API's server certificate is used before a new one is issued. The certificate is valid for three
 /// times as long.
 const CERTIFICATE_RENEWAL_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The number of queued requests to reconcile the remote API port. Further callers wait for a free place.
+const REQUEST_QUEUE_SIZE: usize = 16;
+
+/// A request to reconcile the remote API port at once. The response says why the port cannot be opened.
+type ReconcileRequest = oneshot::Sender<Result<(), String>>;
+
+/// The handle through which API requests reach the async task of the remote API port. It stays unconnected if the port is
+/// disabled.
+#[derive(Debug, Default)]
+pub(super) struct RemoteApiPortHandle(OnceLock<mpsc::Sender<ReconcileRequest>>);
+
+impl RemoteApiPortHandle {
+    /// Returns once the remote API port matches the cluster state that this manager has applied so far.
+    pub(super) async fn reconcile(&self) -> Result<(), String> {
+        const STOPPING: &str = "the daemon is stopping";
+        let Some(requests) = self.0.get() else { return Ok(()) };
+        let (request, response) = oneshot::channel();
+        requests.send(request).await.map_err(|_| STOPPING)?;
+        response.await.map_err(|_| STOPPING)?
+    }
+}
 
 /// The desired TLS configuration of the remote API port: its CA, and the names in its server certificate.
 #[derive(Clone, Debug, PartialEq)]
@@ -79,41 +103,58 @@ fn desired_spec(view: &View, now: Timestamp) -> Option<RemoteApiTlsSpec> {
 
 impl RemoteApiPort {
     /// Opens the remote API port while a user account can sign in through it, and closes the port otherwise.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, node: NodeHandle) {
+        let (sender, mut requests) = mpsc::channel(REQUEST_QUEUE_SIZE);
+        node.inner.remote_api_port.0.get_or_init(|| sender);
         let mut open = None;
         let mut is_logged = false;
+        let mut request: Option<ReconcileRequest> = None;
         loop {
             let store = self.stores.borrow_and_update().clone();
             // The watch starts before the state is read, so that no change is missed.
-            let mut views = store.as_ref().map(Store::watch);
+            let views = store.as_ref().map(Store::watch);
             let now = self.env.clock.now();
             let spec = store.as_ref().and_then(|store| desired_spec(&store.view(), now));
-            if let Err(error) = self.reconcile(&mut open, spec).await {
-                if !std::mem::replace(&mut is_logged, true) {
-                    tracing::warn!(
-                        error = format!("{error:#}"),
-                        port = self.port,
-                        "cannot open the remote API port: set api-port to a free port, or to 0; \
-                         retrying"
-                    );
-                }
-            } else {
-                is_logged = false;
+            let outcome = self.reconcile(&mut open, spec).await.map_err(|it| format!("{it:#}"));
+            let was_logged = std::mem::replace(&mut is_logged, outcome.is_err());
+            if let (Err(error), false) = (&outcome, was_logged) {
+                tracing::warn!(
+                    error,
+                    port = self.port,
+                    "cannot open the remote API port: set api-port to a free port, or to 0; \
+                     retrying"
+                );
             }
-            let changed = async {
-                match &mut views {
-                    // An error means that the store is closing, which `stores` also signals.
-                    Some(views) => drop(views.changed().await),
-                    None => std::future::pending().await,
-                }
-            };
+            if let Some(request) = request.take() {
+                // The caller may have timed out.
+                drop(request.send(outcome));
+            }
             tokio::select! {
-                changed = self.stores.changed() => if changed.is_err() { return },
-                () = changed => {}
-                () = self.env.clock.sleep(POLL_INTERVAL) => {}
+                Some(next) = requests.recv() => request = Some(next),
+                due = self.next_check(views) => if due.is_err() { return },
             }
-            self.env.clock.sleep(MIN_RECONCILE_INTERVAL).await;
         }
+    }
+
+    /// Waits until the remote API port should be checked again. Fails when the node has stopped.
+    async fn next_check(
+        &mut self,
+        views: Option<watch::Receiver<View>>,
+    ) -> Result<(), watch::error::RecvError> {
+        let changed = async {
+            match views {
+                // An error means that the store is closing, which `stores` also signals.
+                Some(mut views) => drop(views.changed().await),
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            changed = self.stores.changed() => changed?,
+            () = changed => {}
+            () = self.env.clock.sleep(POLL_INTERVAL) => {}
+        }
+        self.env.clock.sleep(MIN_RECONCILE_INTERVAL).await;
+        Ok(())
     }
 
     async fn reconcile(

@@ -82,3 +82,20 @@ fn deployer_works_remotely_within_its_stack() {
         as_user(&lab, &format!("{with_token} exec shop_db.1 cat /data/file")).out == "first"
     });
 }
+
+#[test]
+fn the_api_port_is_open_when_a_command_returns_or_the_user_is_warned() {
+    let lab = Lab::cluster(1, 1);
+    let bind = || std::net::TcpListener::bind("0.0.0.0:2376").unwrap();
+    let other_program = lab.in_network_namespace(1, bind);
+    lab.swarm(1, &["user", "add", "ci", "--program"]);
+    lab.swarm(1, &["token", "create", "ci"]);
+    for command in [&["grant", "ci", "viewer"], &["token", "create", "ci"]] {
+        let done = lab.try_swarm(1, command);
+        assert!(done.ok && done.err.contains("cannot open port 2376"), "{done:?}");
+    }
+    drop(other_program);
+    let done = lab.try_swarm(1, &["token", "create", "ci"]);
+    lab.in_network_namespace(1, || std::net::TcpStream::connect("127.0.0.1:2376")).unwrap();
+    assert!(done.ok && !done.err.contains("WARNING"), "{done:?}");
+}

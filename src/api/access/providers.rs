@@ -52,8 +52,10 @@ pub(in crate::api) async fn create(
         ..IdentityProvider::default()
     };
     let port = accounts::add_provider(&ctx.app, &req.by, &new, request.address).await?;
-    let shown =
-        CreatedIdentityProvider { name: new.name, connection: connection_details(&ctx, &port) };
+    let shown = CreatedIdentityProvider {
+        name: new.name,
+        connection: connection_details(&ctx, &port).await,
+    };
     Ok(json(StatusCode::CREATED, &shown))
 }
 
@@ -85,5 +87,5 @@ pub(in crate::api) async fn update(
         enable: request.enable,
     };
     accounts::update_provider(&ctx.app, &req.by, &name, &request).await?;
-    Ok(StatusCode::OK.into_response())
+    Ok(json(StatusCode::OK, &ctx.remote_api_port_status().await))
 }

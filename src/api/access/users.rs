@@ -31,11 +31,13 @@ pub(in crate::api) async fn list(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let now = ctx.deps.env.clock.now();
-    let shown: Vec<_> = access(&read.view).accounts.iter().map(|it| account(it, now)).collect();
+    let current_key = req.by.actor.as_ref().map_or("", |actor| actor.key.as_str());
+    let shown: Vec<_> =
+        access(&read.view).accounts.iter().map(|it| account(it, now, current_key)).collect();
     Ok(read.json(&shown))
 }
 
-fn account(it: &Account, now: Timestamp) -> AccountResponse {
+fn account(it: &Account, now: Timestamp, current_key: &str) -> AccountResponse {
     let key = |key: &AccessKey| AccountKeyResponse {
         id: key.id().to_owned(),
         kind: key.kind,
@@ -43,6 +45,7 @@ fn account(it: &Account, now: Timestamp) -> AccountResponse {
         until: key.until.to_string(),
         ended: now > key.until,
         expires_soon: key.expires_soon(now),
+        current: key.id() == current_key,
     };
     AccountResponse {
         name: it.name.clone(),
@@ -87,7 +90,7 @@ pub(in crate::api) async fn update(
         extract::typed(extract::json(&body, &[])?)?;
     let request = AccountUpdate { disabled, grant, revoke };
     accounts::update(&ctx.app, &req.by, &name, &request).await?;
-    Ok(StatusCode::OK.into_response())
+    Ok(json(StatusCode::OK, &ctx.remote_api_port_status().await))
 }
 
 /// `POST /x/v1/users/{name}/keys`: creates an access key. This is the only response that contains its secret.
@@ -106,7 +109,7 @@ pub(in crate::api) async fn create_key(
         certificate: String::new(),
         key: String::new(),
         until: key.until.to_string(),
-        connection: connection_details(&ctx, &port),
+        connection: connection_details(&ctx, &port).await,
     };
     match secret {
         AccessKeySecret::Token(token) => issued.token = token,
@@ -120,7 +123,7 @@ pub(in crate::api) async fn create_key(
 
 /// Returns what a remote client needs to connect: the managers' addresses, their TLS API port and the CA certificate for
 /// that port.
-pub(super) fn connection_details(
+pub(super) async fn connection_details(
     ctx: &HandlerContext,
     port: &RemoteApiConnectionInfo,
 ) -> RemoteApiAccessDetails {
@@ -128,6 +131,7 @@ pub(super) fn connection_details(
         root: port.root_pem().to_owned(),
         managers: port.managers.iter().map(ToString::to_string).collect(),
         port: ctx.deps.control.access_port(),
+        status: ctx.remote_api_port_status().await,
     }
 }
 

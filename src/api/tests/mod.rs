@@ -281,6 +281,10 @@ impl NodeControl for MockControl {
         2376
     }
 
+    fn reconcile_access_port(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     fn apply_autolock(&self) -> BoxFuture<'_, Result<(), NodeControlError>> {
         Box::pin(async move {
             *self.followed.lock().unwrap() += 1;

@@ -19,7 +19,8 @@ use self::list::{ListAccountCredentialsArgs, ListUsersArgs};
 use super::os;
 use super::shell::CommandContext;
 use crate::api_types::accounts::{
-    CreateAccountRequest, IssueKeyRequest, RemoteApiAccessDetails, UpdateAccountRequest,
+    CreateAccountRequest, IssueKeyRequest, RemoteApiAccessDetails, RemoteApiPortStatus,
+    UpdateAccountRequest,
 };
 use crate::domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
 use crate::domain::text::duration::DurationSyntax;
@@ -233,7 +234,8 @@ impl AccountNamesArgs {
         let request =
             UpdateAccountRequest { disabled: Some(disabled), ..UpdateAccountRequest::default() };
         for name in &self.names {
-            shell.client.update_account(name, &request).await?;
+            let status = shell.client.update_account(name, &request).await?;
+            warn_of_port_error(shell, &status)?;
             shell.out.line(name)?;
         }
         Ok(())
@@ -269,7 +271,7 @@ impl ContextFileArgs {
             address: self.address.clone(),
         };
         let made = shell.client.issue_key(name, &request).await?;
-        warn_if_remote_api_disabled(shell, &made.connection)?;
+        warn_if_remote_api_closed(shell, &made.connection)?;
         let hosts = self
             .address
             .clone()
@@ -306,7 +308,7 @@ impl ContextFileArgs {
     }
 }
 
-fn warn_if_remote_api_disabled(
+fn warn_if_remote_api_closed(
     shell: &mut CommandContext,
     connection: &RemoteApiAccessDetails,
 ) -> anyhow::Result<()> {
@@ -315,6 +317,17 @@ fn warn_if_remote_api_disabled(
             "WARNING: the remote API is disabled on this manager (api-port is 0), so remote \
              clients cannot connect to it",
         )?;
+    }
+    warn_of_port_error(shell, &connection.status)
+}
+
+/// Prints a warning if the serving manager cannot open its remote API port.
+pub(super) fn warn_of_port_error(
+    shell: &mut CommandContext,
+    status: &RemoteApiPortStatus,
+) -> anyhow::Result<()> {
+    if let Some(error) = &status.port_error {
+        shell.out.note(format_args!("WARNING: {error}"))?;
     }
     Ok(())
 }
@@ -344,7 +357,7 @@ impl CreateTokenArgs {
             address: self.address.clone(),
         };
         let made = shell.client.issue_key(&self.name, &request).await?;
-        warn_if_remote_api_disabled(shell, &made.connection)?;
+        warn_if_remote_api_closed(shell, &made.connection)?;
         shell.out.line(&made.token)?;
         if let Some(file) = &self.ca {
             std::fs::write(file, &made.connection.root)
@@ -379,7 +392,8 @@ impl GrantArgs {
         }
         let (grant, revoke) = change.fields(grant);
         let request = UpdateAccountRequest { disabled: None, grant, revoke };
-        shell.client.update_account(&self.name, &request).await?;
+        let status = shell.client.update_account(&self.name, &request).await?;
+        warn_of_port_error(shell, &status)?;
         shell.out.line(&self.name)?;
         Ok(())
     }

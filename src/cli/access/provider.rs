@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 
-use super::{RoleGrantAction, dashboard_url, warn_if_remote_api_disabled};
+use super::{RoleGrantAction, dashboard_url, warn_if_remote_api_closed, warn_of_port_error};
 use crate::api_types::accounts::{CreateIdentityProviderRequest, UpdateIdentityProviderRequest};
 use crate::cli::os;
 use crate::cli::shell::CommandContext;
@@ -162,7 +162,8 @@ pub(super) async fn update_claim_grant(
     let (grant, revoke) = change.fields(ClaimGrant { claims: BTreeMap::from_iter(claims), to });
     let request =
         UpdateIdentityProviderRequest { grant, revoke, ..UpdateIdentityProviderRequest::default() };
-    shell.client.update_provider(provider, &request).await?;
+    let status = shell.client.update_provider(provider, &request).await?;
+    warn_of_port_error(shell, &status)?;
     shell.out.line(provider)?;
     Ok(())
 }
@@ -231,7 +232,8 @@ impl IdentityProviderCommand {
                     secret: read_client_secret(settings.client_secret.as_deref())?,
                     ..UpdateIdentityProviderRequest::default()
                 };
-                shell.client.update_provider(&name, &request).await?;
+                let status = shell.client.update_provider(&name, &request).await?;
+                warn_of_port_error(shell, &status)?;
                 shell.out.line(&name)?;
                 Ok(())
             }
@@ -249,7 +251,8 @@ impl IdentityProviderCommand {
                     ..UpdateIdentityProviderRequest::default()
                 };
                 for name in &names {
-                    shell.client.update_provider(name, &request).await?;
+                    let status = shell.client.update_provider(name, &request).await?;
+                    warn_of_port_error(shell, &status)?;
                     shell.out.line(name)?;
                 }
                 Ok(())
@@ -278,7 +281,7 @@ impl AddProviderArgs {
             address: address.clone(),
         };
         let connection = shell.client.create_provider(&request).await?.connection;
-        warn_if_remote_api_disabled(shell, &connection)?;
+        warn_if_remote_api_closed(shell, &connection)?;
         shell.out.line(&name)?;
         if let Some(file) = &ca {
             std::fs::write(file, &connection.root)

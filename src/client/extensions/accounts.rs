@@ -1,9 +1,11 @@
 //! The routes below `/x/v1/users` and `/x/v1/providers`.
 
+use anyhow::Context as _;
+
 use crate::api_types::accounts::{
     AccountResponse, AuthorizationResponse, CreateAccountRequest, CreateIdentityProviderRequest,
     CreatedIdentityProvider, IdentityProviderResponse, IssueKeyRequest, IssuedCredential,
-    UpdateAccountRequest, UpdateIdentityProviderRequest,
+    RemoteApiPortStatus, UpdateAccountRequest, UpdateIdentityProviderRequest,
 };
 use crate::api_types::login::CallerResponse;
 use crate::client::{ApiPath, Client, is_not_found};
@@ -15,6 +17,14 @@ fn users_path() -> ApiPath {
 
 fn providers_path() -> ApiPath {
     ApiPath::new(["x", "v1", "providers"])
+}
+
+/// Decodes the response to the update of an account or identity provider. An older daemon sends no body.
+fn port_status(body: &[u8]) -> anyhow::Result<RemoteApiPortStatus> {
+    if body.is_empty() {
+        return Ok(RemoteApiPortStatus::default());
+    }
+    serde_json::from_slice(body).context("cannot decode the response to the update")
 }
 
 impl Client {
@@ -61,8 +71,8 @@ impl Client {
         &self,
         name: &str,
         request: &UpdateAccountRequest,
-    ) -> anyhow::Result<()> {
-        self.post(&users_path().join([name, "update"]), request).await
+    ) -> anyhow::Result<RemoteApiPortStatus> {
+        port_status(&self.post_raw(&users_path().join([name, "update"]), request, None).await?)
     }
 
     /// Removes an account with its API tokens and client certificates.
@@ -113,8 +123,8 @@ impl Client {
         &self,
         name: &str,
         request: &UpdateIdentityProviderRequest,
-    ) -> anyhow::Result<()> {
-        self.post(&providers_path().join([name, "update"]), request).await
+    ) -> anyhow::Result<RemoteApiPortStatus> {
+        port_status(&self.post_raw(&providers_path().join([name, "update"]), request, None).await?)
     }
 
     /// Removes an identity provider and ends its sessions.

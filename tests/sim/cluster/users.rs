@@ -148,6 +148,10 @@ impl NodeControl for Control {
         0
     }
 
+    fn reconcile_access_port(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     fn join_tokens(&self, _: &Cluster) -> Result<JoinTokens, NodeControlError> {
         unsupported()
     }

@@ -89,6 +89,7 @@ impl StackGitCommand {
             }
             Self::Webhook { stack, disable: false } => {
                 let webhook = shell.client.enable_git_webhook(&stack).await?;
+                crate::cli::access::warn_of_port_error(shell, &webhook.status)?;
                 for manager in webhook.managers {
                     let address = SocketAddr::new(manager, DEFAULT_API_PORT);
                     shell.out.line(format_args!(
