@@ -4,6 +4,7 @@
 //! is recorded from its request (`calls`).
 
 mod calls;
+pub(super) mod key_usage;
 pub(super) mod search;
 
 use http::StatusCode;

@@ -58,8 +58,7 @@ impl EventFilter {
             let name = message.attributes.get("name");
             message.id.starts_with(text) || name.is_some_and(|name| name.starts_with(text))
         };
-        // Every account may read the nodes.
-        (message.kind == "node" || self.caller.sees(&message.labels))
+        message.is_visible_to(&self.caller)
             && self.filters.any("type", |kind| kind == message.kind)
             && self.filters.any("scope", |scope| scope == "swarm")
             && self.filters.any("event", |action| action == message.action)

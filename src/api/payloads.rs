@@ -11,7 +11,9 @@ use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
 use super::{convert, lookup, schemas};
-use crate::app::payloads::{self, SecretOrConfigRemovalMode, SecretOrConfigRequest};
+use crate::app::payloads::{
+    self, HIDDEN_CONSUMER, SecretOrConfigRemovalMode, SecretOrConfigRequest,
+};
 use crate::domain::secret::PayloadSpec;
 use crate::domain::text::base64;
 use crate::state::{ObjectKey, SecretOrConfigConsumer, View};
@@ -57,7 +59,11 @@ fn with_users(
     users: impl FnOnce() -> Vec<SecretOrConfigConsumer>,
 ) -> Result<Value, Error> {
     if req.params.strict_bool("users")? {
-        let user = |it: &SecretOrConfigConsumer| json!({"Text": it.to_string(), "TakesAnyReplacement": it.takes_any_replacement()});
+        let user = |it: &SecretOrConfigConsumer| {
+            let is_visible = req.by.caller.sees_consumer(view, it);
+            let text = if is_visible { it.to_string() } else { HIDDEN_CONSUMER.to_owned() };
+            json!({"Text": text, "TakesAnyReplacement": it.takes_any_replacement()})
+        };
         shown["UsedBy"] = users().iter().chain(&view.history_consumer(key)).map(user).collect();
     }
     Ok(shown)

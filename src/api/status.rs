@@ -16,6 +16,7 @@ use crate::api_types::status::{
 use crate::health::report::{DataFormatUpgrade, DataFormatUpgradeBlocker, member_name};
 use crate::health::{ClusterSummary, NodeLifecyclePhase, REMOVED, RaisedAlarm};
 use crate::raft::Store;
+use crate::state::View;
 
 fn plain(status: StatusCode, text: impl Into<String>) -> Response {
     let mut text = text.into();
@@ -104,7 +105,7 @@ pub(super) async fn status(State(ctx): State<HandlerContext>, req: ApiRequest) -
             .map(super::backups::schedule),
         cluster: report.cluster.as_ref().map(|summary| cluster(&check, summary, store.as_ref())),
         upgrade: report.upgrade.as_ref().map(upgrade),
-        alarms: check.raised.iter().map(alarm).collect(),
+        alarms: check.raised.iter().map(|it| alarm(it, check.view.as_ref())).collect(),
     };
     json(StatusCode::OK, &shown)
 }
@@ -172,14 +173,16 @@ fn cluster(
     }
 }
 
-fn alarm(raised: &RaisedAlarm) -> StatusAlarm {
+fn alarm(raised: &RaisedAlarm, view: Option<&View>) -> StatusAlarm {
     let RaisedAlarm { alarm, since } = raised;
+    let service = view.and_then(|view| view.service(alarm.service(view)?));
     StatusAlarm {
         name: alarm.name.as_str().to_owned(),
         subject: alarm.subject.clone(),
         severity: alarm.name.severity().as_str().to_owned(),
         since: since.to_string(),
         text: alarm.text.clone(),
+        service: service.map(|it| it.name.clone()),
     }
 }
 

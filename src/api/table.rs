@@ -7,15 +7,16 @@ use axum::routing::{MethodFilter, any, on};
 use serde_json::json;
 
 use super::access::{code_flow, login, providers, users};
-use super::audit::search;
+use super::audit::{key_usage, search};
 use super::rest::{self, containers, document, example, policies};
 use super::route_entry::{ApiRoute, RouteAccessRule, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
     attachments, autoscale, backups, capacity, cluster_images, dashboard, deploy_check, events,
     explain, git_builds, git_sources, images, instances, map, metrics, network_rules, networks,
-    nodes, one_off, payloads, ports, rebalance, recovery, registry_auth, remote, routes,
-    service_logs, services, stack_history, status, swarm, system, tasks, usage,
+    nodes, one_off, payload_reports, payloads, ports, rebalance, recent_events, recovery,
+    registry_auth, remote, routes, service_logs, services, stack_history, status, swarm, system,
+    tasks, usage,
 };
 use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
 use crate::api_types::stacks::MAX_CHECK_BYTES;
@@ -85,6 +86,7 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/readyz", status::readyz, See, Swarm).monitored(),
     route!(GET, "/metrics", metrics::page, See, Swarm).monitored(),
     route!(GET, "/events", events::stream, See, Filtered),
+    route!(GET, "/x/v1/events", recent_events::stream, See, Filtered),
     route!(GET, "/x/v1/status", status::status, See, Filtered),
     route!(GET, "/x/v1/map", map::stream, See, Each(Service)),
     route!(GET, "/x/v1/routes", routes::list, See, Filtered),
@@ -124,6 +126,10 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/secrets/{id}", payloads::inspect_secret, See, One(Secret)),
     route!(GET, "/configs", payloads::list_configs, See, Each(Config)),
     route!(GET, "/configs/{id}", payloads::inspect_config, See, One(Config)),
+    route!(GET, "/x/v1/secrets", payload_reports::list_secrets, See, Filtered),
+    route!(GET, "/x/v1/secrets/{id}", payload_reports::inspect_secret, See, One(Secret)),
+    route!(GET, "/x/v1/configs", payload_reports::list_configs, See, Filtered),
+    route!(GET, "/x/v1/configs/{id}", payload_reports::inspect_config, See, One(Config)),
     route!(GET, "/networks", networks::list, See, Each(Network)),
     route!(GET, "/networks/{id}", networks::inspect, See, One(Network)),
     route!(GET, "/api/openapi.json", document::serve, Know, Swarm)
@@ -218,6 +224,10 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/configs/create", payloads::create_config, Deploy, Each(Config)),
     route!(POST, "/configs/{id}/update", payloads::update_config, Deploy, One(Config)),
     route!(DELETE, "/configs/{id}", payloads::remove_config, Deploy, One(Config)),
+    route!(POST, "/x/v1/secrets", payloads::create_secret, Deploy, Each(Secret)),
+    route!(DELETE, "/x/v1/secrets/{id}", payloads::remove_secret, Deploy, One(Secret)),
+    route!(POST, "/x/v1/configs", payloads::create_config, Deploy, Each(Config)),
+    route!(DELETE, "/x/v1/configs/{id}", payloads::remove_config, Deploy, One(Config)),
     route!(POST, "/networks/create", networks::create, Deploy, Each(Network)),
     route!(DELETE, "/networks/{id}", networks::remove, Deploy, One(Network)),
     route!(POST, "/api/containers", containers::create, Deploy, Each(Service))
@@ -306,6 +316,7 @@ const ROUTES: &[ApiRoute] = &[
     ),
     route!(GET, "/x/v1/audit", search::list, Admin, Swarm),
     route!(GET, "/x/v1/audit/verify", search::verify, Admin, Swarm),
+    route!(GET, "/x/v1/audit/keys", key_usage::list, Admin, Swarm),
     route!(GET, "/x/v1/audit/limits", search::limits, Admin, Swarm),
     route!(POST, "/x/v1/audit/limits", search::set_limits, Admin, Swarm),
     route!(GET, "/x/v1/users", users::list, Admin, Swarm),

@@ -1,5 +1,7 @@
 //! The bodies of the routes below `/x/v1/audit`. The body of `/x/v1/audit/limits` is the domain's `AuditLimits`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -19,6 +21,28 @@ pub(crate) struct AuditRecordResponse {
     /// is complete.
     #[serde(flatten)]
     pub(crate) unknown_fields: Map<String, Value>,
+}
+
+/// The response to `GET /x/v1/audit/keys`: the last use of each token and client certificate, according to the audit log.
+/// Reads are recorded as a login at most every 12 hours, so a key may have been used that much later.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct KeyUsageResponse {
+    /// The last recorded use of each key that has one, by the key's ID.
+    pub(crate) keys: BTreeMap<String, RecordedKeyUse>,
+    /// The time of the oldest audit record that was searched, if the search ended at its limit. A key without a recorded
+    /// use may have been used before this time.
+    pub(crate) searched_since: Option<String>,
+}
+
+/// The newest audit record of a request that was authenticated with a given token or client certificate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RecordedKeyUse {
+    /// The time of the request, in RFC 3339 format.
+    pub(crate) at: String,
+    /// The address from which the request came.
+    pub(crate) from: String,
 }
 
 /// The result for one manager in the response to `GET /x/v1/audit/verify`.

@@ -186,4 +186,7 @@ pub(crate) struct StatusAlarm {
     pub(crate) severity: String,
     pub(crate) since: String,
     pub(crate) text: String,
+    /// The name of the service that the alarm is about, if it is about exactly one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) service: Option<String>,
 }

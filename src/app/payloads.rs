@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use super::error::{Error, GrpcStatusCode};
-use super::{App, ChangeOrigin, admit, lookup};
+use super::{App, Caller, ChangeOrigin, admit, lookup};
+use crate::domain::access::{Account, Permission};
 use crate::domain::certificate::{self, CERTIFICATE};
 use crate::domain::secret::{PayloadSpec, Sensitive};
 use crate::domain::validate::InvalidField;
 use crate::domain::{Config, ConfigId, Meta, Revision, Secret, SecretId};
 use crate::env::crypto::{check_site_key, constant_time_eq};
 use crate::raft::Store;
-use crate::state::{Change, Object, ObjectKey, Precondition, SecretOrConfigConsumer};
+use crate::state::{Change, Object, ObjectKey, Precondition, SecretOrConfigConsumer, State};
 
 /// A request to create or update a secret or config. In an update, `data` may be absent.
 #[derive(Debug)]
@@ -108,19 +109,65 @@ pub(crate) enum SecretOrConfigRemovalMode {
     Forced,
 }
 
+/// The text that stands for the consumers of a secret or config that the caller may not see.
+pub(crate) const HIDDEN_CONSUMER: &str = "an object that this account may not see";
+
+/// Returns the weakest mode in which a secret or config with these consumers can be removed; `None` if containers use it.
+pub(crate) fn required_removal_mode(
+    users: &[SecretOrConfigConsumer],
+) -> Option<SecretOrConfigRemovalMode> {
+    if users.iter().any(|it| matches!(it, SecretOrConfigConsumer::Containers(_))) {
+        return None;
+    }
+    Some(if users.iter().any(SecretOrConfigConsumer::is_current) {
+        SecretOrConfigRemovalMode::Forced
+    } else {
+        SecretOrConfigRemovalMode::IfUnused
+    })
+}
+
+/// Whether the caller has the permission to remove a secret or config, regardless of its consumers.
+pub(crate) fn may_remove(state: &State, caller: &Caller, key: ObjectKey) -> bool {
+    let change = Change::Delete { key, expect: Precondition::Present };
+    caller.authorize_changes(state, &[change]).is_ok()
+}
+
+/// Whether the caller may read the content of a config, which takes the permission to change the config.
+pub(crate) fn may_read_content(caller: &Caller, config: &Config) -> bool {
+    let may_change = |account: &Account| {
+        let labels = Some(&config.spec.labels);
+        account.may(Permission::Deploy, labels, None).map_err(|it| it.to_string())
+    };
+    caller.authorize_account(may_change).is_ok()
+}
+
 impl SecretOrConfigRemovalMode {
-    fn check(self, kind: &str, name: &str, users: &[SecretOrConfigConsumer]) -> Result<(), Error> {
-        // The state machine rejects the removal of what containers use, with Docker's message.
-        let has_containers =
-            users.iter().any(|it| matches!(it, SecretOrConfigConsumer::Containers(_)));
-        if users.is_empty() || has_containers || self == Self::Forced {
-            return Ok(());
+    /// Checks that a secret or config with these consumers can be removed in this mode. The error names only the consumers
+    /// that the caller may see.
+    fn check(
+        self,
+        (state, caller): (&State, &Caller),
+        (kind, name): (&str, &str),
+        users: &[SecretOrConfigConsumer],
+    ) -> Result<(), Error> {
+        let is_visible = |it: &SecretOrConfigConsumer| caller.sees_consumer(state, it);
+        let remedy = match required_removal_mode(users) {
+            // The state machine rejects the removal of what containers use, with Docker's message.
+            None if users.iter().all(is_visible) => return Ok(()),
+            None => "ask an admin".to_owned(),
+            Some(required) if required == Self::IfUnused || self == Self::Forced => return Ok(()),
+            Some(_) => {
+                format!(
+                    "replace it there first, or remove it anyway with `swarm {kind} rm --force`"
+                )
+            }
+        };
+        let mut texts: Vec<String> =
+            users.iter().filter(|it| is_visible(it)).map(ToString::to_string).collect();
+        if texts.len() < users.len() {
+            texts.push(HIDDEN_CONSUMER.to_owned());
         }
-        let users: Vec<String> = users.iter().map(ToString::to_string).collect();
-        Err(Error::invalid(format!(
-            "{kind} '{name}' is in use by {}: replace it there first, or remove it anyway with `swarm {kind} rm --force`",
-            users.join(", ")
-        )))
+        Err(Error::invalid(format!("{kind} '{name}' is in use by {}: {remedy}", texts.join(", "))))
     }
 }
 
@@ -134,7 +181,7 @@ pub(crate) async fn remove_secret(
     let read = app.read_to_change().await?;
     let secret = lookup::secret(&read.view, text)?;
     let users = read.view.users_of_secret(secret, app.env.clock.now());
-    removal.check("secret", &secret.spec.name, &users)?;
+    removal.check((&read.view, &by.caller), ("secret", &secret.spec.name), &users)?;
     let key = ObjectKey::Secret(secret.id);
     let change = Change::Delete { key, expect: Precondition::Present };
     app.propose(&read.store, by, vec![change]).await?;
@@ -181,7 +228,8 @@ pub(crate) async fn remove_config(
 ) -> Result<(), Error> {
     let read = app.read_to_change().await?;
     let config = lookup::config(&read.view, text)?;
-    removal.check("config", &config.spec.name, &read.view.users_of_config(config))?;
+    let users = read.view.users_of_config(config);
+    removal.check((&read.view, &by.caller), ("config", &config.spec.name), &users)?;
     let key = ObjectKey::Config(config.id);
     let change = Change::Delete { key, expect: Precondition::Present };
     app.propose(&read.store, by, vec![change]).await?;

@@ -1,9 +1,9 @@
 //! The objects that a caller may see in cluster-wide reports, such as the status, events, routes and resource usage.
 
 use super::{Caller, Error};
-use crate::domain::access::{NO_LABELS, Permission};
+use crate::domain::access::{Account, NO_LABELS, Permission};
 use crate::domain::{Labels, ServiceId};
-use crate::state::State;
+use crate::state::{SecretOrConfigConsumer, State};
 
 impl Caller {
     /// Whether the caller may see the objects of all stacks.
@@ -51,6 +51,31 @@ impl Caller {
             Self::Anonymous => false,
             Self::Root => true,
             Self::Account(account) => state.is_volume_visible(account, volume),
+        }
+    }
+
+    /// Whether the caller may learn that this consumer uses a secret or config.
+    pub(crate) fn sees_consumer(&self, state: &State, consumer: &SecretOrConfigConsumer) -> bool {
+        match consumer {
+            SecretOrConfigConsumer::Containers(service)
+            | SecretOrConfigConsumer::Backups { service, .. }
+            | SecretOrConfigConsumer::ErrorPage(service)
+            | SecretOrConfigConsumer::PreviousVersion(service) => {
+                self.sees_service_named(state, service)
+            }
+            SecretOrConfigConsumer::GitSource(stack)
+            | SecretOrConfigConsumer::StackHistory(stack) => {
+                let in_stack = |account: &Account| {
+                    account.may_in_stack(Permission::See, stack).map_err(|it| it.to_string())
+                };
+                self.authorize_account(in_stack).is_ok()
+            }
+            SecretOrConfigConsumer::DefaultErrorPage
+            | SecretOrConfigConsumer::Certificate(_)
+            | SecretOrConfigConsumer::RedundantCertificate(_)
+            | SecretOrConfigConsumer::AcmeDns
+            | SecretOrConfigConsumer::AcmeBinding
+            | SecretOrConfigConsumer::AcmeAccount => self.sees_everything(),
         }
     }
 

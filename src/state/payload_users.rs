@@ -3,11 +3,12 @@
 //! `apply` only enforces references by ID, which managers of all releases must evaluate alike. The application layer
 //! checks the other references with this module.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::State;
+use super::{ObjectKey, State};
 use crate::domain::certificate::{
-    ACME_SERVER, AcmeSecretKind, ProxyCertificateInfo, StoredAcmeRecordKind,
+    ACME_SERVER, AcmeSecretKind, CERTIFICATE, ProxyCertificateInfo, StoredAcmeRecordKind,
 };
 use crate::domain::secret::reference::SecretOrConfigReference;
 use crate::domain::{Config, Secret, Timestamp};
@@ -37,6 +38,12 @@ pub enum SecretOrConfigConsumer {
     AcmeBinding,
     /// The secret is used for the cluster's account at the ACME certificate authority.
     AcmeAccount,
+    /// The secret holds the credentials of the git repository that the named stack follows.
+    GitSource(String),
+    /// The secret holds one of several valid TLS certificates for this host name of a route.
+    RedundantCertificate(String),
+    /// Only the previous version of the named service uses the secret or config, so a rollback needs it.
+    PreviousVersion(String),
     /// A recorded deployment of the named stack uses the secret or config, so a rollback may need it.
     StackHistory(String),
 }
@@ -46,6 +53,15 @@ impl SecretOrConfigConsumer {
     #[must_use]
     pub const fn takes_any_replacement(&self) -> bool {
         matches!(self, Self::Certificate(_))
+    }
+
+    /// Whether this consumer would stop working at once without the secret or config.
+    #[must_use]
+    pub const fn is_current(&self) -> bool {
+        !matches!(
+            self,
+            Self::RedundantCertificate(_) | Self::PreviousVersion(_) | Self::StackHistory(_)
+        )
     }
 }
 
@@ -73,6 +89,15 @@ impl fmt::Display for SecretOrConfigConsumer {
             Self::AcmeBinding => {
                 f.write_str("ACME certificate orders (`swarm update --acme-eab-secret`)")
             }
+            Self::GitSource(stack) => {
+                write!(f, "the git repository of stack {stack} (`swarm stack unfollow`)")
+            }
+            Self::RedundantCertificate(host) => {
+                write!(f, "the route for {host} (it has another valid certificate)")
+            }
+            Self::PreviousVersion(service) => {
+                write!(f, "the previous version of service {service} (`swarm service rollback`)")
+            }
             Self::StackHistory(stack) => {
                 write!(f, "the history of stack {stack} (`swarm stack rollback --to`)")
             }
@@ -83,92 +108,168 @@ impl fmt::Display for SecretOrConfigConsumer {
     }
 }
 
+/// A secret or config, and one of its consumers.
+type SecretOrConfigUse = (ObjectKey, SecretOrConfigConsumer);
+
+/// Returns the consumers that currently depend on one secret or config, sorted and without duplicates.
+fn current_consumers(key: ObjectKey, uses: Vec<SecretOrConfigUse>) -> Vec<SecretOrConfigConsumer> {
+    let own = uses.into_iter().filter(|(used, consumer)| *used == key && consumer.is_current());
+    own.map(|(_, consumer)| consumer).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
 impl State {
     /// Returns everything that currently depends on a secret, such as services, backups and routes.
     #[must_use]
     pub fn users_of_secret(&self, secret: &Secret, now: Timestamp) -> Vec<SecretOrConfigConsumer> {
-        let is_named = |name: &str| self.secrets_named(name).is_some_and(|it| it.id == secret.id);
-        let mut users = self.service_users(|service, reference| match reference {
-            SecretOrConfigReference::ContainerSecret(id) => {
-                (id == secret.id).then(|| SecretOrConfigConsumer::Containers(service.to_owned()))
-            }
-            SecretOrConfigReference::BackupCredentials { volume, secret } => is_named(&secret)
-                .then(|| SecretOrConfigConsumer::Backups { service: service.to_owned(), volume }),
-            SecretOrConfigReference::ContainerConfig(_) | SecretOrConfigReference::ErrorPage(_) => {
-                None
-            }
-        });
-        let acme = self.cluster.as_ref().and_then(|it| it.spec.acme.clone()).unwrap_or_default();
-        users.extend(acme.secrets().filter(|(name, _)| is_named(name)).map(
-            |(_, kind)| match kind {
-                AcmeSecretKind::UpdateKey | AcmeSecretKind::Variables => {
-                    SecretOrConfigConsumer::AcmeDns
-                }
-                AcmeSecretKind::AccountKey => SecretOrConfigConsumer::AcmeBinding,
-            },
-        ));
-        let is_account = StoredAcmeRecordKind::of(secret) == Some(StoredAcmeRecordKind::Account)
-            && secret.spec.labels.get(ACME_SERVER).is_some_and(|it| it == acme.directory());
-        users.extend((is_account && !acme.off).then_some(SecretOrConfigConsumer::AcmeAccount));
-        users.extend(
-            self.hosts_depending_on(secret, now)
-                .into_iter()
-                .map(SecretOrConfigConsumer::Certificate),
-        );
-        users.sort();
-        users.dedup();
-        users
+        let mut uses = self.uses_by_services();
+        uses.extend(self.uses_by_settings());
+        if secret.spec.labels.contains_key(CERTIFICATE) {
+            uses.extend(self.uses_by_routes(now));
+        }
+        current_consumers(ObjectKey::Secret(secret.id), uses)
     }
 
     /// Returns everything that currently depends on a config, such as services and error pages.
     #[must_use]
     pub fn users_of_config(&self, config: &Config) -> Vec<SecretOrConfigConsumer> {
-        let is_first_of = |names: &[String]| {
-            let first = names.iter().find_map(|name| self.configs_named(name));
-            first.is_some_and(|it| it.id == config.id)
-        };
-        let mut users =
-            self.service_users(|service, reference| match reference {
-                SecretOrConfigReference::ContainerConfig(id) => (id == config.id)
-                    .then(|| SecretOrConfigConsumer::Containers(service.to_owned())),
-                SecretOrConfigReference::ErrorPage(names) => is_first_of(&names)
-                    .then(|| SecretOrConfigConsumer::ErrorPage(service.to_owned())),
-                SecretOrConfigReference::ContainerSecret(_)
-                | SecretOrConfigReference::BackupCredentials { .. } => None,
-            });
-        let front = self.cluster.as_ref().and_then(|it| it.spec.front.as_ref());
-        let is_default = front.is_some_and(|it| is_first_of(std::slice::from_ref(&it.page)));
-        users.extend(is_default.then_some(SecretOrConfigConsumer::DefaultErrorPage));
-        users.sort();
-        users.dedup();
-        users
+        let mut uses = self.uses_by_services();
+        uses.extend(self.uses_by_settings());
+        current_consumers(ObjectKey::Config(config.id), uses)
     }
 
-    /// The consumers of a secret or config among the current service specs. Services that are being removed are ignored,
-    /// so that a stack can be removed in one step.
-    fn service_users(
+    /// Returns the consumers of all secrets and configs, including those that only a rollback would have.
+    #[must_use]
+    pub fn payload_consumers(
         &self,
-        user: impl Fn(&str, SecretOrConfigReference) -> Option<SecretOrConfigConsumer>,
-    ) -> Vec<SecretOrConfigConsumer> {
-        let mut users = Vec::new();
+        now: Timestamp,
+    ) -> BTreeMap<ObjectKey, BTreeSet<SecretOrConfigConsumer>> {
+        let all = [
+            self.uses_by_services(),
+            self.uses_by_settings(),
+            self.uses_by_routes(now),
+            self.uses_by_previous_versions(),
+            self.uses_by_histories(),
+        ];
+        let mut consumers: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (key, consumer) in all.into_iter().flatten() {
+            consumers.entry(key).or_default().insert(consumer);
+        }
+        consumers
+    }
+
+    /// Returns the key of the secret or config that a reference in a spec means; `None` if no object has that name.
+    pub(super) fn referenced_payload(
+        &self,
+        reference: &SecretOrConfigReference,
+    ) -> Option<ObjectKey> {
+        match reference {
+            SecretOrConfigReference::ContainerSecret(id) => Some(ObjectKey::Secret(*id)),
+            SecretOrConfigReference::ContainerConfig(id) => Some(ObjectKey::Config(*id)),
+            SecretOrConfigReference::BackupCredentials { secret, .. } => self.secret_key(secret),
+            SecretOrConfigReference::ErrorPage(names) => {
+                names.iter().find_map(|name| self.config_key(name))
+            }
+        }
+    }
+
+    fn secret_key(&self, name: &str) -> Option<ObjectKey> {
+        self.secrets_named(name).map(|it| ObjectKey::Secret(it.id))
+    }
+
+    fn config_key(&self, name: &str) -> Option<ObjectKey> {
+        self.configs_named(name).map(|it| ObjectKey::Config(it.id))
+    }
+
+    /// Returns the uses of secrets and configs in the current service specs. Services that are being removed are ignored,
+    /// so that a stack can be removed in one step.
+    fn uses_by_services(&self) -> Vec<SecretOrConfigUse> {
+        let mut uses = Vec::new();
         for service in self.services.values().filter(|service| !service.removing) {
             // A one-off task keeps its files, and is never created again.
             let spec = self.current_spec(service).filter(|it| !it.is_one_off());
             let Some(spec) = spec else { continue };
-            users.extend(spec.payload_references().filter_map(|it| user(&service.name, it)));
+            uses.extend(spec.payload_references().filter_map(|reference| {
+                let (key, service) = (self.referenced_payload(&reference)?, service.name.clone());
+                let consumer = match reference {
+                    SecretOrConfigReference::ContainerSecret(_)
+                    | SecretOrConfigReference::ContainerConfig(_) => {
+                        SecretOrConfigConsumer::Containers(service)
+                    }
+                    SecretOrConfigReference::BackupCredentials { volume, .. } => {
+                        SecretOrConfigConsumer::Backups { service, volume }
+                    }
+                    SecretOrConfigReference::ErrorPage(_) => {
+                        SecretOrConfigConsumer::ErrorPage(service)
+                    }
+                };
+                Some((key, consumer))
+            }));
         }
-        users
+        uses
     }
 
-    /// Returns the host names of routes for which a secret holds the only valid TLS certificate.
-    fn hosts_depending_on(&self, secret: &Secret, now: Timestamp) -> Vec<String> {
-        let valid =
-            |secret: &Secret| ProxyCertificateInfo::of(secret).filter(|it| it.is_valid(now));
-        let Some(own) = valid(secret) else { return Vec::new() };
-        let others = self.secrets.values().filter(|it| it.id != secret.id);
-        let others: Vec<_> = others.filter_map(|it| valid(it)).collect();
-        let hosts = self.routes().routes.into_iter().flat_map(|route| route.names);
-        hosts.filter(|host| own.covers(host) && !others.iter().any(|it| it.covers(host))).collect()
+    /// Returns the uses of secrets and configs that the previous version of a service has, and its current one has not.
+    fn uses_by_previous_versions(&self) -> Vec<SecretOrConfigUse> {
+        let mut uses = Vec::new();
+        for service in self.user_services() {
+            let previous = service.previous.and_then(|number| self.spec(service.id, number));
+            let before = self.named_payloads(previous.into_iter().map(|it| &*it.spec));
+            let current =
+                self.named_payloads(self.current_spec(service).into_iter().map(|it| &**it));
+            let consumer = || SecretOrConfigConsumer::PreviousVersion(service.name.clone());
+            uses.extend(before.difference(&current).map(|key| (*key, consumer())));
+        }
+        uses
+    }
+
+    /// Returns the uses of secrets and configs by the cluster's settings and by git sources.
+    fn uses_by_settings(&self) -> Vec<SecretOrConfigUse> {
+        let mut uses = Vec::new();
+        let acme = self.cluster.as_ref().and_then(|it| it.spec.acme.clone()).unwrap_or_default();
+        for (name, kind) in acme.secrets() {
+            let consumer = match kind {
+                AcmeSecretKind::UpdateKey | AcmeSecretKind::Variables => {
+                    SecretOrConfigConsumer::AcmeDns
+                }
+                AcmeSecretKind::AccountKey => SecretOrConfigConsumer::AcmeBinding,
+            };
+            uses.extend(self.secret_key(name).map(|key| (key, consumer)));
+        }
+        let accounts = self.secrets.values().filter(|secret| {
+            !acme.off
+                && StoredAcmeRecordKind::of(secret) == Some(StoredAcmeRecordKind::Account)
+                && secret.spec.labels.get(ACME_SERVER).is_some_and(|it| it == acme.directory())
+        });
+        uses.extend(
+            accounts.map(|it| (ObjectKey::Secret(it.id), SecretOrConfigConsumer::AcmeAccount)),
+        );
+        let front = self.cluster.as_ref().and_then(|it| it.spec.front.as_ref());
+        let page = front.and_then(|it| self.config_key(&it.page));
+        uses.extend(page.map(|key| (key, SecretOrConfigConsumer::DefaultErrorPage)));
+        uses.extend(self.git_sources.values().filter_map(|source| {
+            let key = self.secret_key(source.spec.credentials.as_deref()?)?;
+            Some((key, SecretOrConfigConsumer::GitSource(source.stack.clone())))
+        }));
+        uses
+    }
+
+    /// Returns the uses of the secrets that hold a valid TLS certificate for a host name of a route.
+    fn uses_by_routes(&self, now: Timestamp) -> Vec<SecretOrConfigUse> {
+        let all = self.secrets.values().filter_map(|it| ProxyCertificateInfo::of(it));
+        let valid: Vec<_> = all.filter(|it| it.is_valid(now)).collect();
+        if valid.is_empty() {
+            return Vec::new();
+        }
+        let mut uses = Vec::new();
+        for host in self.routes().routes.into_iter().flat_map(|route| route.names) {
+            let covering: Vec<_> = valid.iter().filter(|it| it.covers(&host)).collect();
+            let consumer = match covering.len() {
+                1 => SecretOrConfigConsumer::Certificate(host),
+                _ => SecretOrConfigConsumer::RedundantCertificate(host),
+            };
+            uses.extend(covering.iter().map(|it| (ObjectKey::Secret(it.secret), consumer.clone())));
+        }
+        uses
     }
 }
 
@@ -203,5 +304,8 @@ mod tests {
         assert_eq!(state.users_of_secret(&certificate(1), site.until), [], "it has expired");
         commit(&mut state, vec![create(certificate(2))]).0.unwrap();
         assert_eq!(state.users_of_secret(&certificate(1), site.from), []);
+        let all = state.payload_consumers(site.from);
+        let redundant = SecretOrConfigConsumer::RedundantCertificate(site.names[0].clone());
+        assert_eq!(all[&ObjectKey::Secret(certificate(1).id)], [redundant].into());
     }
 }

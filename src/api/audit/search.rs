@@ -31,13 +31,15 @@ struct AuditFilter {
     since: u64,
     until: u64,
     after: u64,
+    before: u64,
     limit: usize,
 }
 
 impl AuditFilter {
     fn of(req: &ApiRequest) -> Result<Self, Error> {
-        const KNOWN: [&str; 10] = [
-            "who", "what", "name", "stack", "action", "result", "since", "until", "after", "limit",
+        const KNOWN: [&str; 11] = [
+            "who", "what", "name", "stack", "action", "result", "since", "until", "after",
+            "before", "limit",
         ];
         if let Some(unknown) = req.params.names().find(|it| !KNOWN.contains(it) && *it != "stale") {
             let text = format!("{unknown}: no such filter; valid filters are {}", KNOWN.join(", "));
@@ -61,6 +63,7 @@ impl AuditFilter {
             since: number("since", 0)?,
             until: number("until", u64::MAX)?,
             after: number("after", 0)?,
+            before: number("before", u64::MAX)?,
             limit: limit.min(MAX_LIMIT),
         })
     }
@@ -83,6 +86,9 @@ impl AuditFilter {
         let is_older = record.number <= self.after || record.at.0 / 1_000_000_000 < self.since;
         if is_older || found.len() >= self.limit {
             return false;
+        }
+        if record.number >= self.before {
+            return true;
         }
         let event = AuditEvent::read(&record.text);
         if self.matches(record.at, &event) {
@@ -114,7 +120,7 @@ pub(in crate::api) async fn list(
     Ok(read.json(&found))
 }
 
-fn unreadable(error: &std::io::Error) -> Error {
+pub(super) fn unreadable(error: &std::io::Error) -> Error {
     Error::internal(format!("the audit log of this manager cannot be read: {error}"))
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::json;
 
+use crate::app::Caller;
 use crate::domain::Timestamp;
 use crate::domain::node::Description;
 use crate::domain::task::eviction::EvictionReason;
@@ -24,6 +25,11 @@ pub(in crate::api) struct ApiEventMessage {
 }
 
 impl ApiEventMessage {
+    /// Whether a caller may see the event. Every account may read the nodes.
+    pub(in crate::api) fn is_visible_to(&self, caller: &Caller) -> bool {
+        self.kind == "node" || caller.sees(&self.labels)
+    }
+
     /// Encodes the event as one line of the event stream.
     pub(in crate::api) fn line(&self) -> Bytes {
         let value = json!({

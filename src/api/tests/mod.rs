@@ -20,6 +20,7 @@ mod monitoring;
 mod network_rules;
 mod networks;
 mod objects;
+mod payload_reports;
 mod payload_users;
 mod policy;
 mod revocation;

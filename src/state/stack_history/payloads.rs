@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::recorded_spec;
 use crate::domain::access::stack_of;
 use crate::domain::secret::PayloadSpec;
-use crate::domain::secret::reference::SecretOrConfigReference;
 use crate::domain::stack::Stack;
 use crate::domain::stack::labels::LABEL_VERSION_OF;
 use crate::domain::{ServiceSpec, Timestamp};
@@ -20,6 +19,17 @@ impl State {
         let specs = self.contents_of(Stack::id_of(stack)).filter_map(|it| recorded_spec(it));
         let is_named = self.named_payloads(specs).contains(&key);
         is_named.then(|| SecretOrConfigConsumer::StackHistory(stack.to_owned()))
+    }
+
+    /// Returns each secret or config that a recorded deployment names, with the history of that deployment's stack.
+    pub(in crate::state) fn uses_by_histories(&self) -> Vec<(ObjectKey, SecretOrConfigConsumer)> {
+        let mut uses = Vec::new();
+        for stack in self.stacks.values() {
+            let specs = self.contents_of(stack.id).filter_map(|it| recorded_spec(it));
+            let consumer = || SecretOrConfigConsumer::StackHistory(stack.name.clone());
+            uses.extend(self.named_payloads(specs).into_iter().map(|key| (key, consumer())));
+        }
+        uses
     }
 
     /// Returns the stack's secrets and configs that only expired deployments name, that nothing else uses, and that
@@ -48,22 +58,12 @@ impl State {
     }
 
     /// Returns the keys of the secrets and configs to which these specs refer.
-    fn named_payloads<'a>(
+    pub(in crate::state) fn named_payloads<'a>(
         &self,
         specs: impl Iterator<Item = &'a ServiceSpec>,
     ) -> BTreeSet<ObjectKey> {
-        let key = |reference| match reference {
-            SecretOrConfigReference::ContainerSecret(id) => Some(ObjectKey::Secret(id)),
-            SecretOrConfigReference::ContainerConfig(id) => Some(ObjectKey::Config(id)),
-            SecretOrConfigReference::BackupCredentials { secret, .. } => {
-                self.secrets_named(&secret).map(|it| ObjectKey::Secret(it.id))
-            }
-            SecretOrConfigReference::ErrorPage(names) => names
-                .iter()
-                .find_map(|it| self.configs_named(it))
-                .map(|it| ObjectKey::Config(it.id)),
-        };
-        specs.flat_map(ServiceSpec::payload_references).filter_map(key).collect()
+        let references = specs.flat_map(ServiceSpec::payload_references);
+        references.filter_map(|it| self.referenced_payload(&it)).collect()
     }
 
     fn payload_spec(&self, key: ObjectKey) -> Option<&PayloadSpec> {

@@ -1,0 +1,101 @@
+//! The responses of the routes below `/x/v1/secrets` and `/x/v1/configs`. The dashboard calls these routes; the client
+//! library uses Docker's. Times are in RFC 3339 format.
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::Labels;
+
+/// A secret or config with its consumers, without its content.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct SecretOrConfigSummary {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// The stack of the secret or config; empty if it has none.
+    pub(crate) stack: String,
+    pub(crate) created_at: String,
+    /// Whether an admin has shared the secret or config with all stacks.
+    pub(crate) shared: bool,
+    /// Whether the cluster creates and removes the secret by itself, for ACME certificates.
+    pub(crate) managed: bool,
+    /// The consumers of the secret or config that the caller may see.
+    pub(crate) consumers: Vec<SecretOrConfigConsumerResponse>,
+    /// Whether there may be further consumers. It is always true for a caller that sees the secret or config only because
+    /// it is shared.
+    pub(crate) consumers_hidden: bool,
+}
+
+/// The response to `GET /x/v1/secrets/{id}` and `GET /x/v1/configs/{id}`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct SecretOrConfigDetails {
+    #[serde(flatten)]
+    pub(crate) summary: SecretOrConfigSummary,
+    pub(crate) labels: Labels,
+    /// Whether the content is a template that is filled in for each task.
+    pub(crate) template: bool,
+    pub(crate) removal: SecretOrConfigRemoval,
+    /// The content of a config, for a caller that may change the config. A secret never has this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) content: Option<ConfigContent>,
+}
+
+/// The content of a config.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ConfigContent {
+    /// The size of the content, in bytes.
+    pub(crate) bytes: usize,
+    /// The content as text; `None` if it is binary data.
+    pub(crate) text: Option<String>,
+}
+
+/// Whether the caller can remove a secret or config now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum SecretOrConfigRemoval {
+    /// Nothing depends on the secret or config now, though a rollback may.
+    Possible,
+    /// Labels or settings refer to the secret or config, so its removal needs `?force=true`.
+    NeedsForce,
+    /// Containers use the secret or config, so it cannot be removed.
+    InUse,
+    /// The caller lacks the permission to remove the secret or config.
+    Forbidden,
+}
+
+/// A consumer of a secret or config.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct SecretOrConfigConsumerResponse {
+    pub(crate) kind: SecretOrConfigConsumerKind,
+    /// The name of the service, stack, volume or host that `kind` refers to; empty for the cluster's settings.
+    pub(crate) name: String,
+    /// Whether the consumer would stop working at once without the secret or config.
+    pub(crate) current: bool,
+}
+
+/// The way in which a secret or config is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum SecretOrConfigConsumerKind {
+    /// The containers of a service get the secret or config.
+    Service,
+    /// Only the previous version of a service refers to the secret or config.
+    PreviousVersion,
+    /// A recorded deployment of a stack refers to the secret or config.
+    StackHistory,
+    /// The secret has the credentials for the backups of a volume.
+    VolumeBackups,
+    /// The config is the error page of a service's routes.
+    ErrorPage,
+    /// The config is the default error page of all routes.
+    DefaultErrorPage,
+    /// The secret has a valid TLS certificate for a host name of a route.
+    Certificate,
+    /// The secret is needed to order ACME certificates.
+    Acme,
+    /// The secret has the credentials of the git repository that a stack follows.
+    GitSource,
+}
