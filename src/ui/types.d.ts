@@ -75,6 +75,8 @@ export interface Alarm {
   Severity: string;
   Since: string;
   Text: string;
+  /** The name of the service that the alarm is about. */
+  Service?: string;
 }
 
 /** The response of `GET /x/v1/status`. */
@@ -88,6 +90,7 @@ export interface ClusterStatus {
   Cluster: {
     Leader: string | null;
     Managers: { Total: number; Reachable: number; Quorum: number };
+    Services: { Total: number; Behind: number };
     Hints: { Service: string; Text: string }[];
     Behind: { Service: string; Reason: string }[];
   } | null;

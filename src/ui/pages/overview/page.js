@@ -1,5 +1,56 @@
-import { Page } from "../../components/layout.js";
-import { html } from "../../lib/html.js";
+// The overview: what needs attention, then the cluster's figures, its services and tasks, and the recent deployments.
 
-/** @param {import("../../types.js").PageProps} props */
-export default ({ path }) => html`<${Page} title="overview/page">${path.join("/")}<//>`;
+import { ConnectionGraph } from "../../components/connection-graph.js";
+import { Card, Columns, EmptyState, Page } from "../../components/layout.js";
+import { ServiceLink } from "../../components/links.js";
+import { RecentDeploys } from "../../components/recent-deploys.js";
+import { TaskMap } from "../../components/task-map.js";
+import { CommandLine, Message } from "../../components/text.js";
+import { findByName, useCluster, useConnection } from "../../lib/cluster.js";
+import { html } from "../../lib/html.js";
+import { account, may } from "../../lib/session.js";
+import { KeyFigures } from "./figures.js";
+import { Problems } from "./problems.js";
+
+function FirstSteps() {
+  if (!may("deploy-all") && !account.value?.DeployableStacks?.length) {
+    return html`<${Card}><${EmptyState} icon="service" title="No services to show">Services that your account may see will appear here.<//><//>`;
+  }
+  return html`
+    <${Columns}>
+      <${Card} title="Deploy your first stack" actions=${html`<a class="button primary" href="#/new-stack">Paste a file</a>`}>
+        <p class="muted">In a folder with a Compose file, this command builds, uploads and starts its services.</p>
+        <${CommandLine} command="swarm stack deploy shop" />
+      <//>
+      ${may("administer") && html`
+        <${Card} title="Add machines">
+          <p class="muted">This command installs and joins them over SSH. With three managers, the cluster survives the loss of one.</p>
+          <${CommandLine} command="swarm node add --manager ssh://root@host-2 ssh://root@host-3" />
+        <//>`}
+    <//>`;
+}
+
+function Hints() {
+  const hints = useConnection().status?.Cluster?.Hints ?? [], { services } = useCluster();
+  return hints.length > 0 && html`
+    <${Card} title="Hints">
+      ${hints.map(({ Service: subject, Text: text }) => html`
+        <p>${findByName(services, subject) ? html`<${ServiceLink} name=${subject} />` : html`<strong>${subject}</strong>`}: <${Message} text=${text} /></p>`)}
+    <//>`;
+}
+
+export default function OverviewPage() {
+  const hasServices = useCluster().services.size > 0;
+  return html`
+    <${Page} title="Overview">
+      <${Problems} />
+      ${!hasServices && html`<${FirstSteps} />`}
+      <${KeyFigures} />
+      ${hasServices && html`
+        <${Columns} hasAside>
+          <${Card} title="Services and their connections"><${ConnectionGraph} /><//>
+          <div class="stacked"><${Card} title="Recent deploys"><${RecentDeploys} /><//><${Hints} /></div>
+        <//>`}
+      <${Card} title="Tasks by node"><${TaskMap} /><//>
+    <//>`;
+}

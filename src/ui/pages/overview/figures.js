@@ -1,0 +1,55 @@
+// The key figures of the cluster.
+
+import { Stat } from "../../components/layout.js";
+import { useCluster, useConnection } from "../../lib/cluster.js";
+import { formatBytes, formatCores, formatPercent, plural } from "../../lib/format.js";
+import { isTroubled, serviceTone } from "../../lib/health.js";
+import { html } from "../../lib/html.js";
+import { useResource } from "../../lib/resource.js";
+
+/** @import { Resource } from "../../lib/resource.js" */
+/** @import { UsageResponse } from "../../types.js" */
+
+/** The agents' own sampling interval. */
+const USAGE_INTERVAL_MS = 10000;
+
+/**
+ * @template Item
+ * @param {Item[]} items
+ * @param {(item: Item) => number} valueOf
+ */
+const sum = (items, valueOf) => items.reduce((total, item) => total + valueOf(item), 0);
+
+export function KeyFigures() {
+  const state = useCluster(), managers = useConnection().status?.Cluster?.Managers;
+  /** @type {Resource<UsageResponse>} */
+  const usage = useResource("/x/v1/usage", {}, { intervalMs: USAGE_INTERVAL_MS });
+  const services = [...state.services.values()], nodes = [...state.nodes.values()];
+  const failing = services.map(serviceTone).filter(isTroubled).length, ready = nodes.filter((node) => node.State === "ready").length;
+  const running = sum(services, (it) => it.Running), wanted = sum(services, (it) => it.Wanted);
+  // The capacity is that of the nodes that have reported their usage.
+  const measured = (usage.data?.Nodes ?? []).flatMap(({ ID: id, Usage: samples }) => {
+    const node = state.nodes.get(id), used = samples.at(-1);
+    return node && used ? [{ node, used }] : [];
+  });
+  /** @type {(label: string, resource: "NanoCPUs" | "MemoryBytes", format: (amount: number) => string) => unknown} */
+  const load = (label, resource, format) => {
+    const capacity = sum(measured, (it) => it.node[resource]);
+    return html`
+      <${Stat} label=${label} href="#/nodes" value=${capacity > 0 ? formatPercent(sum(measured, (it) => it.used[resource]), capacity) : "–"}>
+        ${capacity > 0 ? `of ${format(capacity)}` : "not measured"}
+      <//>`;
+  };
+  return html`
+    <div class="stats">
+      <${Stat} label="Services" href="#/services" value=${services.length} tone=${failing > 0 ? "bad" : undefined}>
+        ${failing > 0 ? `${failing} failing` : "none failing"}
+      <//>
+      <${Stat} label="Tasks running" href="#/services" value=${running.toLocaleString("en")}>of ${wanted.toLocaleString("en")} wanted<//>
+      <${Stat} label="Nodes ready" href="#/nodes" value=${`${ready} of ${nodes.length}`} tone=${ready < nodes.length ? "bad" : undefined}>
+        ${managers && `${managers.Reachable} of ${plural(managers.Total, "manager")}`}
+      <//>
+      ${load("CPU", "NanoCPUs", formatCores)}
+      ${load("Memory", "MemoryBytes", formatBytes)}
+    </div>`;
+}

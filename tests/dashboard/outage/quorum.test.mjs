@@ -1,0 +1,33 @@
+// The dashboard while the cluster has no quorum. The lab must have two managers; the second one's daemon is killed.
+
+import assert from "node:assert/strict";
+
+import { everyAddress } from "../addresses.mjs";
+import { browserTest, createAccount, lab, openDashboard, screenshot, swarm, until, visit } from "../support.mjs";
+
+browserTest("every page shows the last known state without a quorum, and offers no change", async (t) => {
+  const addresses = await everyAddress();
+  const login = await openDashboard(t, "#/services", { token: await createAccount(t, "on-call", "admin") });
+  const page = await openDashboard(t);
+  await lab("kill", 2, "daemon");
+  try {
+    await page.getByRole("alert").filter({ hasText: /This picture is \d+ s old.*no leader/s }).waitFor();
+    // An account cannot be checked, so its page keeps what it has.
+    await login.getByRole("alert").filter({ hasText: /This picture is \d+ s old/ }).waitFor();
+    assert.equal(await login.getByRole("link", { name: "shop_web" }).count(), 1);
+
+    await page.reload();
+    await page.getByRole("alert").filter({ hasText: "This is the last known state" }).waitFor();
+    for (const address of addresses) {
+      await visit(page, address);
+      await screenshot(page, `no-quorum${address}`);
+      assert.doesNotMatch(await page.locator("#content").innerText(), /cannot be shown|Not available|Not found/, address);
+      assert.equal(await page.locator("#content.stale").count(), 1, address);
+      assert.deepEqual(await page.locator('#content button[aria-haspopup="dialog"]:enabled').allInnerTexts(), [], address);
+    }
+  } finally {
+    await lab("start", 2, "daemon");
+    await until("there is a quorum", () => swarm("node", "ls").catch(() => false));
+  }
+  for (const tab of [page, login]) await tab.locator("#content:not(.stale)").waitFor();
+});
