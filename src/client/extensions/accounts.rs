@@ -30,12 +30,12 @@ fn port_status(body: &[u8]) -> anyhow::Result<RemoteApiPortStatus> {
 impl Client {
     /// Returns the name of the caller's account if it lacks the admin role, and `None` for an admin.
     async fn non_admin_caller(&self) -> anyhow::Result<Option<String>> {
-        let CallerResponse { name, grants, .. } = match self.get(&ApiPath::new(["x", "v1", "me"])).await
-        {
-            // A daemon without this route has no accounts.
-            Err(error) if is_not_found(&error) => return Ok(None),
-            caller => caller?,
-        };
+        let CallerResponse { name, grants, .. } =
+            match self.get(&ApiPath::new(["x", "v1", "me"])).await {
+                // A daemon without this route has no accounts.
+                Err(error) if is_not_found(&error) => return Ok(None),
+                caller => caller?,
+            };
         Ok(grants.iter().all(|grant| grant.role != AccessRole::Admin).then_some(name))
     }
 
