@@ -4,7 +4,7 @@ import { Frame } from "./components/frame.js";
 import { Loading, Notice } from "./components/layout.js";
 import { Login } from "./components/login.js";
 import { Message } from "./components/text.js";
-import { loginRequired, messageOf, sleep } from "./lib/api.js";
+import { loginRequired, messageOf, onSessionChange, sleep } from "./lib/api.js";
 import { followCluster } from "./lib/cluster.js";
 import { html } from "./lib/html.js";
 import { account, loadAccount, takePageSecretFromAddress } from "./lib/session.js";
@@ -30,6 +30,7 @@ function App() {
 }
 
 takePageSecretFromAddress();
+onSessionChange(() => location.reload());
 render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));
 while (!account.value && !loginRequired.value) {
   await loadAccount().catch((error) => {

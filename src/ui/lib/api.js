@@ -33,6 +33,14 @@ export function setPageSecret(secret) {
   else localStorage.setItem(PAGE_SECRET_KEY, secret);
 }
 
+/**
+ * Calls the listener whenever another tab logs in or out.
+ * @param {() => void} listener
+ */
+export function onSessionChange(listener) {
+  addEventListener("storage", (event) => { if (event.key === PAGE_SECRET_KEY) listener(); });
+}
+
 const pageSecret = () => localStorage.getItem(PAGE_SECRET_KEY) ?? "";
 
 /**

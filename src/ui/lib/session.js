@@ -1,16 +1,21 @@
 // The account that uses the dashboard, and what the manager says it may do. The manager checks every request again.
 
-import { change, get, setPageSecret } from "./api.js";
+import { ApiError, change, get, loginRequired, setPageSecret } from "./api.js";
 import { Store } from "./store.js";
 
 /** @import { Account, ClusterPermission, Service, ServicePermission } from "../types.js" */
 
+const RETURN_ADDRESS_KEY = "swarm-return-address";
+
 /** The account. It is set before any page is rendered. */
 export const account = new Store(/** @type {Account | null} */ (null));
 
-/** Reads the account again, whose roles may have changed. */
+/** Reads the account again, whose roles may have changed. An account that has no role left ends the session. */
 export async function loadAccount() {
-  const current = await get("/x/v1/me");
+  const current = await get("/x/v1/me").catch((error) => {
+    if (error instanceof ApiError && error.status === 403) loginRequired.set({ reason: error.message });
+    throw error;
+  });
   if (JSON.stringify(current) !== JSON.stringify(account.value)) account.set(current);
 }
 
@@ -26,12 +31,18 @@ export const mayDeployStack = (stack) => may("deploy-all") || (account.value?.De
  */
 export const mayOnService = (service, permission) => service?.Allowed?.includes(permission) ?? false;
 
-/** Stores the page secret that the address contains after a login, and removes it from the address. */
+/** Saves the current address, to which the tab returns after a login at an identity provider. */
+export const saveReturnAddress = () => sessionStorage.setItem(RETURN_ADDRESS_KEY, location.hash);
+
+/** Stores the page secret that the address contains after a login, and goes to the address from before the login. */
 export function takePageSecretFromAddress() {
   const secret = /^#login=([\w-]+)$/.exec(location.hash)?.[1];
   if (!secret) return;
   setPageSecret(secret);
-  history.replaceState(null, "", location.pathname);
+  const hash = sessionStorage.getItem(RETURN_ADDRESS_KEY) ?? "";
+  sessionStorage.removeItem(RETURN_ADDRESS_KEY);
+  history.replaceState(null, "", location.pathname + hash);
+  dispatchEvent(new HashChangeEvent("hashchange"));
 }
 
 export async function logOut() {
