@@ -78,7 +78,7 @@ fn four_commands_deploy_a_folder_and_the_cluster_then_needs_no_laptop() {
         "swarm dashboard >address & until [ -s address ]; do kill -0 $! || exit; sleep 0.1; done
          curl -sL -c cookies \"$(head -1 address)\"; kill $!",
     );
-    assert!(page.contains("app.js"), "{page}");
+    assert!(page.contains("main.js"), "{page}");
     wait_for_version(&lab, &[1, 2, 3], "one");
 
     let tasks = || lab.laptop("swarm stack ps --quiet shop");

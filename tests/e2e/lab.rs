@@ -298,6 +298,22 @@ impl Lab {
         Command::new("ip").args(line).args(command).output().unwrap().into()
     }
 
+    /// Runs Node with Playwright and Chromium beside the hosts (`scripts/dashboard-test.sh`), prints its output, and checks that
+    /// it succeeds. Skips that if the tools cannot be installed.
+    pub(crate) fn browser(&self, arguments: &[&str]) {
+        let find = ["-c", "command -v chromium-headless-shell || command -v chromium"];
+        if !Command::new("sh").args(find).output().unwrap().status.success() {
+            crate::skip::skip(
+                "this machine has no Chromium: apt-get install chromium-headless-shell",
+            );
+        } else if tool("node-modules").is_some() {
+            let run = script("dashboard-test.sh").args(arguments).output();
+            let CommandOutput { ok, out, err } = run.unwrap().into();
+            println!("{out}");
+            assert!(ok, "{arguments:?}: {err}");
+        }
+    }
+
     /// Runs `swarm` inside a host; the command may fail.
     pub(crate) fn try_swarm(&self, host: usize, arguments: &[&str]) -> CommandOutput {
         let mut command = vec![env!("CARGO_BIN_EXE_swarm")];

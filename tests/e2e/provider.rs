@@ -172,6 +172,7 @@ fn oidc_provider_authenticates_pipelines_and_users() {
     lab.swarm(1, &["grant", "corp", "viewer", "--claim", "groups=ops"]);
     pipelines(&lab);
     stock_client(&lab);
+    lab.browser(&["--test", "tests/e2e/provider-login.mjs"]);
     people(&lab);
     workers(&lab);
 }

@@ -8,9 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::browser::Browser;
 use crate::crowd::{self, Crowd};
-use crate::dashboard;
 use crate::lab::{IMAGE, Lab};
 
 /// The number of services to which the tasks belong.
@@ -91,37 +89,10 @@ fn a_storm_of_reports_moves_no_leader() {
         println!("{lost} sessions began anew; the term was {term} and is {last}");
         assert!(!is_whole || term == last, "there was an election");
         lab.until("all nodes are ready", || lab.ready() == usize::from(nodes) + 3);
-        // The dashboard draws all tasks, and costs little while nothing happens.
-        let alone = if is_whole { cpu_percent(&lab) } else { 0.0 };
-        let (_dashboard, address) = lab.in_network_namespace(1, || dashboard::open(1));
-        let Some(mut page) = Browser::start(&lab, 1) else { return };
-        // Users open the page in a browser that runs already, and its own start goes on for a while.
-        std::thread::sleep(std::time::Duration::from_secs(5));
-        page.open(&address);
-        // What a script has drawn is on the screen once a timer runs that was set then.
-        let drawn = page.evaluate(&format!(
-            "new Promise((done) => {{ let first = null; const look = () => {{ \
-             const count = document.querySelectorAll('.task').length; \
-             if (count > 0) setTimeout(() => {{ first ??= performance.now(); \
-             if (count === {tasks}) done([first, performance.now()].map(Math.round)); }}); }}; \
-             new MutationObserver(look).observe(document, {{ childList: true, subtree: true }}); \
-             look(); }})"
-        ));
-        println!("ms until the dashboard shows nodes with tasks, and all {tasks} tasks: {drawn}");
-        if is_whole {
-            let shown = cpu_percent(&lab);
-            println!("an idle manager takes {alone:.2} % of a core, {shown:.2} % with a dashboard");
-        }
+        // The script prints how long the dashboard takes to draw all tasks, and what it costs an idle manager.
+        let idle_seconds = if is_whole { "30" } else { "0" };
+        lab.browser(&["tests/dashboard/measure-load.mjs", &tasks.to_string(), idle_seconds]);
     });
-}
-
-/// Returns a manager's CPU usage, in percent of one core.
-fn cpu_percent(lab: &Lab) -> f64 {
-    const SECONDS: u8 = 30;
-    let spent = || metric(lab, 1, "process_cpu_seconds_total ").parse::<f64>().unwrap();
-    let before = spent();
-    std::thread::sleep(std::time::Duration::from_secs(SECONDS.into()));
-    (spent() - before) / f64::from(SECONDS) * 100.0
 }
 
 /// Ends the crowd even if the test fails.
