@@ -22,6 +22,7 @@ use crate::domain::certificate::CERTIFICATE;
 use crate::domain::container::{PullOptions, RegistryAuth};
 use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem};
 use crate::domain::secret::Sensitive;
+use crate::domain::text::hex;
 use crate::domain::{AssignmentSet, NodeId, Secret, ServiceSpec, SpecVersion, TaskId, TaskStatus};
 use crate::env::{AppendOnlyFile, Entropy, Env, InjectedBug, crypto::EncryptionKey, files};
 
@@ -281,7 +282,7 @@ impl AssignmentJournal {
                         PURPOSE_AUTH,
                         auth.expose().as_bytes(),
                     );
-                    Some(RegistryAuth::new(to_hex(&sealed)))
+                    Some(RegistryAuth::new(hex::encode(&sealed)))
                 }))
             }
             other => other.clone(),
@@ -303,7 +304,7 @@ impl AssignmentJournal {
             }
             AssignmentItem::SpecVersion(version) => {
                 let opened = with_auth(&version, |auth| {
-                    let text = self.key.decrypt(PURPOSE_AUTH, &from_hex(auth.expose())?).ok()?;
+                    let text = self.key.decrypt(PURPOSE_AUTH, &hex::decode(auth.expose())?).ok()?;
                     String::from_utf8(text).ok().map(RegistryAuth::new)
                 });
                 let has_auth = |version: &SpecVersion| {
@@ -331,15 +332,6 @@ fn with_auth(
     spec.task_template.container_spec.pull_options =
         changed.map(|registry_auth| PullOptions { registry_auth });
     Arc::new(SpecVersion { spec: Arc::new(spec), ..SpecVersion::clone(version) })
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 impl JournalContent {

@@ -17,6 +17,7 @@ use crate::dispatcher::Dispatcher;
 use crate::domain::cluster::alert::{AlertKey, FiringAlert};
 use crate::domain::node::usage::{UsageQuery, UsageReportKind};
 use crate::domain::service::autoscale::ServiceUsage;
+use crate::domain::text::hex;
 use crate::domain::{Cluster, Format, ServiceId, TaskState, Timestamp};
 use crate::env::{Env, ExponentialBackoff, Instant, crypto};
 use crate::health::alerts::{self, AlertEvaluator, UsageSample};
@@ -182,7 +183,7 @@ fn body(firing: &FiringAlert) -> Vec<u8> {
     let labels = json!({ "alertname": alert, kind.as_str(): name, "measure": measure });
     let annotations = json!({ "summary": text });
     let print = crypto::digest(format!("{alert}\0{measure:?}\0{id}").as_bytes());
-    let fingerprint: String = print.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+    let fingerprint = hex::encode(&print[..8]);
     let ended = ended.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |at| at.to_string());
     let body = json!({
         "version": "4",

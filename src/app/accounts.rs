@@ -15,6 +15,7 @@ use crate::domain::access::{
 use crate::domain::cluster::{CertificateAuthority, ClusterSpec};
 use crate::domain::secret::Sensitive;
 use crate::domain::text::base64;
+use crate::domain::text::hex;
 use crate::domain::{Cluster, Format};
 use crate::env::crypto;
 use crate::state::{Change, Object, Precondition, State};
@@ -33,7 +34,7 @@ pub(crate) fn access(state: &State) -> AccessSpec {
 
 /// Returns the hex digest of a token or certificate, as stored in accounts.
 pub(crate) fn digest(bytes: &[u8]) -> String {
-    crypto::digest(bytes).map(|byte| format!("{byte:02x}")).concat()
+    hex::encode(&crypto::digest(bytes))
 }
 
 /// Applies the closure `edit` to the cluster's accounts and identity providers, and commits the result.

@@ -53,7 +53,7 @@ pub(crate) fn random_hex<const BYTES: usize>() -> anyhow::Result<String> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes)
         .map_err(|error| anyhow::anyhow!("cannot generate random bytes: {error}"))?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(crate::domain::text::hex::encode(&bytes))
 }
 
 /// Reads the reply to a confirmation prompt from standard input, and returns whether it is `y` or `yes`.

@@ -7,6 +7,7 @@ use crate::api::schemas;
 use crate::domain::Cluster;
 use crate::domain::cluster::RAFT_DEFAULTS;
 use crate::domain::text::base64;
+use crate::domain::text::hex;
 use crate::env::crypto;
 
 /// The cluster as `GET /info` shows it; `GET /swarm` adds the join tokens.
@@ -21,7 +22,7 @@ pub(in crate::api) fn cluster(cluster: &Cluster) -> Value {
     if let Some(rotation) = rotation
         && let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(rotation.next.root_pem.as_bytes())
     {
-        let digest = crypto::digest(&pem.contents).map(|byte| format!("{byte:02x}")).concat();
+        let digest = hex::encode(&crypto::digest(&pem.contents));
         put(&mut members, "DesiredRootDigest", Value::String(format!("sha256:{digest}")));
     }
     let pools: Vec<_> = cluster.pools().map(|pool| pool.to_string()).collect();

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use super::super::accounts;
 use super::{App, ChangeOrigin, Error, edit};
 use crate::domain::secret::Sensitive;
+use crate::domain::text::hex;
 use crate::env::crypto;
 use crate::state::State;
 
@@ -15,10 +16,6 @@ pub(crate) enum GitWebhookProof<'a> {
     Signature(&'a [u8]),
     /// The secret itself.
     Token(&'a [u8]),
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
 /// Whether a request proves that it knows the webhook secret of a stack. Secrets are compared in constant time.
@@ -32,7 +29,7 @@ pub(crate) fn is_authentic(
     secret.is_some_and(|secret| match proof {
         GitWebhookProof::Token(token) => crypto::constant_time_eq(token, secret.expose()),
         GitWebhookProof::Signature(signature) => {
-            let expected = hexadecimal(&crypto::hmac(secret.expose(), body));
+            let expected = hex::encode(&crypto::hmac(secret.expose(), body));
             crypto::constant_time_eq(signature, expected.as_bytes())
         }
     })
@@ -56,7 +53,7 @@ pub(crate) async fn enable(
     by: &ChangeOrigin,
     stack: &str,
 ) -> Result<(String, Vec<IpAddr>), Error> {
-    let secret = hexadecimal(&app.env.entropy.key());
+    let secret = hex::encode(&app.env.entropy.key());
     set_secret(app, by, stack, Some(Sensitive::new(secret.as_bytes()))).await?;
     Ok((secret, accounts::prepare_remote_api(app).await?))
 }
