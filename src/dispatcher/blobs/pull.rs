@@ -66,3 +66,43 @@ fn image_of_task(view: &View, node: NodeId, image: &str) -> Result<ClusterImage,
         ))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::domain::{ServiceSpec, Task, TaskState};
+    use crate::state::fixtures::{cluster_image, commit, create, node_id, placed, small, version};
+
+    #[test]
+    fn node_gets_only_the_images_of_its_unfinished_tasks() {
+        let (web, db) = (cluster_image("shop/web", "a", &[3]), cluster_image("shop/db", "b", &[3]));
+        let name = |it: &ClusterImage| format!("swarm.invalid/{}@{}", it.repository, it.digest);
+        let mut state = small();
+        for image in [&web, &db] {
+            state.cluster_images.insert(image.id(), Arc::new(image.clone()));
+        }
+        let mut spec = ServiceSpec::default();
+        spec.task_template.container_spec.image = name(&web);
+        let running = Task { spec: 2, ..placed(1, 1, 1, TaskState::Running) };
+        let ended = Task { spec: 2, ..placed(2, 1, 2, TaskState::Shutdown) };
+        let changes = vec![create(version(1, 2, spec)), create(running), create(ended)];
+        commit(&mut state, changes).0.unwrap();
+        let view = View::new(state);
+        let fetch = |node, image: &str| image_of_task(&view, node_id(node), image);
+
+        assert_eq!(fetch(1, &name(&web)).unwrap().digest, web.digest);
+        let other_repository = format!("swarm.invalid/shop/db@{}", web.digest);
+        for (node, image) in [
+            (1, name(&db)),
+            (1, other_repository),
+            (1, "swarm.invalid/shop/web:1".to_owned()),
+            (2, name(&web)),
+            (3, name(&web)),
+        ] {
+            let refusal = fetch(node, &image).unwrap_err().to_string();
+            assert!(refusal.contains("no task on this node"), "{node}, {image}: {refusal}");
+        }
+    }
+}
