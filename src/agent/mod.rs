@@ -19,6 +19,7 @@ mod codec;
 mod connectivity;
 mod connector;
 mod describe;
+mod directories;
 mod drain;
 mod fencing;
 mod files;
@@ -437,11 +438,6 @@ impl AgentHandle {
             *known = alarms;
             is_news
         });
-    }
-
-    /// The directory in which the engine keeps containers and volumes; `None` if the engine does not respond.
-    pub async fn engine_data_root(&self) -> Option<PathBuf> {
-        self.deps.runtime.data_root().await.ok().flatten()
     }
 
     /// Records the Raft log position up to which this node's reverse proxy has applied routing changes; `None` if there

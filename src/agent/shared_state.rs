@@ -16,7 +16,7 @@ use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use crate::domain::cluster_image::prefetch::ImagePrefetches;
 use crate::domain::network::tunnel::TunnelEndpoint;
 use crate::domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
-use crate::domain::node::usage::{ProxyTraffic, Usage};
+use crate::domain::node::usage::{DirectoryDiskSpace, ProxyTraffic, Usage};
 use crate::domain::node::{Description, LocalImages, ReportedAlarm, Role, TakenPorts};
 use crate::domain::task::ContainerStatus;
 use crate::domain::volume::image_volume::ImageVolumes;
@@ -149,6 +149,8 @@ pub(super) struct SharedState {
     pub(super) task_changes: watch::Sender<u64>,
     /// Resources that the tasks of each service have used on this node.
     pub(super) usage: watch::Sender<Arc<BTreeMap<String, Usage>>>,
+    /// The last measurement of the file systems that hold the data directories of the node.
+    pub(super) directories: watch::Sender<Vec<DirectoryDiskSpace>>,
     /// Why the journal cannot be written; empty if it can be written.
     pub(super) journal_error: watch::Sender<String>,
     /// Wakes the session with the manager when a task status is waiting to be sent.
@@ -227,6 +229,7 @@ impl SharedState {
             locked_volumes: watch::Sender::default(),
             task_changes: watch::Sender::default(),
             usage: watch::Sender::default(),
+            directories: watch::Sender::default(),
             journal_error,
             to_send: Notify::new(),
             statuses: Mutex::new(TaskStatuses { latest: statuses, ..TaskStatuses::default() }),

@@ -249,6 +249,7 @@ impl UsageCollector {
         let mut now = self.reading();
         let Some(since) = query.since else {
             query.select(&mut now);
+            now.directories = self.shared.directories.borrow().clone();
             return vec![now];
         };
         let mut readings = self.history.read(since);

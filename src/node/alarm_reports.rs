@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::membership::NodeHandle;
 use crate::domain::node::ReportedAlarm;
+use crate::domain::node::usage::{DataDirectoryKind, DirectoryDiskSpace, Disk};
 use crate::env::HostInfo;
 use crate::health::{self, DataDiskFreeSpace, HealthInputs};
 use crate::raft::Store;
@@ -50,24 +51,38 @@ pub(crate) async fn measure_disks(node: NodeHandle) {
             engine_root = agent.engine_data_root().await;
         }
         // Volumes often have a disk of their own.
-        let of_engine = engine_root.iter().flat_map(|root| [root.clone(), root.join("volumes")]);
-        let directories: Vec<_> = of_engine.chain([inner.settings.state_dir.clone()]).collect();
+        let of_engine = engine_root.iter().flat_map(|root| {
+            [
+                (DataDirectoryKind::Engine, root.clone()),
+                (DataDirectoryKind::Volumes, root.join("volumes")),
+            ]
+        });
+        let of_daemon = (DataDirectoryKind::Daemon, inner.settings.state_dir.clone());
+        let directories: Vec<_> = of_engine.chain([of_daemon]).collect();
         let machine = Arc::clone(&inner.env.machine);
-        let fullest = inner.scope.blocking(move || least_free(&*machine, &directories)).await;
+        let measured = inner.scope.blocking(move || measure(&*machine, &directories)).await;
+        let measured = measured.unwrap_or_default();
+        let fullest = measured.iter().min_by_key(|it| it.disk.free);
+        let fullest =
+            fullest.map(|it| DataDiskFreeSpace { path: it.path.clone(), free: it.disk.free });
+        agent.set_directory_disk_space(measured);
         // Nothing waits for this value, so the watchers of `parts` are not woken.
         inner.parts.send_if_modified(|parts| {
-            parts.data_disk = fullest.flatten();
+            parts.data_disk = fullest;
             false
         });
     }
 }
 
-fn least_free(machine: &dyn HostInfo, directories: &[PathBuf]) -> Option<DataDiskFreeSpace> {
-    let measure = |directory: &PathBuf| {
+fn measure(
+    machine: &dyn HostInfo,
+    directories: &[(DataDirectoryKind, PathBuf)],
+) -> Vec<DirectoryDiskSpace> {
+    let measure_one = |(kind, directory): &(DataDirectoryKind, PathBuf)| {
         let path = directory.to_str()?.to_owned();
         // Some file systems report no size at all.
-        let (_, free) = machine.disk(&path).filter(|(size, _)| *size > 0)?;
-        Some(DataDiskFreeSpace { path, free })
+        let (size, free) = machine.disk(&path).filter(|(size, _)| *size > 0)?;
+        Some(DirectoryDiskSpace { kind: *kind, path, disk: Disk { size, free } })
     };
-    directories.iter().filter_map(measure).min_by_key(|disk| disk.free)
+    directories.iter().filter_map(measure_one).collect()
 }

@@ -5,11 +5,13 @@ use std::time::Duration;
 use super::parts::{ProtobufEnum, encode_id, id, numbered, time_opt};
 use super::{DecodeError, types};
 use crate::domain::node::usage::{
-    Disk, NodeUsage, RouteTraffic, Usage, UsageQuery, UsageReportKind, UsageTotals,
+    DataDirectoryKind, DirectoryDiskSpace, Disk, NodeUsage, RouteTraffic, Usage, UsageQuery,
+    UsageReportKind, UsageTotals,
 };
 use crate::domain::{NodeId, ServiceId, TaskId, Timestamp};
 
 numbered!(UsageReportKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5 });
+numbered!(DataDirectoryKind { Engine = 0, Volumes = 1, Daemon = 2 });
 
 impl From<&Usage> for types::Usage {
     fn from(it: &Usage) -> Self {
@@ -38,6 +40,7 @@ impl From<&NodeUsage> for types::NodeUsage {
             tasks: it.tasks.iter().map(task).collect(),
             disk_size: it.disk.unwrap_or_default().size,
             disk_free: it.disk.unwrap_or_default().free,
+            directories: it.directories.iter().map(encode_directory).collect(),
             requests: it.requests.iter().map(requests).collect(),
             bills: it.service_totals.iter().map(types::Bill::from).collect(),
             links: it.links.iter().map(link).collect(),
@@ -45,6 +48,17 @@ impl From<&NodeUsage> for types::NodeUsage {
             refused: it.refused.iter().map(refusal).collect(),
         }
     }
+}
+
+fn encode_directory(it: &DirectoryDiskSpace) -> types::DirectoryDiskSpace {
+    let Disk { size, free } = it.disk;
+    types::DirectoryDiskSpace { kind: it.kind.number(), path: it.path.clone(), size, free }
+}
+
+/// Returns `None` for a kind of directory that only a newer release knows.
+fn decode_directory(it: types::DirectoryDiskSpace) -> Option<DirectoryDiskSpace> {
+    let kind = DataDirectoryKind::numbered("kind", it.kind).ok()?;
+    Some(DirectoryDiskSpace { kind, path: it.path, disk: Disk { size: it.size, free: it.free } })
 }
 
 fn requests((service, rate): (&ServiceId, &u64)) -> types::Requests {
@@ -116,6 +130,7 @@ impl TryFrom<types::NodeUsage> for NodeUsage {
             host: it.host.unwrap_or_default().into(),
             tasks: it.tasks.into_iter().map(task).collect::<Result<_, DecodeError>>()?,
             disk: (disk.size > 0).then_some(disk),
+            directories: it.directories.into_iter().filter_map(decode_directory).collect(),
             requests: it.requests.into_iter().map(requests).collect::<Result<_, DecodeError>>()?,
             service_totals: it.bills.into_iter().map(UsageTotals::from).collect(),
             links: it.links.into_iter().map(link).collect::<Result<_, DecodeError>>()?,

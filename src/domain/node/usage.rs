@@ -79,6 +79,9 @@ pub struct NodeUsage {
     pub tasks: BTreeMap<TaskId, Usage>,
     /// The fullest file system to which tasks or this program write; absent if unknown.
     pub disk: Option<Disk>,
+    /// The file systems of the engine's and the daemon's directories. Only the current reading has them, and nodes of
+    /// earlier releases report none.
+    pub directories: Vec<DirectoryDiskSpace>,
     /// The rate of new connections that the node forwards to each service, in connections per 1000 seconds.
     pub requests: BTreeMap<ServiceId, u64>,
     /// The accumulated usage of each service on the node.
@@ -167,6 +170,29 @@ impl Disk {
         let (taken, size) = (self.size.saturating_sub(self.free), self.size);
         if size == 0 { 0 } else { taken.saturating_mul(100).div_ceil(size) }
     }
+}
+
+/// The size and free space of the file system that holds one of a node's data directories.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DirectoryDiskSpace {
+    /// What the node keeps in the directory.
+    pub kind: DataDirectoryKind,
+    /// The path of the directory on the node.
+    pub path: String,
+    /// The size and free space of the directory's file system.
+    pub disk: Disk,
+}
+
+/// What a node keeps in one of its data directories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DataDirectoryKind {
+    /// The images and containers of the container engine.
+    Engine,
+    /// The volumes of the container engine.
+    Volumes,
+    /// The daemon's state, with the Raft log and the blobs of cluster images.
+    Daemon,
 }
 
 /// The accumulated resource usage of a service over a period, with the labels that the service had.

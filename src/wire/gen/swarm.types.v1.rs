@@ -1113,6 +1113,21 @@ pub struct NodeUsage {
     pub routes: ::prost::alloc::vec::Vec<RouteTraffic>,
     #[prost(message, repeated, tag = "90")]
     pub refused: ::prost::alloc::vec::Vec<Refusal>,
+    #[prost(message, repeated, tag = "210")]
+    pub directories: ::prost::alloc::vec::Vec<DirectoryDiskSpace>,
+}
+/// The size and free space of the file system that holds one of a node's data directories.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DirectoryDiskSpace {
+    /// 0: the engine's data, 1: the engine's volumes, 2: the daemon's state
+    #[prost(uint32, tag = "1")]
+    pub kind: u32,
+    #[prost(string, tag = "2")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub size: u64,
+    #[prost(uint64, tag = "4")]
+    pub free: u64,
 }
 /// What a front door has answered in the last minute.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
