@@ -36,7 +36,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "agent",
         &["domain", "chunk_channel", "env", "wire", "identity", "transport", "runtime", "overlay"],
     ),
-    ("app", &["domain", "state", "health", "env", "raft", "dispatcher"]),
+    ("app", &["domain", "state", "planner", "health", "env", "raft", "dispatcher"]),
     ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app", "ui"]),
     ("duties", &["domain", "env", "raft", "leader", "dispatcher", "acme", "alerts", "app"]),
     ("git", &["domain", "api_types", "env", "app", "api"]),

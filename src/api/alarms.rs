@@ -61,11 +61,20 @@ impl AlarmCheckResult {
         }
         let view = self.view.clone().unwrap_or_default();
         let sees = |service| caller.sees_service(&view, service);
-        self.raised.retain(|raised| raised.alarm.service(&view).is_some_and(sees));
+        self.keep_visible_alarms(caller);
         health::report_on_services(&self.inputs(), &self.raised, &sees)
     }
 
-    fn inputs(&self) -> HealthInputs<'_> {
+    /// Removes the alarms that a caller may not see.
+    pub(super) fn keep_visible_alarms(&mut self, caller: &Caller) {
+        if !caller.sees_everything() {
+            let view = self.view.clone().unwrap_or_default();
+            let sees = |service| caller.sees_service(&view, service);
+            self.raised.retain(|raised| raised.alarm.service(&view).is_some_and(sees));
+        }
+    }
+
+    pub(super) fn inputs(&self) -> HealthInputs<'_> {
         HealthInputs { now: self.now, local: &self.diagnostics.local, state: self.view.as_deref() }
     }
 }

@@ -1,5 +1,8 @@
 //! `/nodes`: the machines of the cluster.
 
+pub(super) mod overview;
+pub(super) mod updates;
+
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};

@@ -11,6 +11,9 @@ pub(super) const SCALE: Schema = &[("Replicas", Leaf)];
 pub(super) const NETWORK_RULE: Schema = &[("Rule", Leaf)];
 /// The schema of a request that names a volume on a node.
 pub(super) const VOLUME: Schema = &[("Volume", Leaf), ("With", Leaf)];
+/// The schema of a request to change the availability and the labels of a node.
+pub(super) const NODE_PATCH: Schema =
+    &[("Availability", Leaf), ("AddLabels", Texts), ("RemoveLabels", Leaf)];
 /// The schema of a request to remove an image.
 pub(super) const IMAGE_REMOVAL: Schema = &[("Node", Leaf), ("Image", Leaf)];
 /// The schema of a request to create a volume.

@@ -173,7 +173,7 @@ fn cluster(
     }
 }
 
-fn alarm(raised: &RaisedAlarm, view: Option<&View>) -> StatusAlarm {
+pub(super) fn alarm(raised: &RaisedAlarm, view: Option<&View>) -> StatusAlarm {
     let RaisedAlarm { alarm, since } = raised;
     let service = view.and_then(|view| view.service(alarm.service(view)?));
     StatusAlarm {

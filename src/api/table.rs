@@ -83,6 +83,9 @@ const ROUTES: &[ApiRoute] = &[
     // Clients need the nodes to show a service's progress, so every account may read them.
     route!(GET, "/nodes", nodes::list, Know, Swarm),
     route!(GET, "/nodes/{id}", nodes::inspect, Know, Swarm),
+    route!(GET, "/x/v1/nodes", nodes::overview::list, See, Filtered),
+    route!(GET, "/x/v1/nodes/{id}", nodes::overview::details, See, Filtered),
+    route!(GET, "/x/v1/nodes/{id}/drain", nodes::updates::drain_progress, See, Filtered),
     route!(GET, "/readyz", status::readyz, See, Swarm).monitored(),
     route!(GET, "/metrics", metrics::page, See, Swarm).monitored(),
     route!(GET, "/events", events::stream, See, Filtered),
@@ -114,6 +117,7 @@ const ROUTES: &[ApiRoute] = &[
     route!(PUT, "/x/v1/repositories/uploads/{digest}", cluster_images::upload, Deploy, Filtered),
     route!(GET, "/x/v1/volumes", volumes::list, See, Filtered),
     route!(GET, "/x/v1/volumes/unused", volumes::unused, See, Filtered),
+    route!(GET, "/x/v1/volumes/{name}/details", volumes::details, See, Volume(ListBackups)),
     route!(GET, "/services", services::list, See, Each(Service)),
     route!(GET, "/services/{id}", services::inspect, See, One(Service)),
     route!(GET, "/services/{id}/logs", service_logs::of_service, See, One(Service)),
@@ -273,6 +277,8 @@ const ROUTES: &[ApiRoute] = &[
         .about("Disables autoscaling for a service"),
     route!(POST, "/x/v1/rebalance", rebalance::start, Run, Swarm),
     route!(POST, "/nodes/{id}/update", nodes::update, Run, Swarm),
+    route!(GET, "/x/v1/nodes/{id}/plan", nodes::updates::plan, Run, Swarm),
+    route!(POST, "/x/v1/nodes/{id}/update", nodes::updates::update, Run, Swarm),
     route!(DELETE, "/nodes/{id}", nodes::remove, Run, Swarm),
     route!(POST, "/api/services/register", instances::register, Admin, Swarm)
         .about("Registers an instance of an external service, or renews its registration")

@@ -14,6 +14,7 @@ pub(crate) mod images;
 pub(crate) mod login;
 pub(crate) mod map;
 pub(crate) mod network_rules;
+pub(crate) mod nodes;
 pub(crate) mod one_off;
 pub(crate) mod payloads;
 pub(crate) mod routes;

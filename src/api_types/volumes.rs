@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::status::StatusAlarm;
 use crate::domain::Labels;
 use crate::domain::backup::name::BackupKind;
 use crate::domain::volume::data_set::VolumeDataSetId;
@@ -38,6 +39,51 @@ pub(crate) struct ApiVolume {
     /// The size on disk in bytes. It is omitted unless it was requested, and `null` if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) size: Option<Option<u64>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) backup_schedule: Option<VolumeBackupSchedule>,
+    /// The raised alarms about this copy of the volume.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) alarms: Vec<StatusAlarm>,
+}
+
+/// When and where a volume is backed up, according to its labels.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct VolumeBackupSchedule {
+    /// The cron expression of the volume's backups.
+    pub(crate) schedule: String,
+    /// The time zone of the cron expression; empty for UTC.
+    pub(crate) time_zone: String,
+    /// The time of the next scheduled backup.
+    pub(crate) next: Option<String>,
+    /// The directory on the volume's node, or the `s3://` URL, that receives the backups.
+    pub(crate) destination: String,
+    /// The retention policy, such as `daily=7`; empty if all backups are kept.
+    pub(crate) keep: String,
+    pub(crate) kind: BackupKind,
+    pub(crate) encrypted: bool,
+}
+
+/// The response to `GET /x/v1/volumes/{name}/details`: all copies of a volume, and the services that mount it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct VolumeDetailsResponse {
+    pub(crate) copies: Vec<ApiVolume>,
+    pub(crate) mounted_by: Vec<VolumeMountingService>,
+    /// The backup location in the volume's labels, which is used if a request names none.
+    pub(crate) labelled_backup_location: Option<String>,
+    /// The backup locations that an admin has set for the volume's stack.
+    pub(crate) stack_backup_locations: Vec<String>,
+    /// The reason why the caller cannot back up the volume to the first of its backup locations.
+    pub(crate) backup_refusal: Option<String>,
+}
+
+/// A service that mounts a volume.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct VolumeMountingService {
+    pub(crate) service: String,
+    pub(crate) read_only: bool,
 }
 
 /// The state of a volume's scheduled backups.

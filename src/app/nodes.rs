@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use super::error::{Error, GrpcStatusCode};
-use super::{App, ChangeOrigin, RequestStateSnapshot, lookup};
+use super::error::{Error, ErrorKind, GrpcStatusCode};
+use super::{App, Caller, ChangeOrigin, RequestStateSnapshot, lookup};
 use crate::domain::access::Permission;
 use crate::domain::cluster::MANAGERS_MAX;
 use crate::domain::labels::SSH;
-use crate::domain::node::{Membership, NodeSpec, Reachability, Role};
-use crate::domain::{Node, Revision};
-use crate::state::{Change, Object, ObjectKey, Precondition, Rejection, State};
+use crate::domain::node::{Availability, Membership, NodeSpec, Reachability, Role};
+use crate::domain::{Labels, Node, Revision};
+use crate::planner::preview_node_update;
+use crate::state::drain::TaskRelocation;
+use crate::state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
 /// Updates a node's spec. Fails if the node has changed since revision `at`, which the client last read.
 pub(crate) async fn update(
@@ -18,23 +20,100 @@ pub(crate) async fn update(
     (text, at): (&str, Revision),
     spec: NodeSpec,
 ) -> Result<(), Error> {
-    spec.validate().map_err(|error| Error::control(GrpcStatusCode::InvalidArgument, error))?;
+    validate(&spec)?;
     let read = app.read_to_change().await?;
     let node = lookup::node(&read.view, text)?;
+    check_update(&by.caller, &read.view, node, &spec)?;
+    app.propose(&read.store, by, vec![put_spec(node, spec, at)]).await?;
+    Ok(())
+}
+
+/// A change to the availability and the labels of a node, which leaves the rest of the node's spec as it is.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodeSpecPatch {
+    pub(crate) availability: Option<Availability>,
+    pub(crate) add_labels: Labels,
+    pub(crate) remove_labels: Vec<String>,
+}
+
+impl NodeSpecPatch {
+    /// Returns a node's spec with this patch applied, if the spec is valid and the caller may store it.
+    pub(crate) fn apply(
+        &self,
+        caller: &Caller,
+        state: &State,
+        node: &Node,
+    ) -> Result<NodeSpec, Error> {
+        let mut spec = node.spec.clone();
+        spec.availability = self.availability.unwrap_or(spec.availability);
+        spec.labels.extend(self.add_labels.clone());
+        for key in &self.remove_labels {
+            if spec.labels.remove(key).is_none() {
+                return Err(Error::invalid(format!(
+                    "node {} has no label {key:?}: `swarm node inspect` lists its labels",
+                    node.title()
+                )));
+            }
+        }
+        validate(&spec)?;
+        check_update(caller, state, node, &spec)?;
+        caller
+            .authorize_changes(state, &[put_spec(node, spec.clone(), node.meta.spec_revision)])?;
+        Ok(spec)
+    }
+}
+
+/// Changes the availability and the labels of a node.
+pub(crate) async fn patch(
+    app: &App,
+    by: &ChangeOrigin,
+    text: &str,
+    patch: &NodeSpecPatch,
+) -> Result<(), Error> {
+    let decide = |read: &RequestStateSnapshot| {
+        let node = lookup::node(&read.view, text)?;
+        let spec = patch.apply(&by.caller, &read.view, node)?;
+        Ok(vec![put_spec(node, spec, node.meta.spec_revision)])
+    };
+    app.change(by, decide).await
+}
+
+/// Predicts what a change to the availability and the labels of a node would do to tasks. Nothing is changed.
+pub(crate) async fn preview(
+    app: &App,
+    caller: &Caller,
+    view: &View,
+    text: &str,
+    patch: &NodeSpecPatch,
+) -> Result<Vec<TaskRelocation>, Error> {
+    let node = lookup::node(view, text)?;
+    let node = Node { spec: patch.apply(caller, view, node)?, ..(**node).clone() };
+    let (view, now, zones) = (view.clone(), app.env.clock.now(), app.env.time_zones.database());
+    let planned = app.scope.blocking(move || preview_node_update(&view, &node, now, zones)).await;
+    planned.ok_or_else(|| {
+        Error::new(ErrorKind::Internal, "the plan for the node's update could not be computed")
+    })
+}
+
+fn put_spec(node: &Node, spec: NodeSpec, at: Revision) -> Change {
+    let object = Object::Node(Arc::new(Node { spec, ..node.clone() }));
+    Change::Put { object, expect: Precondition::SpecAt(at) }
+}
+
+fn validate(spec: &NodeSpec) -> Result<(), Error> {
+    spec.validate().map_err(|error| Error::control(GrpcStatusCode::InvalidArgument, error))
+}
+
+fn check_update(caller: &Caller, state: &State, node: &Node, spec: &NodeSpec) -> Result<(), Error> {
     // An admin's `swarm upgrade` logs in at this address, and may send it a password for sudo.
     if spec.labels.get(SSH) != node.spec.labels.get(SSH) {
-        by.caller.authorize(Permission::Admin)?;
+        caller.authorize(Permission::Admin)?;
     }
     match (node.spec.role, spec.role) {
-        (Role::Worker, Role::Manager) => check_promotion(&read.view, node)?,
-        (Role::Manager, Role::Worker) => check_demotion(&read.view, node)?,
-        (Role::Worker, Role::Worker) | (Role::Manager, Role::Manager) => {}
+        (Role::Worker, Role::Manager) => check_promotion(state, node),
+        (Role::Manager, Role::Worker) => check_demotion(state, node),
+        (Role::Worker, Role::Worker) | (Role::Manager, Role::Manager) => Ok(()),
     }
-    let changed = Node { spec, ..(**node).clone() };
-    let object = Object::Node(Arc::new(changed));
-    let change = Change::Put { object, expect: Precondition::SpecAt(at) };
-    app.propose(&read.store, by, vec![change]).await?;
-    Ok(())
 }
 
 fn check_promotion(state: &State, node: &Node) -> Result<(), Error> {

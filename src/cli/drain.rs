@@ -16,6 +16,7 @@ use super::tasks::ServiceAndNodeNameCache;
 use super::volume;
 use crate::client::filters::FilterArgs;
 use crate::client::reply;
+use crate::domain::node::drain::{self, RemainingManagerCounts};
 use crate::domain::text::duration;
 use crate::domain::{Nanos, TaskState};
 
@@ -24,9 +25,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// A drain counts as stuck once all remaining tasks have been unable to start on another node for this long. The timeout
 /// is longer than the restart delay of a failed task.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
-/// A task counts as stuck after this many of its replacements have failed, even while another attempt is running.
-/// Otherwise a crash loop would keep the command waiting forever.
-const MAX_FAILED_ATTEMPTS: usize = 2;
 /// The maximum number of tasks that a progress line lists by name; further tasks are only counted.
 const MAX_LISTED_TASKS: usize = 5;
 
@@ -75,11 +73,7 @@ impl TasksLeftOnDrainingNode {
             .filter_map(BlockingDisruptionBudget::unsatisfiable_reason)
             .collect();
         if !self.stuck.is_empty() {
-            reasons.push(format!(
-                "the update order is start-first and no replacement can start elsewhere: {}; add \
-                 capacity, or run `swarm service update --update-order stop-first SERVICE`",
-                self.stuck.join("; ")
-            ));
+            reasons.push(drain::blocked_replacement_message(&self.stuck.join("; ")));
         }
         let (tasks, reasons) = (count(&self.tasks), reasons.join("; "));
         Some(format!("{tasks} on {node} cannot be stopped, because {reasons}"))
@@ -135,8 +129,7 @@ impl DrainFlags {
             let found = shell.client.inspect_node(&id).await?;
             let name = &found.description.machine.hostname;
             if found.status.state == "down" {
-                let text = format!("{name} is down: its tasks are rescheduled on other nodes");
-                return Ok(shell.out.note(text)?);
+                return Ok(shell.out.note(drain::down_message(name))?);
             }
             let left = remaining_tasks(shell, &mut names, &found.id).await?;
             if left.tasks.is_empty() {
@@ -218,22 +211,14 @@ fn is_desired_running(task: &reply::ApiTask) -> bool {
 /// Returns the reason why the replacement for a task of a draining node is not running: no other node is suitable, or
 /// earlier replacements failed.
 fn stuck_reason(task: &reply::ApiTask, all: &[reply::ApiTask]) -> Option<String> {
-    let is_failed =
-        |it: &&reply::ApiTask| matches!(it.status.state.as_str(), "failed" | "rejected");
     let mut next: Vec<&reply::ApiTask> = all
         .iter()
         .filter(|it| it.slot() == task.slot() && it.created_at > task.created_at)
         .collect();
     next.sort_by_key(|it| &it.created_at);
-    let last = *next.last()?;
-    let waits = state(&last.status.state).is_some_and(|state| state <= TaskState::Pending);
-    let failures = next.iter().copied().filter(is_failed).count();
-    let stuck = if (waits && !last.status.err.is_empty()) || is_failed(&last) {
-        Some(last)
-    } else {
-        next.into_iter().rfind(is_failed).filter(|_| failures >= MAX_FAILED_ATTEMPTS)
-    };
-    stuck.map(|it| it.status.reason().to_owned()).filter(|reason| !reason.is_empty())
+    let attempts =
+        next.iter().filter_map(|it| Some((state(&it.status.state)?, it.status.reason())));
+    drain::replacement_failure(&attempts.collect::<Vec<_>>()).map(str::to_owned)
 }
 
 fn count(tasks: &[String]) -> String {
@@ -252,19 +237,13 @@ fn abbreviated_list(tasks: &[String]) -> String {
 /// Returns the message for a drained node, with a warning if the other managers have no quorum without it.
 fn drained_message(node: &reply::ApiNode, nodes: &[reply::ApiNode]) -> String {
     let name = &node.description.machine.hostname;
-    let managers = nodes.iter().filter(|it| it.manager_status.is_some()).count();
+    let total = nodes.iter().filter(|it| it.manager_status.is_some()).count();
     let others = nodes.iter().filter(|it| {
         let reachable = it.manager_status.as_ref().map(|it| it.reachability == "reachable");
         it.id != node.id && reachable == Some(true)
     });
-    if node.manager_status.is_some() && others.count() < managers / 2 + 1 {
-        return format!(
-            "{name} is drained, but it is one of {managers} managers and the others have no \
-             quorum without it: while its host is off, running tasks continue but the swarm \
-             cannot be changed"
-        );
-    }
-    format!("{name} is drained: its host can be switched off")
+    let managers = RemainingManagerCounts { total, reachable_others: others.count() };
+    drain::drained_message(name, node.manager_status.is_some().then_some(managers))
 }
 
 #[cfg(test)]

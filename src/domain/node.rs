@@ -2,6 +2,7 @@
 
 pub mod assignment;
 pub mod connectivity;
+pub mod drain;
 pub mod port_check;
 pub mod pulled_images;
 pub mod stored_image;

@@ -1,22 +1,18 @@
 //! Alarms: a fixed set of conditions, each with a message that tells users what to do.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::facts::{CertificateValidity, HealthInputs, NodeLifecyclePhase, name_of};
-use super::tunnels::connectivity_alarm;
-use crate::domain::node::{Membership, Node, Reachability, Role};
+use super::nodes::is_voter;
+use crate::domain::node::{Node, Reachability, Role};
 use crate::domain::{NodeId, Timestamp};
 use crate::state::State;
 
 /// How far a node's clock may lag behind the latest timestamp in the replicated state. The limit is well below the hour
 /// by which certificates are backdated, and more than a machine without time synchronisation drifts in weeks.
 const MAX_CLOCK_LAG: Duration = Duration::from_secs(300);
-
-/// How long the alarm for a node that returned with an expired certificate stays active.
-const NODE_RETURNED_ALARM_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// The maximum number of nodes that an alarm lists by name; the others are only counted.
 const MAX_LISTED_NODES: usize = 5;
@@ -182,11 +178,7 @@ pub struct Alarm {
 pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let mut found = local_alarms(facts);
     if let Some(state) = facts.state {
-        state.nodes.values().for_each(|node| found.extend(node_status_alarm(node)));
-        state.nodes.values().for_each(|node| found.extend(taken_ports(node)));
-        state.nodes.values().for_each(|node| found.extend(firewall_alarm(node)));
-        state.nodes.values().for_each(|node| found.extend(connectivity_alarm(node)));
-        state.nodes.values().for_each(|node| found.extend(node_returned_alarm(node, facts.now)));
+        found.extend(state.nodes.values().flat_map(|node| super::nodes::alarms(node, facts.now)));
         found.extend(super::data::alarms(state));
         found.extend(super::copies::alarms(state, facts.now, &facts.local.time_zones));
         found.extend(super::jobs::alarms(state, facts.now, &facts.local.time_zones));
@@ -362,98 +354,6 @@ fn no_quorum(facts: &HealthInputs<'_>) -> String {
 fn changed_address(facts: &HealthInputs<'_>) -> Option<IpAddr> {
     let known = facts.state?.node(facts.local.node?)?.manager?.addr.ip();
     facts.local.addr.filter(|addr| *addr != known)
-}
-
-fn is_voter(node: &Node) -> bool {
-    node.manager.is_some_and(|part| part.membership == Membership::Voter)
-}
-
-/// Returns the alarm for a node that is unreachable or degraded according to the state.
-fn node_status_alarm(node: &Node) -> Option<Alarm> {
-    let subject = name_of(node);
-    let is_down = node.status.reachability == Reachability::Unreachable;
-    if is_voter(node) && !node.is_heard_as_manager() {
-        let text = format!(
-            "this manager is unreachable{}: check its machine, its daemon (`swarm status` \
-             there) and TCP port 2377; if it is permanently lost, run `swarm node replace {}`",
-            in_parentheses(&node.status.message),
-            node.id
-        );
-        return Some(Alarm { name: AlarmName::ManagerUnreachable, subject, text });
-    }
-    if is_down {
-        let text = format!(
-            "this node is unreachable{}: its tasks are rescheduled to other nodes; check its \
-             machine and its daemon; if it is permanently lost, run `swarm node rm --force {}`",
-            in_parentheses(&node.status.message),
-            node.id
-        );
-        return Some(Alarm { name: AlarmName::NodeDown, subject, text });
-    }
-    if node.status.reachability == Reachability::Unknown && !node.status.message.is_empty() {
-        let text = format!(
-            "this node is unreachable{}, and its tasks are not rescheduled: run `swarm recover \
-             --manager ADDRESS` on it with this manager's address; if it is permanently lost, \
-             run `swarm node rm --force {}`",
-            in_parentheses(&node.status.message),
-            node.id
-        );
-        return Some(Alarm { name: AlarmName::NodeDown, subject, text });
-    }
-    let degraded = node.description.as_ref().map(|it| it.degraded.as_str()).unwrap_or_default();
-    (!degraded.is_empty()).then(|| Alarm {
-        name: AlarmName::NodeDegraded,
-        subject,
-        text: format!("this node cannot run tasks: {degraded}"),
-    })
-}
-
-/// Returns the alarm for published ports on which other processes of a node listen. Those processes keep the ports, so
-/// the service cannot be reached on that node.
-fn taken_ports(node: &Node) -> Option<Alarm> {
-    let taken = &node.description.as_ref()?.taken_ports;
-    let of_service = |(service, ports): (&String, &BTreeSet<String>)| {
-        let ports: Vec<_> = ports.iter().map(String::as_str).collect();
-        format!("{} of service {service}", ports.join(", "))
-    };
-    let all: Vec<_> = taken.iter().map(of_service).collect();
-    (!all.is_empty()).then(|| Alarm {
-        name: AlarmName::PortTaken,
-        subject: name_of(node),
-        text: format!(
-            "other processes on this node listen on published ports and receive their traffic: \
-             {}; stop them, or publish other ports",
-            all.join("; ")
-        ),
-    })
-}
-
-/// Returns the alarm for a node whose firewall drops client connections to published ports.
-fn firewall_alarm(node: &Node) -> Option<Alarm> {
-    let text = node.description.as_ref()?.shut.clone();
-    let name = AlarmName::VisitorsDropped;
-    (!text.is_empty()).then(|| Alarm { name, subject: name_of(node), text })
-}
-
-/// Returns the alarm for a node that was offline for longer than its certificate was valid: users should check that they
-/// still control the node.
-fn node_returned_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
-    let is_recent =
-        node.returned > Timestamp::default() && now.since(node.returned) < NODE_RETURNED_ALARM_TTL;
-    is_recent.then(|| Alarm {
-        name: AlarmName::NodeReturned,
-        subject: name_of(node),
-        text: format!(
-            "this node was offline for longer than its certificate was valid, and was issued a \
-             new one at {}: if you did not expect this, run `swarm node rm --force {}`",
-            node.returned.brief(),
-            node.id
-        ),
-    })
-}
-
-fn in_parentheses(message: &str) -> String {
-    if message.is_empty() { String::new() } else { format!(" ({message})") }
 }
 
 /// Returns the alarm for an even number of managers, which tolerates no more failures than one manager fewer, but needs

@@ -264,12 +264,16 @@ fn node_problem(node: &Node) -> Option<String> {
     Some(format!("{} of {}: {}", alarm.name.as_str(), alarm.subject, alarm.text))
 }
 
+/// Returns the subject of the alarm for a firing alert.
+pub(super) fn alarm_subject(firing: &FiringAlert) -> String {
+    format!("{}/{}", firing.cause.alert, firing.name)
+}
+
 /// Converts firing alerts to alarms: one for each alert and node or service.
 pub(super) fn alarms(cluster: &Cluster) -> Vec<Alarm> {
     let mut texts: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for firing in cluster.firing.iter().filter(|firing| firing.ended.is_none()) {
-        let subject = format!("{}/{}", firing.cause.alert, firing.name);
-        texts.entry(subject).or_default().push(&firing.text);
+        texts.entry(alarm_subject(firing)).or_default().push(&firing.text);
     }
     let alarm = |(subject, texts): (String, Vec<&str>)| {
         let text = texts.join("; ");

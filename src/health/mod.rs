@@ -20,6 +20,7 @@ mod hints;
 mod image_volumes;
 pub mod images;
 mod jobs;
+mod nodes;
 pub mod overlay;
 pub mod progress;
 pub mod registries;
@@ -45,6 +46,7 @@ pub use facts::{
 };
 pub use image_volumes::{image_volume_warnings, reported_image_volumes};
 pub use images::{different_images, newer_images};
+pub use nodes::raised_alarms_of_node;
 pub use report::{ClusterSummary, HealthRecommendation, HealthReport, report, report_on_services};
 pub use reported::alarms_to_report;
 pub use route_conflicts::RouteConflictWarnings;

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
+use crate::domain::backup::plan::BackupPlan;
 use crate::domain::task::Slot;
 use crate::domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty};
 use crate::domain::volume::copy::InactiveVolumeCopyKind;
-use crate::domain::volume::{ReportedVolume, VolumeNodeUnavailableReason};
+use crate::domain::volume::{ReportedVolume, VolumeNodeUnavailableReason, volume_name};
 use crate::domain::{NodeId, TaskState, Timestamp, VolumeClaim};
 use crate::state::State;
 
@@ -226,6 +228,48 @@ fn volume_state(
     } else {
         VolumeState::Unused
     }
+}
+
+impl VolumeRow {
+    /// Whether an alarm is about this copy of the volume: about its backups, about its standby copy, or about a service
+    /// that cannot use it.
+    #[must_use]
+    pub fn is_subject_of(&self, state: &State, alarm: &Alarm) -> bool {
+        let is_needed = || {
+            let mut claims = state.claims_on(self.node, &self.name);
+            claims.any(|claim| !claim.detached && claim.service == alarm.subject)
+        };
+        let is_unavailable =
+            || VolumeNodeUnavailableReason::of(state.node(self.node).map(Arc::as_ref)).is_some();
+        match alarm.name {
+            AlarmName::VolumeBackup | AlarmName::CopyOld => {
+                alarm.subject.rsplit_once('/') == Some((self.host.as_str(), self.name.as_str()))
+            }
+            AlarmName::DataAway => {
+                matches!(self.state, VolumeState::Down | VolumeState::Removed) && is_needed()
+            }
+            AlarmName::DataDrained => is_unavailable() && is_needed(),
+            AlarmName::DataMissing => self.state == VolumeState::Missing && is_needed(),
+            AlarmName::DataBlocked => self.state != VolumeState::InUse && is_needed(),
+            _ => false,
+        }
+    }
+}
+
+/// Returns the backup schedules in the current specs of all services, by the name of the volume.
+#[must_use]
+pub fn backup_schedules(state: &State) -> BTreeMap<String, BackupPlan> {
+    let mut schedules = BTreeMap::new();
+    for service in state.user_services() {
+        let Some(spec) = state.current_spec(service) else { continue };
+        for (source, plan) in BackupPlan::all(spec) {
+            let claimed = state.claim_table.of_service(&spec.name).map(|claim| claim.slot);
+            let slots = state.tasks_of(service.id).map(|task| task.slot).chain(claimed);
+            let names = slots.filter_map(|slot| volume_name(source, &spec.name, slot));
+            schedules.extend(names.map(|name| (name, plan.clone())));
+        }
+    }
+    schedules
 }
 
 /// Finds the volume that a user names: `NAME`, or `NODE/NAME` if several nodes have it.

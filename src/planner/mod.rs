@@ -38,6 +38,7 @@ mod networks;
 mod one_off;
 mod pass;
 mod prefetch;
+mod preview;
 mod publish;
 mod reap;
 mod rejoin;
@@ -61,6 +62,7 @@ use std::net::{SocketAddr, SocketAddrV4};
 
 pub use dirty::{DirtySet, ObjectsToReplan};
 use pass::{PlannerCache, PlanningPass};
+pub use preview::preview_node_update;
 use service_plan::ServicePlan;
 
 use crate::domain::cluster::timing::Timing;

@@ -22,6 +22,7 @@ mod claims;
 mod cluster_images;
 pub mod data;
 mod disruption;
+pub mod drain;
 pub mod endpoints;
 pub mod explain;
 pub mod filter;

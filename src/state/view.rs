@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::State;
+use super::fit::ResourceRequests;
 use super::rows::index_name;
 use crate::domain::node::{ManagerStatus, Membership};
 use crate::domain::route::TraefikLabelOwner;
@@ -232,6 +233,17 @@ impl State {
         let first = (node, TaskId::from_bytes([0; 16]));
         let last = (node, TaskId::from_bytes([0xff; 16]));
         self.tasks_by_node.range(first..=last).map(|(_, task)| task)
+    }
+
+    /// The sum of the resources that the unfinished tasks on a node reserve.
+    #[must_use]
+    pub fn reserved_on(&self, node: NodeId) -> ResourceRequests {
+        let mut sum = ResourceRequests::default();
+        let tasks = self.tasks_on(node).filter(|task| task.may_run());
+        for version in tasks.filter_map(|task| self.spec(task.service, task.spec)) {
+            sum.add(&ResourceRequests::of(&version.spec));
+        }
+        sum
     }
 
     /// The nodes that take part in a network.

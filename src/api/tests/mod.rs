@@ -19,6 +19,7 @@ mod logins;
 mod monitoring;
 mod network_rules;
 mod networks;
+mod node_updates;
 mod objects;
 mod payload_reports;
 mod payload_users;

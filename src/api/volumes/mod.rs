@@ -2,30 +2,31 @@
 //! this host's engine, since programs mount what it lists.
 
 pub(super) mod backups;
+mod converter;
 pub(super) mod creation;
 mod steps;
 pub(super) mod transfers;
 
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::json;
 
+use self::converter::VolumeConverter;
 use super::context::{HandlerContext, json as answer};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
 use super::schemas;
 use crate::api_types::volumes::{
-    ApiVolume, StandbyCopyStatus, UnusedVolume, VolumeBackupStatus, VolumeDetachOrUseRequest,
-    VolumeDetachResponse, VolumeRemoval,
+    UnusedVolume, VolumeDetachOrUseRequest, VolumeDetachResponse, VolumeDetailsResponse,
+    VolumeMountingService, VolumeRemoval,
 };
-use crate::app::Caller;
+use crate::app::volumes::backups::manual_destinations;
 use crate::app::volumes::choices::{self, named};
-use crate::app::volumes::space::{self, RemoveVolumeRequest, VolumeUsageByNode, disk_usage};
-use crate::domain::Timestamp;
-use crate::domain::volume::BackupState;
+use crate::app::volumes::space::{self, RemoveVolumeRequest, disk_usage};
+use crate::app::{self, Caller};
 use crate::health::name_of;
 use crate::health::volumes::{VolumeCopyStatus, VolumeRow, volumes};
 use crate::state::View;
@@ -45,19 +46,53 @@ pub(super) async fn list(
             && filters.any("service", owner)
             && filters.any("state", |text| row.state.as_str() == text)
     });
+    let converter = VolumeConverter::new(&ctx, &read.view, &req.by.caller);
     if let Some(text) = req.params.get("volume") {
         let row = named(&rows, text)?;
         let spaces = disk_usage(&ctx.app, &read.view, &[row.node], &row.name).await;
-        return Ok(read.json(&api_volume(&read.view, row, Some(&spaces))));
+        return Ok(read.json(&converter.volume(row, Some(&spaces))));
     }
     let nodes: Vec<_> = rows.iter().map(|row| row.node).collect();
     let spaces = match req.params.flag("size") {
         true => Some(disk_usage(&ctx.app, &read.view, &nodes, "").await),
         false => None,
     };
-    Ok(read.json(
-        &rows.iter().map(|row| api_volume(&read.view, row, spaces.as_ref())).collect::<Vec<_>>(),
-    ))
+    Ok(read
+        .json(&rows.iter().map(|row| converter.volume(row, spaces.as_ref())).collect::<Vec<_>>()))
+}
+
+/// `GET /x/v1/volumes/{name}/details`: shows all copies of a volume, its services, and where the caller can back it up.
+/// `size` adds the sizes of the copies.
+pub(super) async fn details(
+    State(ctx): State<HandlerContext>,
+    Path(name): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let read = ctx.read(&req).await?;
+    let (view, caller) = (&read.view, &req.by.caller);
+    let mut rows = visible_volumes(view, caller);
+    rows.retain(|row| row.name == name);
+    let current = rows.iter().find(|row| row.standing == Some(VolumeCopyStatus::Current));
+    let node = current.or_else(|| rows.first()).map(|row| row.node);
+    let node = node.ok_or_else(|| app::Error::not_found("volume", &name))?;
+    let destinations = manual_destinations(caller, view, node, &name);
+    let nodes: Vec<_> = rows.iter().map(|row| row.node).collect();
+    let spaces = match req.params.flag("size") {
+        true => Some(disk_usage(&ctx.app, view, &nodes, &name).await),
+        false => None,
+    };
+    let mounted_by = view.services_mounting(&name).into_iter().filter_map(|(id, is_writer)| {
+        let service = view.service(id).filter(|_| caller.sees_service(view, id))?;
+        Some(VolumeMountingService { service: service.name.clone(), read_only: !is_writer })
+    });
+    let converter = VolumeConverter::new(&ctx, view, caller);
+    Ok(read.json(&VolumeDetailsResponse {
+        copies: rows.iter().map(|row| converter.volume(row, spaces.as_ref())).collect(),
+        mounted_by: mounted_by.collect(),
+        labelled_backup_location: destinations.labelled,
+        stack_backup_locations: destinations.of_stack,
+        backup_refusal: destinations.refusal,
+    }))
 }
 
 /// Returns the volumes that the caller may see. Each volume lists only the replica slots of services that the caller may
@@ -75,41 +110,6 @@ fn visible_volumes(view: &View, caller: &Caller) -> Vec<VolumeRow> {
 /// Whether the caller may see the service that a replica name such as `shop_db.1` belongs to.
 fn is_slot_visible(view: &View, caller: &Caller, slot: &str) -> bool {
     caller.sees_service_named(view, slot.rsplit_once('.').map_or(slot, |(service, _)| service))
-}
-
-fn api_volume(view: &View, row: &VolumeRow, spaces: Option<&VolumeUsageByNode>) -> ApiVolume {
-    let time_if_set = |at: Timestamp| (at != Timestamp::default()).then(|| at.to_string());
-    let as_of = match row.standing {
-        Some(VolumeCopyStatus::Other(_, as_of)) => as_of,
-        _ => None,
-    };
-    let other = || view.data().other_copy(row.node, &row.name)?.data_set;
-    let current = view.data().claimed_copy(row.node, &row.name).and_then(|it| it.data_set());
-    let held =
-        view.node(row.node).and_then(|it| it.volumes().iter().find(|it| it.name == row.name));
-    let backup = held.map(|it| &it.backup).filter(|it| **it != BackupState::default());
-    let copy = view.claims_on(row.node, &row.name).find_map(|claim| claim.standby.as_ref());
-    ApiVolume {
-        node: row.node.to_string(),
-        hostname: row.host.clone(),
-        name: row.name.clone(),
-        services: row.owners.clone(),
-        last_use: row.last_use.map(|at| at.to_string()),
-        state: row.state.as_str().to_owned(),
-        standing: row.standing.map(|it| it.as_str().to_owned()),
-        tied: row.tied.clone(),
-        as_of: as_of.map(|at| at.to_string()),
-        data_set: current.or_else(other).map(|it| it.to_string()),
-        backup: backup
-            .map(|it| VolumeBackupStatus { last: time_if_set(it.last), error: it.error.clone() }),
-        copy: copy.map(|it| StandbyCopyStatus {
-            node: view.node(it.node).map(|node| name_of(node)),
-            every: it.every,
-            of: time_if_set(it.copied),
-            error: it.error.clone(),
-        }),
-        size: spaces.map(|all| all.get(&(row.node, row.name.clone())).and_then(|it| it.bytes)),
-    }
 }
 
 /// `POST /x/v1/volumes/detach`: unpins a service from the node that holds its volume, so that the service can start with

@@ -97,8 +97,59 @@ pub(crate) fn back_up(
     caller: &Caller,
     view: &View,
     node: NodeId,
-    mut request: BackupOptions,
+    request: BackupOptions,
 ) -> Result<ProgressReceiver, Error> {
+    let request = checked_backup(caller, view, node, request)?;
+    let tunnels = app.tunnels()?;
+    Ok(steps::begin(app, |steps| async move {
+        steps.report(ProgressEvent::Reading);
+        let stored = tunnels.back_up(node, request).await?;
+        steps.report(ProgressEvent::Stored { file: stored.file, bytes: stored.bytes });
+        Ok(())
+    }))
+}
+
+/// Where a caller can back up a volume on demand.
+#[derive(Debug)]
+pub(crate) struct ManualBackupDestinations {
+    /// The location in the volume's labels, which is used if the request names none.
+    pub(crate) labelled: Option<String>,
+    /// The backup locations that an admin has set for the volume's stack.
+    pub(crate) of_stack: Vec<String>,
+    /// The reason why a backup to the first of these locations would be refused.
+    pub(crate) refusal: Option<String>,
+}
+
+/// Returns the locations to which the caller can back up a node's volume.
+pub(crate) fn manual_destinations(
+    caller: &Caller,
+    view: &View,
+    node: NodeId,
+    volume: &str,
+) -> ManualBackupDestinations {
+    let plans = backup_labels(view, volume);
+    let labelled = labelled_location(&plans, volume, "--to").ok().map(str::to_owned);
+    let of_stack = view.backup_locations(volume).to_vec();
+    let directory =
+        if labelled.is_some() { Some(String::new()) } else { of_stack.first().cloned() };
+    let checked = match directory {
+        Some(directory) => {
+            let request =
+                BackupOptions { volume: volume.to_owned(), directory, ..BackupOptions::default() };
+            checked_backup(caller, view, node, request).map(drop)
+        }
+        None => caller.authorize_volume(view, VolumeOperation::BackUp, volume),
+    };
+    ManualBackupDestinations { labelled, of_stack, refusal: checked.err().map(|it| it.message) }
+}
+
+/// Checks a request for a backup, and completes it from the volume's labels and claims.
+fn checked_backup(
+    caller: &Caller,
+    view: &View,
+    node: NodeId,
+    mut request: BackupOptions,
+) -> Result<BackupOptions, Error> {
     if request.directory.is_empty() && request.command.is_empty() {
         apply_backup_labels(caller, view, &mut request)?;
     }
@@ -137,13 +188,7 @@ pub(crate) fn back_up(
         )));
     }
     request.data_set = data_set_of(view, node, &request.volume);
-    let tunnels = app.tunnels()?;
-    Ok(steps::begin(app, |steps| async move {
-        steps.report(ProgressEvent::Reading);
-        let stored = tunnels.back_up(node, request).await?;
-        steps.report(ProgressEvent::Stored { file: stored.file, bytes: stored.bytes });
-        Ok(())
-    }))
+    Ok(request)
 }
 
 /// Starts to copy a volume into a new volume on the same node, and returns the channel with the progress events.

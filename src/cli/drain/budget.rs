@@ -11,6 +11,7 @@ use crate::cli::shell::CommandContext;
 use crate::client::filters::FilterArgs;
 use crate::client::reply::ApiTask;
 use crate::domain::Nanos;
+use crate::domain::service::disruption::unsatisfiable_budget_message;
 
 /// A service whose disruption budget keeps a drain from stopping its tasks on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,13 +62,7 @@ impl BlockingDisruptionBudget {
     /// available.
     pub(super) fn unsatisfiable_reason(&self) -> Option<String> {
         let Self { service, budget } = self;
-        (budget.required >= budget.replicas).then(|| {
-            format!(
-                "the disruption budget of {service} never allows a task to stop ({}): add \
-                 replicas or lower the budget",
-                budget.describe()
-            )
-        })
+        unsatisfiable_budget_message(service, budget.available, budget.replicas, budget.required)
     }
 }
 

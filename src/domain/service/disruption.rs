@@ -210,6 +210,22 @@ pub(crate) fn describe_availability(available: u64, replicas: u64, required: u64
     format!("{available} of {replicas} replicas available, {required} required")
 }
 
+/// Returns an error message if a service's disruption budget would allow no task to stop even with all replicas available.
+pub(crate) fn unsatisfiable_budget_message(
+    service: &str,
+    available: u64,
+    replicas: u64,
+    required: u64,
+) -> Option<String> {
+    (required >= replicas).then(|| {
+        format!(
+            "the disruption budget of {service} never allows a task to stop ({}): add replicas or \
+             lower the budget",
+            describe_availability(available, replicas, required)
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};

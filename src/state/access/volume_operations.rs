@@ -49,6 +49,12 @@ impl State {
         self.mounting_services(volume).first().map(|it| it.id)
     }
 
+    /// Returns the services that mount a volume, each with whether it may write to the volume.
+    #[must_use]
+    pub fn services_mounting(&self, volume: &str) -> Vec<(ServiceId, bool)> {
+        self.mounting_services(volume).iter().map(|it| (it.id, it.is_writer)).collect()
+    }
+
     /// Checks that an account may perform an operation on a volume. The location of a backup is checked separately.
     ///
     /// # Errors

@@ -1,0 +1,98 @@
+//! Converts the copies of volumes to their JSON representation.
+
+use std::collections::BTreeMap;
+
+use crate::api::context::HandlerContext;
+use crate::api::{alarms, status};
+use crate::api_types::volumes::{
+    ApiVolume, StandbyCopyStatus, VolumeBackupSchedule, VolumeBackupStatus,
+};
+use crate::app::Caller;
+use crate::app::volumes::space::VolumeUsageByNode;
+use crate::domain::Timestamp;
+use crate::domain::backup::name::BackupKind;
+use crate::domain::backup::plan::BackupPlan;
+use crate::domain::service::time_zone::TimeZoneDatabase;
+use crate::domain::volume::BackupState;
+use crate::health::volumes::{VolumeCopyStatus, VolumeRow, backup_schedules};
+use crate::health::{RaisedAlarm, name_of};
+use crate::state::View;
+
+/// Converts volumes to JSON, using the data that all volumes in a response share.
+pub(super) struct VolumeConverter<'a> {
+    view: &'a View,
+    /// The raised alarms that the caller may see.
+    alarms: Vec<RaisedAlarm>,
+    /// The backup schedules, by the name of the volume.
+    schedules: BTreeMap<String, BackupPlan>,
+    now: Timestamp,
+    time_zones: TimeZoneDatabase,
+}
+
+impl<'a> VolumeConverter<'a> {
+    pub(super) fn new(ctx: &HandlerContext, view: &'a View, caller: &Caller) -> Self {
+        let mut check = alarms::check(ctx);
+        check.keep_visible_alarms(caller);
+        Self {
+            view,
+            alarms: check.raised,
+            schedules: backup_schedules(view),
+            now: ctx.deps.env.clock.now(),
+            time_zones: ctx.deps.env.time_zones.database(),
+        }
+    }
+
+    pub(super) fn volume(&self, row: &VolumeRow, spaces: Option<&VolumeUsageByNode>) -> ApiVolume {
+        let view = self.view;
+        let alarms = self.alarms.iter().filter(|it| row.is_subject_of(view, &it.alarm));
+        let time_if_set = |at: Timestamp| (at != Timestamp::default()).then(|| at.to_string());
+        let as_of = match row.standing {
+            Some(VolumeCopyStatus::Other(_, as_of)) => as_of,
+            _ => None,
+        };
+        let other = || view.data().other_copy(row.node, &row.name)?.data_set;
+        let current = view.data().claimed_copy(row.node, &row.name).and_then(|it| it.data_set());
+        let held =
+            view.node(row.node).and_then(|it| it.volumes().iter().find(|it| it.name == row.name));
+        let backup = held.map(|it| &it.backup).filter(|it| **it != BackupState::default());
+        let copy = view.claims_on(row.node, &row.name).find_map(|claim| claim.standby.as_ref());
+        ApiVolume {
+            node: row.node.to_string(),
+            hostname: row.host.clone(),
+            name: row.name.clone(),
+            services: row.owners.clone(),
+            last_use: row.last_use.map(|at| at.to_string()),
+            state: row.state.as_str().to_owned(),
+            standing: row.standing.map(|it| it.as_str().to_owned()),
+            tied: row.tied.clone(),
+            as_of: as_of.map(|at| at.to_string()),
+            data_set: current.or_else(other).map(|it| it.to_string()),
+            backup: backup.map(|it| VolumeBackupStatus {
+                last: time_if_set(it.last),
+                error: it.error.clone(),
+            }),
+            copy: copy.map(|it| StandbyCopyStatus {
+                node: view.node(it.node).map(|node| name_of(node)),
+                every: it.every,
+                of: time_if_set(it.copied),
+                error: it.error.clone(),
+            }),
+            size: spaces.map(|all| all.get(&(row.node, row.name.clone())).and_then(|it| it.bytes)),
+            backup_schedule: self.schedules.get(&row.name).map(|plan| self.schedule(plan)),
+            alarms: alarms.map(|it| status::alarm(it, Some(view))).collect(),
+        }
+    }
+
+    fn schedule(&self, plan: &BackupPlan) -> VolumeBackupSchedule {
+        let next = plan.recurrence().ok().and_then(|it| it.next(self.now, &self.time_zones));
+        VolumeBackupSchedule {
+            schedule: plan.schedule.clone(),
+            time_zone: plan.timezone.clone(),
+            next: next.map(|at| at.to_string()),
+            destination: plan.to.clone(),
+            keep: plan.keep.clone(),
+            kind: if plan.dump.is_empty() { BackupKind::Files } else { BackupKind::Dump },
+            encrypted: !plan.passphrase_file.is_empty(),
+        }
+    }
+}

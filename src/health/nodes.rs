@@ -1,0 +1,152 @@
+//! The alarms about single nodes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::alarm::{Alarm, AlarmName, local_alarms};
+use super::facts::{HealthInputs, name_of};
+use super::reported;
+use super::tracker::RaisedAlarm;
+use super::tunnels::connectivity_alarm;
+use crate::domain::Timestamp;
+use crate::domain::cluster::alert::AlertSubject;
+use crate::domain::node::{Membership, Node, Reachability};
+
+/// How long the alarm for a node that returned with an expired certificate stays active.
+const NODE_RETURNED_ALARM_TTL: Duration = Duration::from_secs(24 * 3600);
+
+/// Returns the alarms that follow from a node's record in the replicated state.
+pub(super) fn alarms(node: &Node, now: Timestamp) -> impl Iterator<Item = Alarm> + use<> {
+    let found = [
+        node_status_alarm(node),
+        taken_ports(node),
+        firewall_alarm(node),
+        connectivity_alarm(node),
+        node_returned_alarm(node, now),
+    ];
+    found.into_iter().flatten()
+}
+
+/// Returns those of the raised alarms that are about one node. Alarms name their node, and two nodes may have the same
+/// name, so the node's own conditions are checked again.
+#[must_use]
+pub fn raised_alarms_of_node(
+    facts: &HealthInputs<'_>,
+    raised: &[RaisedAlarm],
+    node: &Node,
+) -> Vec<RaisedAlarm> {
+    let mut own: Vec<Alarm> = alarms(node, facts.now).collect();
+    if facts.local.node == Some(node.id) {
+        own.extend(local_alarms(facts));
+    } else {
+        own.extend(reported::of_node(node));
+    }
+    let (name, id) = (name_of(node), node.id.to_string());
+    let firing = facts.state.and_then(|state| state.cluster.as_ref()).into_iter();
+    let firing = firing.flat_map(|cluster| &cluster.firing);
+    let firing = firing.filter(|it| it.cause.kind == AlertSubject::Node && it.cause.id == id);
+    let alerts: Vec<String> = firing.map(super::alerts::alarm_subject).collect();
+    let of_node = |it: &RaisedAlarm| match it.alarm.name {
+        AlarmName::Alert => alerts.contains(&it.alarm.subject).then(|| it.clone()),
+        // The leader finds this condition, not the node itself.
+        AlarmName::IdentityTwice => (it.alarm.subject == name).then(|| it.clone()),
+        _ if it.alarm.subject != name => None,
+        kind => {
+            let alarm = own.iter().find(|alarm| alarm.name == kind)?;
+            Some(RaisedAlarm { alarm: alarm.clone(), since: it.since })
+        }
+    };
+    raised.iter().filter_map(of_node).collect()
+}
+
+pub(super) fn is_voter(node: &Node) -> bool {
+    node.manager.is_some_and(|part| part.membership == Membership::Voter)
+}
+
+/// Returns the alarm for a node that is unreachable or degraded according to the state.
+fn node_status_alarm(node: &Node) -> Option<Alarm> {
+    let subject = name_of(node);
+    let is_down = node.status.reachability == Reachability::Unreachable;
+    if is_voter(node) && !node.is_heard_as_manager() {
+        let text = format!(
+            "this manager is unreachable{}: check its machine, its daemon (`swarm status` \
+             there) and TCP port 2377; if it is permanently lost, run `swarm node replace {}`",
+            in_parentheses(&node.status.message),
+            node.id
+        );
+        return Some(Alarm { name: AlarmName::ManagerUnreachable, subject, text });
+    }
+    if is_down {
+        let text = format!(
+            "this node is unreachable{}: its tasks are rescheduled to other nodes; check its \
+             machine and its daemon; if it is permanently lost, run `swarm node rm --force {}`",
+            in_parentheses(&node.status.message),
+            node.id
+        );
+        return Some(Alarm { name: AlarmName::NodeDown, subject, text });
+    }
+    if node.status.reachability == Reachability::Unknown && !node.status.message.is_empty() {
+        let text = format!(
+            "this node is unreachable{}, and its tasks are not rescheduled: run `swarm recover \
+             --manager ADDRESS` on it with this manager's address; if it is permanently lost, \
+             run `swarm node rm --force {}`",
+            in_parentheses(&node.status.message),
+            node.id
+        );
+        return Some(Alarm { name: AlarmName::NodeDown, subject, text });
+    }
+    let degraded = node.description.as_ref().map(|it| it.degraded.as_str()).unwrap_or_default();
+    (!degraded.is_empty()).then(|| Alarm {
+        name: AlarmName::NodeDegraded,
+        subject,
+        text: format!("this node cannot run tasks: {degraded}"),
+    })
+}
+
+/// Returns the alarm for published ports on which other processes of a node listen. Those processes keep the ports, so
+/// the service cannot be reached on that node.
+fn taken_ports(node: &Node) -> Option<Alarm> {
+    let taken = &node.description.as_ref()?.taken_ports;
+    let of_service = |(service, ports): (&String, &BTreeSet<String>)| {
+        let ports: Vec<_> = ports.iter().map(String::as_str).collect();
+        format!("{} of service {service}", ports.join(", "))
+    };
+    let all: Vec<_> = taken.iter().map(of_service).collect();
+    (!all.is_empty()).then(|| Alarm {
+        name: AlarmName::PortTaken,
+        subject: name_of(node),
+        text: format!(
+            "other processes on this node listen on published ports and receive their traffic: \
+             {}; stop them, or publish other ports",
+            all.join("; ")
+        ),
+    })
+}
+
+/// Returns the alarm for a node whose firewall drops client connections to published ports.
+fn firewall_alarm(node: &Node) -> Option<Alarm> {
+    let text = node.description.as_ref()?.shut.clone();
+    let name = AlarmName::VisitorsDropped;
+    (!text.is_empty()).then(|| Alarm { name, subject: name_of(node), text })
+}
+
+/// Returns the alarm for a node that was offline for longer than its certificate was valid: users should check that they
+/// still control the node.
+fn node_returned_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
+    let is_recent =
+        node.returned > Timestamp::default() && now.since(node.returned) < NODE_RETURNED_ALARM_TTL;
+    is_recent.then(|| Alarm {
+        name: AlarmName::NodeReturned,
+        subject: name_of(node),
+        text: format!(
+            "this node was offline for longer than its certificate was valid, and was issued a \
+             new one at {}: if you did not expect this, run `swarm node rm --force {}`",
+            node.returned.brief(),
+            node.id
+        ),
+    })
+}
+
+fn in_parentheses(message: &str) -> String {
+    if message.is_empty() { String::new() } else { format!(" ({message})") }
+}
