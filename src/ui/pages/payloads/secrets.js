@@ -1,5 +1,8 @@
-import { Page } from "../../components/layout.js";
+// `#/secrets` and `#/secrets/NAME`.
+
 import { html } from "../../lib/html.js";
+import { PayloadPage } from "./details.js";
+import { PayloadList } from "./list.js";
 
 /** @param {import("../../types.js").PageProps} props */
-export default ({ path }) => html`<${Page} title="payloads/secrets">${path.join("/")}<//>`;
+export default ({ path: [name] }) => html`<${name ? PayloadPage : PayloadList} kind="secret" name=${name} />`;

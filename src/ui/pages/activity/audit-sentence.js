@@ -1,0 +1,76 @@
+// An audit record as a sentence, such as "anna updated the service shop_web".
+
+import { Badge } from "../../components/status.js";
+import { shortImage } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { ObjectLink } from "./object-link.js";
+
+/** @import { AuditRecord } from "./types.js" */
+
+/** @type {Record<string, [infinitive: string, past: string]>} */
+const VERBS = {
+  "ask": ["send a request to", "sent a request to"],
+  "attach": ["attach to", "attached to"],
+  "backup": ["back up", "backed up"],
+  "change": ["change", "changed"],
+  "check": ["check", "checked"],
+  "copy": ["copy data of", "copied data of"],
+  "create": ["create", "created"],
+  "deploy": ["deploy", "deployed"],
+  "download": ["download", "downloaded"],
+  "exec": ["run a command in", "ran a command in"],
+  "follow": ["set up", "set up"],
+  "keys": ["create a key for", "created a key for"],
+  "load": ["load data into", "loaded data into"],
+  "logs": ["read the logs of", "read the logs of"],
+  "move": ["move", "moved"],
+  "pause": ["pause", "paused"],
+  "port-forward": ["forward a port of", "forwarded a port of"],
+  "push": ["push", "pushed"],
+  "remove": ["remove", "removed"],
+  "restart": ["restart", "restarted"],
+  "restore": ["restore", "restored"],
+  "resume": ["resume", "resumed"],
+  "rollback": ["roll back", "rolled back"],
+  "run": ["run a one-off task of", "ran a one-off task of"],
+  "scale": ["scale", "scaled"],
+  "see": ["read", "read"],
+  "snapshot": ["take a snapshot of", "took a snapshot of"],
+  "start": ["start", "started"],
+  "stop": ["stop", "stopped"],
+  "untag": ["untag", "untagged"],
+  "update": ["update", "updated"],
+  "webhook": ["change the webhook of", "changed the webhook of"],
+};
+
+/** @type {Record<string, string>} The kinds of object that have another name in a sentence. */
+export const NOUNS = { "audit": "audit log", "git-source": "git source", "provider": "identity provider", "swarm": "cluster", "user": "account" };
+
+/** @type {Record<string, string>} */
+export const OUTCOMES = { done: "done", begun: "started", refused: "refused", lost: "records lost" };
+
+/** @param {{ record: AuditRecord }} props */
+export function AuditSentence({ record: { Who, Action, What, Name, Result, Manager } }) {
+  if (Result === "lost") return html`<span>The manager ${Manager} has lost audit records</span>`;
+  const isRefused = Result === "refused", who = html`<bdi class="object-name">${Who || "An unknown client"}</bdi>`;
+  if (Action === "login") return html`<span>${who} ${isRefused ? "failed to log in" : "logged in"}</span>`;
+  const [infinitive, past] = VERBS[Action] ?? [`request “${Action}” for`, `requested “${Action}” for`];
+  const name = Name && html` <${ObjectLink} kind=${What} name=${Name} isRemoved=${Action === "remove" && !isRefused} />`;
+  return html`<span>${who} ${isRefused ? `was not allowed to ${infinitive}` : past} the ${NOUNS[What] ?? What}${name}</span>`;
+}
+
+/** @param {{ record: AuditRecord }} props */
+export const AuditOutcome = ({ record: { Result } }) => (["refused", "lost"].includes(Result)
+  ? html`<${Badge} tone="warning">${OUTCOMES[Result]}<//>` : html`<span class="muted">${OUTCOMES[Result] ?? Result}</span>`);
+
+/**
+ * Returns the changes of a record, such as `Replicas: 3` or `added Grant viewer`.
+ * @param {AuditRecord} record
+ */
+export function changesOf({ Changed = [], Values = {} }) {
+  const named = Changed.filter((field) => !Object.hasOwn(Values, field.replace(/^[+-]/, "")));
+  return [
+    ...Object.entries(Values).map(([field, value]) => `${field}: ${field === "Image" ? shortImage(value) : value}`),
+    ...named.map((field) => (/^[+-]/.test(field) ? `${field.startsWith("+") ? "added" : "removed"} ${field.slice(1)}` : `changed ${field}`)),
+  ];
+}

@@ -1,0 +1,82 @@
+// The list of secrets or of configs.
+
+import { ActionButton } from "../../components/action.js";
+import { FilterCheckbox, FilterInput, useFilter } from "../../components/form.js";
+import { Card, EmptyState, Loaded, Page } from "../../components/layout.js";
+import { StackLink } from "../../components/links.js";
+import { Badge } from "../../components/status.js";
+import { Table } from "../../components/table.js";
+import { RelativeTime } from "../../components/text.js";
+import { capitalize, command, plural } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { useResource } from "../../lib/resource.js";
+import { href, useQueryParameter } from "../../lib/router.js";
+import { createPayload, ownerChoices } from "./actions.js";
+import { ConsumerName, isUnused } from "./consumers.js";
+
+/** @import { Column } from "../../components/table.js" */
+/** @import { Payload, PayloadKind } from "./types.js" */
+
+const MAX_LISTED_CONSUMERS = 3;
+const PURPOSES = {
+  secret: "Passwords, keys and certificates for containers. Their values are never shown.",
+  config: "Files for containers, stored in the cluster.",
+};
+
+/** @param {{ payload: Payload }} props */
+export const PayloadBadges = ({ payload }) => html`
+  ${payload.Shared && html`<${Badge}>shared with all stacks<//>`}${payload.Managed && html`<${Badge}>managed by the cluster<//>`}`;
+
+/**
+ * The first few consumers. Those that only a rollback has are listed if there are no others.
+ * @param {{ payload: Payload }} props
+ */
+function ConsumerSummary({ payload }) {
+  if (isUnused(payload)) return html`<${Badge} tone="idle">unused<//>`;
+  const current = payload.Consumers.filter((consumer) => consumer.Current);
+  const all = current.length > 0 ? current : payload.Consumers, rest = all.length - MAX_LISTED_CONSUMERS;
+  if (all.length === 0) return html`<span class="muted">${payload.Managed ? "the cluster" : "nothing that you may see"}</span>`;
+  return html`
+    ${all.slice(0, MAX_LISTED_CONSUMERS).map((consumer, index) => html`${index > 0 && ", "}<${ConsumerName} consumer=${consumer} />`)}
+    ${rest > 0 && html`<span class="muted"> and ${rest} more</span>`}`;
+}
+
+/** @param {{ kind: PayloadKind, payloads: Payload[] }} props */
+function PayloadTable({ kind, payloads }) {
+  const matches = useFilter(), [onlyUnused] = useQueryParameter("unused");
+  const rows = payloads.filter((row) => (!onlyUnused || isUnused(row)) && matches(row.Name, row.Stack, ...row.Consumers.map(({ Name }) => Name)));
+  /** @type {Column<Payload>[]} */
+  const columns = [
+    {
+      label: "Name", sortBy: (row) => row.Name,
+      cell: (row) => html`<div class="row long-name"><a href=${href([`${kind}s`, row.Name])}>${row.Name}</a><${PayloadBadges} payload=${row} /></div>`,
+    },
+    { label: "Stack", isSecondary: true, sortBy: (row) => row.Stack, cell: (row) => row.Stack && html`<${StackLink} name=${row.Stack} />` },
+    { label: "Used by", sortBy: (row) => row.Consumers.length, cell: (row) => html`<${ConsumerSummary} payload=${row} />` },
+    { label: "Created", isSecondary: true, sortBy: (row) => Date.parse(row.CreatedAt), cell: (row) => html`<${RelativeTime} time=${row.CreatedAt} />` },
+  ];
+  return html`
+    <div class="row">
+      <${FilterInput} label="Filter ${kind}s" /><${FilterCheckbox} label="Only unused" parameter="unused" />
+      <span class="muted">${plural(payloads.length, kind)}, ${payloads.filter(isUnused).length} unused</span>
+    </div>
+    <${Card}><${Table} label="${capitalize(kind)}s" columns=${columns} rows=${rows} rowKey=${(/** @type {Payload} */ row) => row.ID} /><//>`;
+}
+
+/** @param {{ kind: PayloadKind }} props */
+export function PayloadList({ kind }) {
+  const resource = useResource(`/x/v1/${kind}s`), mayCreate = ownerChoices().length > 0;
+  const create = mayCreate && html`<${ActionButton} kind="primary" action=${() => createPayload(kind)}>Create a ${kind}<//>`;
+  const empty = html`
+    <${Card}>
+      <${EmptyState} icon=${kind} title="No ${kind}s yet" command=${mayCreate && command(kind, "create", "NAME", "FILE")}>
+        A stack creates the ${kind}s that its file lists under <code>${kind}s:</code>.
+      <//>
+    <//>`;
+  return html`
+    <${Page} title="${capitalize(kind)}s" subtitle=${PURPOSES[kind]} actions=${create}>
+      <${Loaded} resource=${resource}>
+        ${(/** @type {Payload[]} */ payloads) => (payloads.length === 0 ? empty : html`<${PayloadTable} kind=${kind} payloads=${payloads} />`)}
+      <//>
+    <//>`;
+}
