@@ -87,6 +87,8 @@ export interface ClusterStatus {
   Well: boolean;
   Raft: { Leader: string | null } | null;
   Alarms: Alarm[];
+  /** The scheduled backups of the cluster state, if this manager has them. */
+  Backups: { Directory: string; Last: string | null; Next: string | null; Failed: string | null; Error: string } | null;
   Cluster: {
     Leader: string | null;
     Managers: { Total: number; Reachable: number; Quorum: number };

@@ -43,7 +43,7 @@ export function taskTone(task, service) {
 }
 
 /**
- * @param {ClusterNode} node
+ * @param {Pick<ClusterNode, "State" | "Availability">} node
  * @returns {Tone}
  */
 export function nodeTone(node) {

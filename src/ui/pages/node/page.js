@@ -1,5 +1,95 @@
-import { Page } from "../../components/layout.js";
-import { html } from "../../lib/html.js";
+// The page of one node, at its name or its ID.
 
-/** @param {import("../../types.js").PageProps} props */
-export default ({ path }) => html`<${Page} title="node/page">${path.join("/")}<//>`;
+import { ActionButton } from "../../components/action.js";
+import { AlarmNotice } from "../../components/alarm.js";
+import { NodeCharts } from "../../components/charts/panels.js";
+import { Card, Columns, Facts, Loaded, Notice, Page } from "../../components/layout.js";
+import { NodeLink } from "../../components/links.js";
+import { Badge } from "../../components/status.js";
+import { Table } from "../../components/table.js";
+import { RelativeTime } from "../../components/text.js";
+import { apiPath } from "../../lib/api.js";
+import { useCluster } from "../../lib/cluster.js";
+import { capitalize } from "../../lib/format.js";
+import { nodeTone } from "../../lib/health.js";
+import { html } from "../../lib/html.js";
+import { useResource } from "../../lib/resource.js";
+import { activateAction, drainAction, pauseAction } from "./actions.js";
+import { NodeLabels, NodeTasks, NodeVolumes, ResourceStats } from "./cards.js";
+import { Drain } from "./drain.js";
+import { NodeStateBadge, roleOf } from "./summary.js";
+
+/** @import { Column } from "../../components/table.js" */
+/** @import { Children, ClusterNode, PageProps } from "../../types.js" */
+/** @import { NodeDetails } from "./types.js" */
+
+const PARENTS = [["Nodes", "#/nodes"]];
+
+/** @type {Column<ClusterNode>[]} */
+const NAMESAKE_COLUMNS = [
+  { label: "ID", cell: (node) => html`<${NodeLink} name=${node.ID} />` },
+  { label: "State", cell: (node) => html`<${Badge} tone=${nodeTone(node)}>${node.State}<//>` },
+  { label: "Address", cell: (node) => node.Addr },
+];
+
+/** @param {{ node: NodeDetails }} props */
+const AvailabilityButtons = ({ node }) => html`
+  ${node.Availability === "active"
+    ? html`<${ActionButton} action=${() => pauseAction(node)}>Pause<//>`
+    : html`<${ActionButton} kind="primary" action=${() => activateAction(node)}>Activate<//>`}
+  ${node.Availability !== "drain" && html`<${ActionButton} kind="danger" action=${() => drainAction(node)}>Drain<//>`}`;
+
+/** @param {{ node: NodeDetails }} props */
+function NodeFacts({ node }) {
+  /** @type {[string, Children][]} */
+  const directories = node.Disks.flatMap(({ Kind, Path }) => (Kind && Kind !== "volumes" ? [[`${capitalize(Kind)} data`, html`<code>${Path}</code>`]] : []));
+  return html`
+    <${Card} title="Details">
+      <${Facts} items=${[
+        ["Address", node.Addr],
+        [capitalize(node.State), node.StateSince && html`since <${RelativeTime} time=${node.StateSince} />`],
+        ["Joined", html`<${RelativeTime} time=${node.Joined} />`],
+        ["Release", node.Release],
+        ["Engine", node.EngineVersion],
+        ["Platform", node.Platform],
+        ...directories,
+        ["ID", html`<code>${node.ID}</code>`],
+      ]} />
+    <//>`;
+}
+
+/** @param {{ node: NodeDetails }} props */
+const NodeSections = ({ node }) => html`
+  ${node.Alarms.map((alarm) => html`<${AlarmNotice} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} />`)}
+  ${node.Availability === "drain" && html`<${Drain} node=${node} />`}
+  ${node.Availability === "pause" && html`<${Notice} title="This node is paused">It keeps its tasks, and gets no new ones until it is activated.<//>`}
+  <${ResourceStats} node=${node} />
+  <${Columns} hasAside>
+    <div class="stacked"><${NodeTasks} node=${node} /><${NodeVolumes} node=${node} /></div>
+    <div class="stacked"><${NodeFacts} node=${node} /><${NodeLabels} node=${node} /></div>
+  <//>
+  <${NodeCharts} node=${node.ID} />`;
+
+/** @param {PageProps} props */
+export default function NodePage({ path: [reference = ""] }) {
+  const { nodes } = useCluster();
+  const byId = nodes.get(reference), matches = byId ? [byId] : [...nodes.values()].filter((node) => node.Name === reference);
+  const [live] = matches, isAmbiguous = matches.length > 1;
+  const resource = useResource(isAmbiguous ? null : apiPath`/x/v1/nodes/${live?.ID ?? reference}`, {}, { refreshOn: live });
+  if (isAmbiguous) {
+    return html`
+      <${Page} title=${reference} parents=${PARENTS}>
+        <${Card} title=${`${matches.length} nodes have this name`}>
+          <${Table} label="Nodes" columns=${NAMESAKE_COLUMNS} rows=${matches} rowKey=${(/** @type {ClusterNode} */ node) => node.ID} />
+        <//>
+      <//>`;
+  }
+  /** @type {NodeDetails | undefined} */
+  const node = resource.data;
+  return html`
+    <${Page} title=${node?.Name ?? live?.Name ?? reference} parents=${PARENTS}
+      status=${node && html`<${NodeStateBadge} node=${node} /><${Badge}>${roleOf(node)}<//>`}
+      actions=${node?.MayUpdate && html`<${AvailabilityButtons} node=${node} />`}>
+      <${Loaded} resource=${resource}>${(/** @type {NodeDetails} */ data) => html`<${NodeSections} node=${data} />`}<//>
+    <//>`;
+}

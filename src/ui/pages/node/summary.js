@@ -1,0 +1,35 @@
+// What the list of nodes and the page of a node share: references, states and disk space.
+
+import { alarmTone } from "../../components/alarm.js";
+import { Badge } from "../../components/status.js";
+import { cluster } from "../../lib/cluster.js";
+import { nodeTone, worstTone } from "../../lib/health.js";
+import { html } from "../../lib/html.js";
+
+/** @import { NodeDisk, NodeSummary } from "./types.js" */
+
+/**
+ * Returns the text that identifies a node in addresses and commands: its name, or its ID if the name would be ambiguous.
+ * @param {string} id
+ */
+export function nodeReference(id) {
+  const { nodes } = cluster.value, name = nodes.get(id)?.Name ?? "";
+  const isUnique = [...nodes.values()].filter((node) => node.Name === name).length === 1;
+  return isUnique && /^\w[\w.-]*$/.test(name) && name !== "self" ? name : id;
+}
+
+/** @param {NodeSummary} node */
+export const summaryTone = (node) => worstTone([nodeTone(node), ...node.Alarms.map(alarmTone)]);
+
+/** @param {{ node: NodeSummary }} props */
+export function NodeStateBadge({ node }) {
+  const availability = { pause: "paused", drain: node.RunningTasks > 0 ? "draining" : "drained" }[node.Availability];
+  const words = [(node.State !== "ready" || !availability) && node.State, availability].filter(Boolean);
+  return html`<${Badge} tone=${node.State === "ready" && availability === "draining" ? "busy" : nodeTone(node)}>${words.join(", ")}<//>`;
+}
+
+/** @param {NodeSummary} node */
+export const roleOf = (node) => (node.Leader ? "leader" : node.Role);
+
+/** @param {NodeDisk} disk */
+export const usedBytes = (disk) => disk.SizeBytes - disk.FreeBytes;

@@ -1,0 +1,100 @@
+// How the copies of volumes are shown in tables.
+
+import { alarmTone } from "../../components/alarm.js";
+import { NodeLink, ServiceLink } from "../../components/links.js";
+import { Badge } from "../../components/status.js";
+import { RelativeTime } from "../../components/text.js";
+import { cluster, findByName } from "../../lib/cluster.js";
+import { compareNames, formatBytes } from "../../lib/format.js";
+import { toneRank, worstTone } from "../../lib/health.js";
+import { html } from "../../lib/html.js";
+import { nodeReference } from "../node/summary.js";
+
+/** @import { Tone } from "../../types.js" */
+/** @import { VolumeCopy } from "./types.js" */
+
+const MAX_LISTED_REPLICAS = 3;
+
+/**
+ * Whether services may use a copy, which is not so for a standby, superseded or incomplete one.
+ * @param {VolumeCopy} copy
+ */
+export const isUsable = (copy) => copy.Standing === null || copy.Standing === "current";
+
+/**
+ * @param {VolumeCopy} copy
+ * @returns {Tone}
+ */
+function stateTone({ State: state, Standing: standing }) {
+  if (standing === "current" && ["down", "removed", "missing"].includes(state)) return "bad";
+  return state === "in use" ? "good" : "idle";
+}
+
+/** @param {VolumeCopy} copy */
+export const copyTone = (copy) => worstTone([stateTone(copy), ...(copy.Alarms ?? []).map(alarmTone)]);
+
+/** @param {VolumeCopy[]} copies */
+export const troubledFirst = (copies) => copies.map((copy) => ({ copy, rank: toneRank(copyTone(copy)) }))
+  .sort((a, b) => a.rank - b.rank || compareNames(a.copy.Name, b.copy.Name) || Number(isUsable(b.copy)) - Number(isUsable(a.copy)))
+  .map(({ copy }) => copy);
+
+/**
+ * Returns a copy as commands name it: `NODE/NAME`.
+ * @param {VolumeCopy} copy
+ */
+export const copyReference = (copy) => `${nodeReference(copy.Node)}/${copy.Name}`;
+
+/** @param {{ copy: VolumeCopy }} props */
+export function CopyStateBadge({ copy }) {
+  const text = { down: "node down", removed: "node removed", drained: "node drained" }[copy.State] ?? copy.State;
+  return html`<${Badge} tone=${stateTone(copy)}>${text}<//>`;
+}
+
+/** @param {{ copy: VolumeCopy }} props */
+export const CopyKind = ({ copy }) => (copy.Standing
+  ? html`${copy.Standing}${copy.AsOf && html`<span class="muted">, of <${RelativeTime} time=${copy.AsOf} /></span>`}`
+  : html`<span class="muted">not tracked</span>`);
+
+/** @param {{ copy: VolumeCopy }} props */
+export const CopyNode = ({ copy }) =>
+  (cluster.value.nodes.has(copy.Node) ? html`<${NodeLink} name=${nodeReference(copy.Node)}>${copy.Hostname}<//>` : html`<bdi>${copy.Hostname}</bdi>`);
+
+/** @param {{ bytes: number | null | undefined }} props `undefined` while the size is being measured. */
+export const CopySize = ({ bytes }) =>
+  (typeof bytes === "number" ? formatBytes(bytes) : html`<span class="muted">${bytes === null ? "unknown" : "…"}</span>`);
+
+/**
+ * Links to the services of replicas such as `shop_db.1`. The data of a removed service keeps its name.
+ * @param {{ names: string[] }} props
+ */
+export function Replicas({ names }) {
+  /** @param {string} replica */
+  const link = (replica) => {
+    const service = replica.replace(/\.[^.]*$/, ""), text = /\.\d+$/.test(replica) ? replica : service;
+    return findByName(cluster.value.services, service)
+      ? html`<${ServiceLink} name=${service}>${text}<//>`
+      : html`<span class="muted"><bdi>${text}</bdi> (removed)</span>`;
+  };
+  const more = names.length - MAX_LISTED_REPLICAS;
+  return html`${names.slice(0, MAX_LISTED_REPLICAS).map((name, index) => html`${index > 0 && ", "}${link(name)}`)}${more > 0 && ` and ${more} more`}`;
+}
+
+/**
+ * The age of a copy's last scheduled backup.
+ * @param {{ copy: VolumeCopy }} props
+ */
+export function LastBackup({ copy: { Backup: backup, BackupSchedule: schedule } }) {
+  const age = backup?.Last ? html`<${RelativeTime} time=${backup.Last} />` : html`<span class="muted">${schedule ? "none yet" : "not scheduled"}</span>`;
+  return html`${schedule && backup?.Error && html`<${Badge} tone="warning">failing<//> `}${age}`;
+}
+
+/**
+ * The node of a copy's standby, and how far the standby lags behind.
+ * @param {{ copy: VolumeCopy }} props
+ */
+export function Standby({ copy: { Copy: standby } }) {
+  if (!standby) return null;
+  return html`
+    ${standby.Error && html`<${Badge} tone="warning">failing<//> `}<bdi>${standby.Node ?? "a removed node"}</bdi>
+    <span class="muted">, ${standby.Of ? html`of <${RelativeTime} time=${standby.Of} />` : "not synced yet"}</span>`;
+}
