@@ -91,15 +91,8 @@ async fn creation_request(
     auxiliary: &str,
     request: Request<Body>,
 ) -> Result<Request<Body>, Error> {
-    let version = view.spec(task.service, task.spec);
-    let mut auxiliaries = version.iter().flat_map(|it| &it.spec.task_template.companions);
-    let is_known = auxiliary.is_empty() || auxiliaries.any(|it| it.name == auxiliary);
-    let id = task_containers::engine_container(view, task, auxiliary).filter(|_| is_known);
-    let missing = || {
-        let text = format!("the task has no container {auxiliary}: see `swarm service inspect`");
-        Error::new(StatusCode::NOT_FOUND, text)
-    };
-    let path = format!("/containers/{}/exec", id.ok_or_else(missing)?);
+    let id = task_containers::declared_container(view, task, auxiliary)?;
+    let path = format!("/containers/{id}/exec");
     let (config, mut request) = ExecConfig::rebuild(request).await?;
     if config.privileged {
         return Err(Error::forbidden(

@@ -205,12 +205,14 @@ impl LocalEngineClient {
         &self,
         engine: S,
         path_and_query: &str,
+        body: Option<&Value>,
     ) -> Result<TokioIo<hyper::upgrade::Upgraded>, Error> {
         let request = Request::post(path_and_query)
             .header(header::HOST, "docker")
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "tcp")
-            .body(Body::empty())
+            .header(header::CONTENT_TYPE, "application/json")
+            .body(body.map_or_else(Body::empty, |json| json.to_string().into()))
             .map_err(|error| Error::internal(error.to_string()))?;
         let response = self.exchange(engine, request).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {

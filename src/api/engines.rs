@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use http::{Method, Request, header};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use serde_json::Value;
 
 use super::ApiDependencies;
@@ -49,6 +51,21 @@ impl AllNodesEngineClient {
     ) -> Result<Value, Error> {
         let head = Request::post(path).header(header::CONTENT_TYPE, "application/json");
         self.exchange(node, head, Body::from(body.to_string())).await
+    }
+
+    /// Sends a POST request to a node's engine, and returns the raw connection to which it is upgraded.
+    pub(super) async fn upgrade(
+        &self,
+        node: NodeId,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<TokioIo<Upgraded>, Error> {
+        if self.deps.control.state().node == Some(node) {
+            return self.own.upgrade(self.own.connect().await?, path, body).await;
+        }
+        let dispatcher = self.deps.dispatcher.borrow().clone();
+        let tunnels = dispatcher.ok_or_else(app::Error::no_dispatcher)?.tunnels();
+        self.own.upgrade(tunnels.engine(node).await?, path, body).await
     }
 
     async fn exchange(

@@ -194,7 +194,8 @@ impl AttachedOneOffTask<'_> {
         let path = format!(
             "{container}/attach?stream=1&stdin=1&stdout=1&stderr=1&detachKeys={DETACH_KEYS}"
         );
-        let (from_engine, to_engine) = tokio::io::split(self.attach(node, &path).await?);
+        let attached = self.ctx.engines.upgrade(node, &path, None).await?;
+        let (from_engine, to_engine) = tokio::io::split(attached);
         self.session.start().await?;
         self.send(event_frame(&OneOffEvent::Started {
             task: self.session.name.clone(),
@@ -226,14 +227,6 @@ impl AttachedOneOffTask<'_> {
             reason.clone_from(&task.status.error);
             self.send(event_frame(&OneOffEvent::Waiting { reason: reason.clone() })).await;
         }
-    }
-
-    async fn attach(&self, node: NodeId, path: &str) -> Result<TokioIo<Upgraded>, Error> {
-        let engine = &self.ctx.engine;
-        if self.ctx.deps.control.state().node == Some(node) {
-            return engine.upgrade(engine.connect().await?, path).await;
-        }
-        engine.upgrade(self.ctx.app.tunnels()?.engine(node).await?, path).await
     }
 
     async fn relay_input(

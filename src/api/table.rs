@@ -16,12 +16,12 @@ use super::{
     explain, git_builds, git_sources, images, instances, map, metrics, network_rules, networks,
     nodes, one_off, payload_reports, payloads, ports, rebalance, recent_events, recovery,
     registry_auth, remote, routes, service_logs, services, stack_history, status, swarm, system,
-    tasks, usage,
+    task_details, tasks, terminal, usage,
 };
 use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
 use crate::api_types::stacks::MAX_CHECK_BYTES;
 use crate::app::authorization::PermissionScope::{
-    Each, Filtered, One, OneOffTask, Stack, Swarm, Volume,
+    Each, Exec, Filtered, One, OneOffTask, Stack, Swarm, Volume,
 };
 use crate::app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
 use crate::domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
@@ -126,6 +126,9 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/tasks", tasks::list, See, Each(Task)),
     route!(GET, "/tasks/{id}", tasks::inspect, See, One(Task)),
     route!(GET, "/tasks/{id}/logs", service_logs::of_task, See, One(Task)),
+    route!(GET, "/x/v1/tasks/{id}", task_details::inspect, See, One(Task)),
+    route!(GET, "/x/v1/tasks/{id}/containers", task_details::containers::list, See, One(Task)),
+    route!(GET, "/x/v1/tasks/{id}/terminal", terminal::open, Deploy, Exec),
     route!(GET, "/secrets", payloads::list_secrets, See, Each(Secret)),
     route!(GET, "/secrets/{id}", payloads::inspect_secret, See, One(Secret)),
     route!(GET, "/configs", payloads::list_configs, See, Each(Config)),

@@ -5,7 +5,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use http::{Method, Request, Uri};
+use http::{Method, Request, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
 
 use super::context::HandlerContext;
@@ -121,6 +121,21 @@ pub(super) fn engine_container(view: &View, task: &Task, auxiliary: &str) -> Opt
     Some(match auxiliary {
         "" => task.status.container.as_ref()?.id.clone(),
         auxiliary => engine_name(&task.name(&view.service(task.service)?.name), auxiliary),
+    })
+}
+
+/// Like [`engine_container`], but only for the containers that the task's spec declares. That excludes the pause container.
+pub(super) fn declared_container(
+    view: &View,
+    task: &Task,
+    auxiliary: &str,
+) -> Result<String, Error> {
+    let version = view.spec(task.service, task.spec);
+    let mut auxiliaries = version.iter().flat_map(|it| &it.spec.task_template.companions);
+    let is_known = auxiliary.is_empty() || auxiliaries.any(|it| it.name == auxiliary);
+    engine_container(view, task, auxiliary).filter(|_| is_known).ok_or_else(|| {
+        let text = format!("the task has no container {auxiliary}: see `swarm service inspect`");
+        Error::new(StatusCode::NOT_FOUND, text)
     })
 }
 

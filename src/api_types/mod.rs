@@ -22,5 +22,9 @@ pub(crate) mod services;
 pub(crate) mod stack_history;
 pub(crate) mod stacks;
 pub(crate) mod status;
+#[cfg(feature = "daemon")]
+pub(crate) mod tasks;
+#[cfg(feature = "daemon")]
+pub(crate) mod terminal;
 pub(crate) mod usage;
 pub(crate) mod volumes;

@@ -7,8 +7,10 @@
 pub mod attachment;
 pub mod condition;
 pub mod eviction;
+pub mod exit_status;
 pub mod log_filter;
 pub mod log_history;
+pub mod probe_verdict;
 
 use std::fmt;
 use std::net::IpAddr;

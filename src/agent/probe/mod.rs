@@ -184,7 +184,7 @@ impl ProbeLoop {
                     clock.sleep(now.since(begun).clamp(INITIAL_RETRY_DELAY, probe.interval)).await;
                     continue;
                 }
-                ProbeOutcome::Failure(reason) => Some(format!("{} probe: {reason}", kind.as_str())),
+                ProbeOutcome::Failure(reason) => Some(kind.failure_text(&reason)),
                 ProbeOutcome::Unknown => {
                     clock.sleep(probe.interval).await;
                     continue;

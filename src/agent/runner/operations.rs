@@ -14,6 +14,7 @@ use crate::agent::auxiliary::AuxiliaryContainerAction;
 use crate::agent::step::{DesiredTaskState, ObservedContainer};
 use crate::agent::stop_order::TaskStopOrdering;
 use crate::agent::worker::{TaskAssignment, TaskRunnerInputs};
+use crate::domain::task::exit_status::SIGKILL_EXIT_CODE;
 use crate::domain::{TaskCondition, TaskState, TaskStatus};
 use crate::env::{Env, Failpoint};
 use crate::runtime::{
@@ -24,8 +25,6 @@ use crate::runtime::{
 /// How long the agent waits before it reports a container that exited while the engine is unreachable. Within this time
 /// the engine may come back and provide the exit code.
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The exit code of a process that SIGKILL has ended.
-const SIGKILLED: i64 = 137;
 
 /// The attempts to pull a task's image.
 #[derive(Debug, Default)]
@@ -409,7 +408,9 @@ impl TaskRunner {
         match (self.exhausted_grace, self.seen) {
             (
                 Some(grace),
-                ObservedContainer::Present(ContainerPhase::Exited { code: SIGKILLED, .. }),
+                ObservedContainer::Present(ContainerPhase::Exited {
+                    code: SIGKILL_EXIT_CODE, ..
+                }),
             ) => {
                 // The engine waits for whole seconds.
                 let seconds = grace.as_nanos().div_ceil(1_000_000_000);

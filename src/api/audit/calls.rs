@@ -23,6 +23,7 @@ const CONTAINER_ACCESS_ACTIONS: [(&str, &str); 5] = [
 const AUXILIARY_ENGINE_RESOURCES: [&str; 3] = ["exec", "auth", "session"];
 const AUXILIARY_CONTAINER_ACTIONS: [&str; 2] = ["resize", "wait"];
 const PORT_FORWARD_ROUTE: &str = "/x/v1/ports/{id}/{port}";
+const TERMINAL_ROUTE: &str = "/x/v1/tasks/{id}/terminal";
 const ONE_OFF_ROUTE: &str = "/x/v1/services/{id}/run";
 /// The common prefix of the routes that copy, move, back up, restore or export the data of a volume.
 const VOLUME_DATA_ROUTES: &str = "/x/v1/volumes/{name}/";
@@ -138,6 +139,9 @@ impl AuditedRequest {
         if self.route == PORT_FORWARD_ROUTE {
             return new_event("port-forward", "container", self.parameter("{id}"));
         }
+        if self.route == TERMINAL_ROUTE {
+            return new_event("exec", "container", self.parameter("{id}"));
+        }
         let route: Vec<_> =
             self.route.split('/').filter(|it| !matches!(*it, "" | "x" | "v1" | "api")).collect();
         let is_name = |it: &&str| it.starts_with('{');
@@ -179,6 +183,9 @@ impl AuditedRequest {
                 values,
                 ..container_event(view, "port-forward", self.parameter("{id}"))
             });
+        }
+        if self.route == TERMINAL_ROUTE {
+            return Some(container_event(view, "exec", self.parameter("{id}")));
         }
         if self.route == ONE_OFF_ROUTE {
             let event = container_event(view, "run", self.parameter("{id}"));

@@ -20,7 +20,7 @@ pub(super) use network::{
 pub(super) use node::NodeConverter;
 pub(super) use payload::{config, secret};
 pub(super) use service::{created_service, service, service_status, show_new_rollback};
-pub(super) use task::{add_eviction, add_restart_info, task, task_name};
+pub(super) use task::{add_eviction, add_restart_info, task, task_error, task_name};
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};

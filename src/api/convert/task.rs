@@ -106,18 +106,7 @@ fn status(state: &State, task: &Task, now: Timestamp) -> Value {
     put(&mut members, "Timestamp", Value::String(at.to_string()));
     put(&mut members, "State", Value::from(status.state.as_str()));
     put(&mut members, "Message", Value::from(status.message.clone()));
-    let error = match state.data_away(task) {
-        Some((claim, away)) => away.text(&claim.host, Some(now)),
-        None if !status.error.is_empty() => status.error.clone(),
-        None if is_stopped(state, task) => "stopped manually".to_owned(),
-        None if state.waits_for_predecessor(task) => "waiting for the old task to stop".to_owned(),
-        None => port_conflicts(state, task),
-    };
-    let error = match state.disruption_budget_wait(task) {
-        Some(wait) if error.is_empty() => wait,
-        Some(wait) => format!("{wait}; {error}"),
-        None => error,
-    };
+    let error = task_error(state, task, now);
     if !error.is_empty() {
         put(&mut members, "Err", Value::from(error));
     }
@@ -128,6 +117,23 @@ fn status(state: &State, task: &Task, now: Timestamp) -> Value {
         if status.ports.is_empty() { json!({}) } else { json!({"Ports": value(&status.ports)}) };
     put(&mut members, "PortStatus", ports);
     Value::Object(members)
+}
+
+/// Returns the error of a task, or the reason why the task waits or was stopped; empty if there is none.
+pub(in crate::api) fn task_error(state: &State, task: &Task, now: Timestamp) -> String {
+    let status = &task.status;
+    let error = match state.data_away(task) {
+        Some((claim, away)) => away.text(&claim.host, Some(now)),
+        None if !status.error.is_empty() => status.error.clone(),
+        None if is_stopped(state, task) => "stopped manually".to_owned(),
+        None if state.waits_for_predecessor(task) => "waiting for the old task to stop".to_owned(),
+        None => port_conflicts(state, task),
+    };
+    match state.disruption_budget_wait(task) {
+        Some(wait) if error.is_empty() => wait,
+        Some(wait) => format!("{wait}; {error}"),
+        None => error,
+    }
 }
 
 /// Whether a task is the most recent task of a replica slot that a user has stopped.

@@ -34,6 +34,7 @@ mod stack_history;
 mod stack_limits;
 mod streams;
 mod swarm;
+mod task_page;
 mod usage;
 mod use_cases;
 mod volume_creation;

@@ -45,7 +45,7 @@ impl TestApi {
         OpenRequest { response, connection, _sender: sender }
     }
 
-    fn audit_events(&self, action: &str) -> Vec<AuditEvent> {
+    pub(super) fn audit_events(&self, action: &str) -> Vec<AuditEvent> {
         let view = self.store().view();
         let events = view.audit.values().map(|record| AuditEvent::read(&record.text));
         events.filter(|event| event.action == action).collect()

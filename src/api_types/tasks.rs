@@ -1,0 +1,195 @@
+//! The responses of `GET /x/v1/tasks/{id}` and `GET /x/v1/tasks/{id}/containers`. Times are in RFC 3339 format.
+
+use serde::Serialize;
+
+use crate::domain::TaskState;
+use crate::domain::container::MountKind;
+use crate::domain::service::PortConfig;
+use crate::domain::task::exit_status::ProcessExit;
+
+/// The response to `GET /x/v1/tasks/{id}`: what the cluster state says about a task.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskDetailsResponse {
+    #[serde(flatten)]
+    pub(crate) summary: TaskSummary,
+    /// The name of the task's replica, such as `web.2`, or `agent.host-1` in a global service.
+    pub(crate) name: String,
+    #[serde(rename = "ServiceID")]
+    pub(crate) service_id: String,
+    pub(crate) service: String,
+    /// The stack of the task's service; empty if the service belongs to none.
+    pub(crate) stack: String,
+    pub(crate) desired_state: TaskState,
+    /// Whether an update of the service has yet to replace this task, or has replaced it.
+    pub(crate) outdated: bool,
+    /// The description of the crash loop that the task is part of, such as `12 restarts in 8 min`.
+    pub(crate) crash_loop: Option<String>,
+    /// The number of preceding tasks of the replica in a row that exited soon after starting.
+    pub(crate) restarts: u32,
+    /// The end of the task's restart delay, if that is in the future.
+    pub(crate) starts_at: Option<String>,
+    pub(crate) addresses: Vec<TaskNetworkAddress>,
+    /// The ports that the task publishes on its own node only.
+    pub(crate) ports: Vec<PortConfig>,
+    /// The task's containers, beginning with the main container.
+    pub(crate) containers: Vec<TaskContainerSpec>,
+    pub(crate) probes: Vec<TaskProbe>,
+    /// The stored tasks of the same replica, including this one, newest first.
+    pub(crate) history: Vec<TaskSummary>,
+    /// The actions that have an effect on the task in its present state, whoever the caller is.
+    pub(crate) actions: Vec<TaskAction>,
+    /// The reason why the caller may not open a terminal in the task; `None` if the caller may.
+    pub(crate) terminal_denial: Option<String>,
+}
+
+/// The state of a task, and the reason for it.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskSummary {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) state: TaskState,
+    /// Whether the task occupies its replica: it runs, or is going to.
+    pub(crate) live: bool,
+    pub(crate) paused: bool,
+    pub(crate) created_at: String,
+    /// The time of the task's last status change.
+    pub(crate) changed_at: String,
+    #[serde(rename = "NodeID")]
+    pub(crate) node_id: Option<String>,
+    pub(crate) node: Option<String>,
+    /// The number of the version of the service's spec that the task runs.
+    pub(crate) version: u64,
+    /// The task's error, or the reason why the task waits; empty if there is neither.
+    pub(crate) error: String,
+    /// The reason why the cluster has taken the task off its node.
+    pub(crate) eviction: Option<String>,
+    /// How the task's main container has ended.
+    pub(crate) exit: Option<ContainerExitStatus>,
+}
+
+/// The exit code of a container, with its meaning.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ContainerExitStatus {
+    pub(crate) code: i64,
+    /// Whether the container has ended because the kernel killed it for lack of memory.
+    pub(crate) out_of_memory: bool,
+    /// The meaning of the exit code, as a phrase without a subject.
+    pub(crate) description: String,
+}
+
+impl From<ProcessExit> for ContainerExitStatus {
+    fn from(exit: ProcessExit) -> Self {
+        let out_of_memory = exit.oom_killed && exit.code != 0;
+        Self { code: exit.code, out_of_memory, description: exit.describe() }
+    }
+}
+
+/// An IP address of a task, with the name of its network.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskNetworkAddress {
+    pub(crate) network: String,
+    pub(crate) address: String,
+}
+
+/// A container of a task, as the task's spec defines it.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskContainerSpec {
+    /// The name of a sidecar or init container; empty for the main container.
+    pub(crate) name: String,
+    pub(crate) role: TaskContainerRole,
+    pub(crate) image: String,
+    /// The container's memory limit in bytes; 0 if it has none.
+    pub(crate) memory_limit: i64,
+    pub(crate) mounts: Vec<TaskMount>,
+}
+
+/// The role of a container in its task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TaskContainerRole {
+    Main,
+    Init,
+    Sidecar,
+}
+
+/// A file system that is mounted in a container of a task.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskMount {
+    #[serde(rename = "Type")]
+    pub(crate) kind: MountKind,
+    /// The mount's source as the spec has it: a host path, an image, or a volume's name with its templates.
+    pub(crate) source: String,
+    /// The name of the mounted volume, if the volume outlives the task.
+    pub(crate) volume: Option<String>,
+    pub(crate) target: String,
+    pub(crate) read_only: bool,
+}
+
+/// A startup, readiness or liveness probe of a task, with its verdict.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskProbe {
+    pub(crate) kind: &'static str,
+    /// The probe's handler and settings, in words.
+    pub(crate) definition: String,
+    pub(crate) state: TaskCheckState,
+    /// The reason why the probe fails; empty if it does not.
+    pub(crate) reason: String,
+}
+
+/// The verdict of a probe or a health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TaskCheckState {
+    /// The check has no verdict yet.
+    Waiting,
+    Passing,
+    Failing,
+    /// The check does not run, because its container does not.
+    Inactive,
+}
+
+/// An action on a task's replica, named as the last segment of `POST /api/containers/{id}/…`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TaskAction {
+    Start,
+    Restart,
+    Pause,
+    Unpause,
+    Stop,
+}
+
+/// An item of the response to `GET /x/v1/tasks/{id}/containers`: a task's container, as its node's engine reports it.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct TaskContainerState {
+    /// The name of a sidecar or init container; empty for the main container.
+    pub(crate) name: String,
+    /// The engine's word for the container's state, such as `running` or `exited`.
+    pub(crate) state: String,
+    pub(crate) started_at: Option<String>,
+    pub(crate) exit: Option<ContainerExitStatus>,
+    /// The container's health check, which the spec or the image defines.
+    pub(crate) health_check: Option<ContainerHealthCheck>,
+}
+
+/// The health check of a container, with its last result.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ContainerHealthCheck {
+    pub(crate) command: String,
+    pub(crate) state: TaskCheckState,
+    /// The time at which the last attempt ended; `None` before the first attempt.
+    pub(crate) checked_at: Option<String>,
+    /// The exit code of the last attempt.
+    pub(crate) exit_code: Option<i64>,
+    /// The output of the last attempt.
+    pub(crate) output: String,
+}
