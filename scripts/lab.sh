@@ -58,6 +58,8 @@ export GOGC=${GOGC:-400}
 { [ -n "${LAB_ENGINE:-}" ] || read -r LAB_ENGINE <"$LAB_STATE/engine"; } 2>/dev/null || LAB_ENGINE=
 # The lab's hosts cannot reach a proxy of this machine.
 unset HTTPS_PROXY HTTP_PROXY https_proxy http_proxy
+# Each host has its own socket.
+unset SWARM_SOCKET
 if [ -n "$LAB_ENGINE" ]; then
     export PATH=$LAB_ENGINE:$PATH DOCKER_MIN_API_VERSION=1.44
     export LAB_DOCKERD="${LAB_DOCKERD---live-restore} --feature containerd-snapshotter=true"
