@@ -13,6 +13,7 @@ const PATHS = {
   config: "M6 3h8l5 5v13H6zM14 3v5h5M9 13h7M9 17h7",
   activity: "M2 12h4l3-8 6 16 3-8h4",
   access: "M12 4a4 4 0 100 8 4 4 0 000-8zM4 21c0-8 16-8 16 0",
+  terminal: "M3 4h18v16H3zM7 9l3 3-3 3M13 15h4",
   search: "M11 4a7 7 0 100 14 7 7 0 000-14zM16 16l5 5",
   theme: "M20 14.5A8.5 8.5 0 019.5 4 8.5 8.5 0 1020 14.5z",
   copy: "M9 9h11v11H9zM5 15H4V4h11v1",

@@ -31,7 +31,7 @@ export function serviceTone(service) {
 
 /**
  * Returns the tone of a task. One that has ended is grey, unless `service` is still failing.
- * @param {Task} task
+ * @param {Pick<Task, "State" | "Error" | "Live" | "Paused">} task
  * @param {Service} [service]
  * @returns {Tone}
  */
@@ -39,7 +39,8 @@ export function taskTone(task, service) {
   if (task.Paused) return "idle";
   if (!task.Live) return service?.Failing && ["failed", "rejected"].includes(task.State) ? "bad" : "idle";
   if (task.State === "running") return task.Error ? "warning" : "good";
-  return task.Error ? "warning" : "busy";
+  // A task that waits for its restart has no error of its own.
+  return service?.Failing ? "bad" : task.Error ? "warning" : "busy";
 }
 
 /**

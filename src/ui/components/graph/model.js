@@ -1,0 +1,122 @@
+// The vertices and edges of the connection graph, from the services, the routes and the observed connections.
+
+import { sortedByName } from "../../lib/cluster.js";
+import { compareNames, plural } from "../../lib/format.js";
+import { serviceTone, toneRank } from "../../lib/health.js";
+import { href } from "../../lib/router.js";
+
+/** @import { Link, Service, Tone } from "../../types.js" */
+
+/**
+ * @typedef {object} GraphRoute A route in `GET /x/v1/routes`.
+ * @property {string} Name
+ * @property {string[]} Addresses
+ * @property {{ Name: string, Tasks: number, LastMinute: { Requests: number } }[]} Services
+ * @property {{ Error: string } | null} Certificate
+ */
+
+/**
+ * @typedef {object} Vertex
+ * @property {string} id
+ * @property {"access" | "route" | "service"} icon
+ * @property {string} name
+ * @property {string} note
+ * @property {Tone} [tone]
+ * @property {string} [href]
+ */
+
+/**
+ * @typedef {object} Edge
+ * @property {string} from
+ * @property {string} to
+ * @property {number} traffic The number of connections or requests; 0 for an edge that is only configured.
+ * @property {string} description
+ */
+
+export const CLIENTS = "clients";
+/** The number of services above which a graph is no longer readable. */
+const MAX_CONNECTED_SERVICES = 40;
+
+/**
+ * @param {Service} service
+ * @returns {Vertex}
+ */
+function serviceVertex(service) {
+  const unit = service.Mode === "external" ? "healthy" : "running", tone = serviceTone(service);
+  const note = service.Completed ? service.Progress ?? "job" : service.Wanted === 0 ? "stopped" : `${service.Running} of ${service.Wanted} ${unit}`;
+  return { id: service.ID, icon: "service", name: service.Name, note, tone, href: href(["services", service.Name]) };
+}
+
+/**
+ * @param {GraphRoute} route
+ * @param {number} requests
+ * @returns {Vertex}
+ */
+function routeVertex(route, requests) {
+  const name = (route.Addresses[0] ?? route.Name).replace(/^https?:\/\//, "");
+  /** @type {[Tone, string]} */
+  const [tone, note] = route.Services.every((backend) => backend.Tasks === 0) ? ["bad", "no backend"]
+    : route.Certificate?.Error ? ["warning", "certificate error"] : ["good", requests > 0 ? `${plural(requests, "request")}/min` : "no requests"];
+  return { id: `route ${name}`, icon: "route", name, note, tone, href: href(["routes"], { filter: name }) };
+}
+
+/**
+ * Returns every vertex and edge. Of two edges between the same vertices, the one with traffic is kept.
+ * @param {Service[]} services
+ * @param {GraphRoute[]} routes
+ * @param {Link[]} links
+ */
+function wholeGraph(services, routes, links) {
+  /** @type {Map<string, Vertex>} */
+  const vertices = new Map([[CLIENTS, { id: CLIENTS, icon: "access", name: "Clients", note: "outside" }]]);
+  /** @type {Map<string, Edge>} */
+  const edges = new Map();
+  /** @type {(from: string, to: string | undefined, traffic: number, description: string) => void} */
+  const connect = (from, to, traffic, description) => {
+    const key = `${from} ${to}`, isNew = traffic > (edges.get(key)?.traffic ?? -1);
+    if (to && from !== to && vertices.has(from) && vertices.has(to) && isNew) edges.set(key, { from, to, traffic, description });
+  };
+  const ids = new Map(services.map((service) => [service.Name, service.ID]));
+  for (const service of services) vertices.set(service.ID, serviceVertex(service));
+  for (const route of routes) {
+    const requests = route.Services.reduce((sum, backend) => sum + backend.LastMinute.Requests, 0), vertex = routeVertex(route, requests);
+    if (!vertices.has(vertex.id) || requests > 0) vertices.set(vertex.id, vertex);
+    connect(CLIENTS, vertex.id, requests, `${plural(requests, "request")} in the last minute`);
+    for (const { Name: name, LastMinute: { Requests: count } } of route.Services) {
+      connect(vertex.id, ids.get(name), count, `${plural(count, "request")} in the last minute`);
+    }
+  }
+  for (const service of services) {
+    if (service.Ports.length > 0) connect(CLIENTS, service.ID, 0, `published as ${service.Ports.join(", ")}`);
+    for (const name of service.DependsOn ?? []) connect(service.ID, ids.get(name), 0, "depends_on; no connection seen");
+  }
+  for (const { From: from, To: to, Count: count } of links) {
+    // Probes and the reverse proxy do not connect from a service either, but they are no clients of a published port.
+    if (from || edges.has(`${CLIENTS} ${to}`)) connect(from ?? CLIENTS, to, count, count > 0 ? plural(count, "connection") : "connected earlier");
+  }
+  return { vertices, edges: [...edges.values()] };
+}
+
+/**
+ * Returns the graph of all services, or of a stack's services with their direct neighbours.
+ * @param {Map<string, Service>} services
+ * @param {{ routes: GraphRoute[], links: Link[], stack?: string }} inputs
+ * @returns {{ connected: Vertex[], edges: Edge[], others: Vertex[] }} `others` are the services that are not drawn with edges.
+ */
+export function connectionGraph(services, { routes, links, stack }) {
+  const all = sortedByName(services.values()), { vertices, edges } = wholeGraph(all, routes, links);
+  const wanted = all.filter((service) => !stack || service.Stack === stack).sort((a, b) => toneRank(serviceTone(a)) - toneRank(serviceTone(b)));
+  const withEdges = new Set(edges.flatMap((edge) => [edge.from, edge.to]));
+  const chosen = new Set(wanted.map((service) => service.ID).filter((id) => withEdges.has(id)).slice(0, MAX_CONNECTED_SERVICES));
+  const drawn = new Set([...chosen, CLIENTS]);
+  for (const { from, to } of edges) {
+    if ((chosen.has(from) || chosen.has(to)) && drawn.size < 2 * MAX_CONNECTED_SERVICES) drawn.add(from).add(to);
+  }
+  const shownEdges = edges.filter((edge) => drawn.has(edge.from) && drawn.has(edge.to)).sort((a, b) => compareNames(a.from + a.to, b.from + b.to));
+  const shown = new Set(shownEdges.flatMap((edge) => [edge.from, edge.to]));
+  return {
+    connected: [...vertices.values()].filter((vertex) => shown.has(vertex.id)),
+    edges: shownEdges,
+    others: wanted.filter((service) => !shown.has(service.ID)).map(serviceVertex),
+  };
+}
