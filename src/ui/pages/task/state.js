@@ -1,0 +1,23 @@
+// The words and colours for the state of a task.
+
+import { Badge } from "../../components/status.js";
+import { taskTone } from "../../lib/health.js";
+import { html } from "../../lib/html.js";
+
+/** @import { Service } from "../../types.js" */
+/** @import { ExitStatus, TaskSummary } from "./types.js" */
+
+/** @param {TaskSummary} task */
+export const hasFailed = (task) => ["failed", "rejected"].includes(task.State);
+
+/** @param {TaskSummary} task */
+export const hasEnded = (task) => hasFailed(task) || ["complete", "shutdown", "orphaned"].includes(task.State);
+
+/** @param {ExitStatus} exit */
+export const describeExit = (exit) => `${exit.Description}, exit code ${exit.Code}`;
+
+/** @param {TaskSummary} task */
+export const stateLabel = (task) => (hasEnded(task) ? task.State : !task.Live ? "stopping" : task.Paused ? "paused" : task.State);
+
+/** @param {{ task: TaskSummary, service: Service | undefined }} props */
+export const StateBadge = ({ task, service }) => html`<${Badge} tone=${taskTone(task, service)}>${stateLabel(task)}<//>`;
