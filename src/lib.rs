@@ -37,6 +37,7 @@
 //! - `app`: the use cases behind the API
 //! - `api`: the Docker Engine API for swarm mode
 //! - `duties`: the list of the leader's background tasks, and their start
+//! - `stack_job`: the sandboxed processes that deploy stacks for a manager
 //! - `node`: this node's membership in a cluster, and the components that its role requires
 //! - `values`: parsers for sizes, ports, mounts and other flag values
 //! - `manifest`: stack files
@@ -91,9 +92,6 @@ pub mod duties;
 pub mod env;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
-pub mod git;
-#[cfg(feature = "daemon")]
-#[doc(hidden)]
 pub mod health;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
@@ -119,6 +117,9 @@ pub mod reverse_proxy;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
 pub mod runtime;
+#[cfg(feature = "daemon")]
+#[doc(hidden)]
+pub mod stack_job;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
 pub mod state;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use swarm::cli::{self, ProgramMode};
 #[cfg(feature = "daemon")]
-use swarm::{daemon, git, node, overlay, reverse_proxy};
+use swarm::{daemon, node, overlay, reverse_proxy, stack_job};
 
 #[cfg(feature = "daemon")]
 fn main() -> ExitCode {
@@ -12,7 +12,7 @@ fn main() -> ExitCode {
         Ok(ProgramMode::Command(command)) => ExitCode::from(cli::run(*command)),
         Ok(ProgramMode::Daemon(arguments)) => daemon::main(arguments),
         Ok(ProgramMode::ReverseProxy) => reverse_proxy::server::run(),
-        Ok(ProgramMode::GitJob) => git::run_job(cli::deploy_checkout),
+        Ok(ProgramMode::StackJob) => stack_job::run(cli::deploy_checkout, cli::run_stack_job),
         Ok(ProgramMode::Tunnel) => overlay::run_tunnel(),
         Ok(ProgramMode::TunnelRelay) => overlay::run_relay(),
         Ok(ProgramMode::PortProxy) => overlay::run_port_proxy(),

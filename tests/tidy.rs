@@ -39,7 +39,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("app", &["domain", "state", "planner", "health", "env", "raft", "dispatcher"]),
     ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app", "ui"]),
     ("duties", &["domain", "env", "raft", "leader", "dispatcher", "acme", "alerts", "app"]),
-    ("git", &["domain", "api_types", "env", "app", "api"]),
+    ("stack_job", &["domain", "api_types", "env", "app", "api"]),
     ("values", &["domain"]),
     ("manifest", &["domain", "values"]),
     ("client", &["domain", "api_types", "values", "manifest"]),
@@ -69,8 +69,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "duties",
         ],
     ),
-    ("daemon", &["domain", "env", "api", "duties", "git", "node"]),
-    ("main", &["cli", "daemon", "git", "node", "reverse_proxy", "overlay"]),
+    ("daemon", &["domain", "env", "api", "duties", "stack_job", "node"]),
+    ("main", &["cli", "daemon", "stack_job", "node", "reverse_proxy", "overlay"]),
     // Tests of input from outside, such as the fuzz targets; they are compiled with the other tests
     // only.
     ("tests", &[]),

@@ -11,6 +11,7 @@ use super::exec_sessions::ExecSessions;
 use super::extract::ApiRequest;
 use super::oidc_client::HttpOidcClient;
 use super::rate_limit::RateLimiters;
+use super::stack_job_runner::StackJobs;
 use super::view_history::RecentStateSnapshots;
 use super::{ApiDependencies, NodeControlWithOidcHttp};
 use crate::api_types::accounts::RemoteApiPortStatus;
@@ -41,6 +42,7 @@ pub(super) struct HandlerContext {
     pub(super) rate_limiters: RateLimiters,
     /// The lock that is held while an image is built for a deployment from git.
     pub(super) build_lock: Arc<tokio::sync::Mutex<()>>,
+    pub(super) stack_jobs: StackJobs,
     pub(super) scope: AsyncTaskScope,
 }
 
@@ -85,6 +87,7 @@ impl HandlerContext {
             execs,
             rate_limiters,
             build_lock: Arc::default(),
+            stack_jobs: StackJobs::default(),
             scope,
         };
         ctx.scope.spawn("alarms", alarms::run(ctx.clone()));

@@ -17,7 +17,7 @@ use crate::app::git_sources::{self, GitCheckKind};
 use crate::app::{Caller, ReadConsistency};
 use crate::domain::Labels;
 use crate::domain::access::STACK;
-use crate::domain::git_source::GitSource;
+use crate::domain::git_source::{GitPauseReason, GitSource, GitSourceStatus};
 use crate::domain::secret::masking::HIDDEN;
 use crate::state::View;
 
@@ -31,13 +31,30 @@ fn shown(view: &View, caller: &Caller, source: &GitSource) -> ApiGitSource {
     if matches!(caller, Caller::Account(account) if !account.deploys_stack(&source.stack)) {
         status.finished.iter_mut().for_each(|it| it.output.clear());
     }
+    let denial = view.authorize_git_source_owner(source).err();
     ApiGitSource {
+        state: state_text(&status, denial.as_deref()),
         stack: source.stack.clone(),
         spec,
         owner: source.owner.clone(),
-        denial: view.authorize_git_source_owner(source).err(),
+        denial,
         webhook: source.webhook_secret.is_some(),
         status,
+    }
+}
+
+/// Returns the state of a git source in a few words.
+fn state_text(status: &GitSourceStatus, denial: Option<&str>) -> String {
+    match (&status.running, status.paused, &status.finished) {
+        (_, Some(GitPauseReason::Rollback), _) => "paused by a rollback".to_owned(),
+        (_, Some(GitPauseReason::Restore), _) => "paused by a restore".to_owned(),
+        (None, Some(GitPauseReason::User), _) => "paused".to_owned(),
+        _ if denial.is_some() => "suspended".to_owned(),
+        _ if status.fetch_error.is_some() => "unreachable".to_owned(),
+        (Some(running), ..) => format!("deploying {}", running.commit.short()),
+        (.., Some(last)) if last.error.is_some() => format!("failed {}", last.commit.short()),
+        (.., Some(last)) => format!("deployed {}", last.commit.short()),
+        (.., None) => "pending".to_owned(),
     }
 }
 

@@ -75,7 +75,9 @@ mod server;
 mod service_logs;
 mod service_spec;
 mod services;
+mod stack_changes;
 mod stack_history;
+mod stack_job_runner;
 mod status;
 mod stream_body;
 mod swarm;
@@ -103,6 +105,7 @@ pub use node_control::{
 };
 pub use oidc_client::NodeControlWithOidcHttp;
 pub use server::{ApiListenError, ApiServerHandle, LocalApi, RemoteApi, serve};
+pub(crate) use stack_job_runner::{StackJobCaller, StackJobRunner};
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

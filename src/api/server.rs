@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -21,6 +21,7 @@ use super::access::{RemoteConnection, RequestSource};
 use super::context::HandlerContext;
 use super::error::Error;
 use super::router::ApiHttpService;
+use super::stack_job_runner::{StackJobCaller, StackJobRunner};
 use super::{ApiDependencies, ApiSettings};
 use crate::app::UseCases;
 use crate::app::git_sources::job::GitDeployJob;
@@ -132,6 +133,19 @@ impl RemoteApi {
         self.scope.spawn("git job", connection(stream, api, scope, RequestSource::GitJob(job)));
     }
 
+    /// Serves an API connection from a stack job, with the rights and the name of the caller who has started the job.
+    pub(crate) fn serve_stack_job(&self, stream: UnixStream, caller: &StackJobCaller) {
+        let source = match caller.clone() {
+            StackJobCaller::Socket(user) => RequestSource::Socket(user),
+            StackJobCaller::Container(role) => RequestSource::Container(role),
+            StackJobCaller::Remote { credential, actor } => {
+                RequestSource::StackJob { credential, actor }
+            }
+        };
+        let (api, scope) = (self.api.clone(), self.scope.clone());
+        self.scope.spawn("stack job connection", connection(stream, api, scope, source));
+    }
+
     /// Serves a connection from a remote client. `certificate` is the client's verified certificate, in DER. `token` is
     /// cancelled when the connection has ended, and cancelling it ends the connection.
     pub fn serve<S>(
@@ -173,6 +187,11 @@ impl ApiServerHandle {
     #[must_use]
     pub fn use_cases(&self) -> UseCases {
         use_cases(&self.remote.ctx)
+    }
+
+    /// Sets the runner of the stack jobs that requests start.
+    pub(crate) fn set_stack_job_runner(&self, runner: Weak<dyn StackJobRunner>) {
+        self.remote.ctx.stack_jobs.set_runner(runner);
     }
 
     /// Stops accepting, ends open connections and removes the socket file.

@@ -13,12 +13,18 @@ use super::error::Error;
 use super::extract::ApiRequest;
 use super::json_response::json;
 use crate::api_types::stack_history::{
-    BeginDeployRequest, BeginDeployResponse, DeployFilesResponse, DeploySummary,
-    StackHistoryResponse, StackSnapshotResponse,
+    BeginDeployRequest, BeginDeployResponse, DeployFilesResponse, DeploySummary, RecentDeploy,
+    RecentDeploysResponse, StackHistoryResponse, StackSnapshotResponse,
 };
+use crate::app::Caller;
 use crate::app::stack_history::{self, NewDeploy};
+use crate::domain::Labels;
+use crate::domain::access::STACK;
 use crate::domain::secret::masking::HIDDEN;
-use crate::domain::stack::{DeployNumber, DeployRecord};
+use crate::domain::stack::{DeployNumber, DeployRecord, RecordedFiles};
+
+/// The number of deployments that `GET /x/v1/deploys` returns by default.
+const DEFAULT_RECENT_DEPLOYS: usize = 10;
 
 /// `POST /x/v1/stacks/{name}/deploy`: adds a running deployment to the history of a stack.
 pub(super) async fn begin(
@@ -62,13 +68,49 @@ pub(super) async fn list(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    let mut deploys = stack_history::deploys(&read.view, &stack)?;
-    // A client's error message may quote any value of a spec.
-    if !req.by.caller.deploys_stack(&stack) {
-        let failed = deploys.iter_mut().filter(|it| !it.reason.is_empty());
-        failed.for_each(|it| HIDDEN.clone_into(&mut it.reason));
+    let (deploys, caller) = (stack_history::deploys(&read.view, &stack)?, &req.by.caller);
+    Ok(read.json(&StackHistoryResponse {
+        files_of: stack_history::files_in_effect(&deploys),
+        deploys: deploys.into_iter().map(|it| visible_summary(caller, &stack, it)).collect(),
+    }))
+}
+
+/// `GET /x/v1/deploys?limit=N&latest=true`: lists the newest deployments of the stacks that the caller may see. With
+/// `latest`, each stack has only its last one, and there is no default limit.
+pub(super) async fn recent(
+    State(ctx): State<HandlerContext>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let (per_stack, default_limit) = if req.params.flag("latest") {
+        (1, usize::MAX)
+    } else {
+        (usize::MAX, DEFAULT_RECENT_DEPLOYS)
+    };
+    let limit = req.params.non_empty("limit").map_or(Ok(default_limit), str::parse::<usize>);
+    let limit = limit.map_err(|_| Error::bad_request("limit: use a number, such as 10"))?;
+    let (read, caller) = (ctx.read(&req).await?, &req.by.caller);
+    let stacks = read.view.stacks.values();
+    let stacks =
+        stacks.filter(|it| caller.sees(&Labels::from([(STACK.to_owned(), it.name.clone())])));
+    let mut records: Vec<_> = stacks
+        .flat_map(|stack| {
+            stack.deploys.iter().rev().take(per_stack).map(move |it| (&stack.name, it))
+        })
+        .collect();
+    records.sort_by_key(|(_, record)| std::cmp::Reverse(record.started_at));
+    let deploys = records.into_iter().take(limit).map(|(stack, record)| RecentDeploy {
+        stack: stack.clone(),
+        deploy: visible_summary(caller, stack, record.clone()),
+    });
+    Ok(read.json(&RecentDeploysResponse { deploys: deploys.collect() }))
+}
+
+/// Returns a deployment as a caller may see it. A client's error message may quote any value of a spec.
+fn visible_summary(caller: &Caller, stack: &str, mut record: DeployRecord) -> DeploySummary {
+    if !record.reason.is_empty() && !caller.deploys_stack(stack) {
+        HIDDEN.clone_into(&mut record.reason);
     }
-    Ok(read.json(&StackHistoryResponse { deploys: deploys.into_iter().map(summary).collect() }))
+    summary(record)
 }
 
 /// `GET /x/v1/stacks/{name}/history/{number}`: returns the services and networks that a deployment has specified.
@@ -105,9 +147,10 @@ pub(super) async fn files(
     Ok(read.json(&DeployFilesResponse { files }))
 }
 
-fn summary(record: DeployRecord) -> DeploySummary {
+pub(super) fn summary(record: DeployRecord) -> DeploySummary {
     DeploySummary {
         is_applying: record.is_applying(),
+        has_files: matches!(record.files, RecordedFiles::Stored(_)),
         number: record.number,
         author: record.author,
         started_at: record.started_at.to_string(),
@@ -119,13 +162,13 @@ fn summary(record: DeployRecord) -> DeploySummary {
     }
 }
 
-fn deploy_number(text: &str) -> Result<DeployNumber, Error> {
+pub(super) fn deploy_number(text: &str) -> Result<DeployNumber, Error> {
     text.parse().map_err(|_| {
         Error::bad_request(format!("invalid deployment {text:?}: use its number, such as 3"))
     })
 }
 
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+pub(super) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(body)
         .map_err(|error| Error::bad_request(format!("invalid request body: {error}")))
 }

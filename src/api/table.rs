@@ -15,10 +15,11 @@ use super::{
     attachments, autoscale, backups, capacity, cluster_images, dashboard, deploy_check, events,
     explain, git_builds, git_sources, images, instances, map, metrics, network_rules, networks,
     nodes, one_off, payload_reports, payloads, ports, rebalance, recent_events, recovery,
-    registry_auth, remote, routes, service_logs, services, stack_history, status, swarm, system,
-    task_details, tasks, terminal, usage,
+    registry_auth, remote, routes, service_logs, services, stack_changes, stack_history, status,
+    swarm, system, task_details, tasks, terminal, usage,
 };
 use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
+use crate::api_types::stack_jobs::MAX_STACK_CHANGE_BYTES;
 use crate::api_types::stacks::MAX_CHECK_BYTES;
 use crate::app::authorization::PermissionScope::{
     Each, Exec, Filtered, One, OneOffTask, Stack, Swarm, Volume,
@@ -192,9 +193,21 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/services/{id}/run", one_off::run, Deploy, OneOffTask),
     route!(POST, "/x/v1/stacks/check", deploy_check::check, Deploy, Each(Service))
         .body_limit(MAX_CHECK_BYTES),
+    route!(GET, "/x/v1/deploys", stack_history::recent, See, Filtered),
+    route!(POST, "/x/v1/stacks/{name}/plan", stack_changes::plan, Deploy, Stack)
+        .body_limit(MAX_STACK_CHANGE_BYTES),
+    route!(POST, "/x/v1/stacks/{name}/apply", stack_changes::apply, Deploy, Stack)
+        .body_limit(MAX_STACK_CHANGE_BYTES),
     route!(GET, "/x/v1/stacks/{name}/current", stack_history::current, See, Stack),
     route!(GET, "/x/v1/stacks/{name}/history", stack_history::list, See, Stack),
     route!(GET, "/x/v1/stacks/{name}/history/{number}", stack_history::inspect, See, Stack),
+    route!(
+        GET,
+        "/x/v1/stacks/{name}/history/{number}/changes",
+        stack_changes::of_deploy,
+        See,
+        Stack
+    ),
     // Stack files hold the values that viewers do not see in specs.
     route!(GET, "/x/v1/stacks/{name}/history/{number}/files", stack_history::files, Deploy, Stack),
     route!(POST, "/x/v1/stacks/{name}/deploy", stack_history::begin, Deploy, Stack),

@@ -25,6 +25,8 @@ pub(crate) struct ApiGitSource {
     pub(crate) webhook: bool,
     /// The progress. The output of deployments is empty for callers who may not deploy the stack.
     pub(crate) status: GitSourceStatus,
+    /// The state in a few words, such as `paused` or `deployed 1f0e3dad`.
+    pub(crate) state: String,
 }
 
 /// The response of `GET /x/v1/git-sources`.

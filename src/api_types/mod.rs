@@ -20,6 +20,7 @@ pub(crate) mod payloads;
 pub(crate) mod routes;
 pub(crate) mod services;
 pub(crate) mod stack_history;
+pub(crate) mod stack_jobs;
 pub(crate) mod stacks;
 pub(crate) mod status;
 #[cfg(feature = "daemon")]

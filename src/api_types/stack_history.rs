@@ -33,6 +33,25 @@ pub(crate) struct BeginDeployResponse {
 pub(crate) struct StackHistoryResponse {
     /// The stack's recorded deployments, oldest first; empty if the stack does not exist.
     pub(crate) deploys: Vec<DeploySummary>,
+    /// The deployment whose stored files describe the stack as it is now, apart from changes that were made by other means.
+    pub(crate) files_of: Option<DeployNumber>,
+}
+
+/// The response to `GET /x/v1/deploys`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RecentDeploysResponse {
+    /// The deployments, newest first.
+    pub(crate) deploys: Vec<RecentDeploy>,
+}
+
+/// A deployment with the name of its stack.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RecentDeploy {
+    pub(crate) stack: String,
+    #[serde(flatten)]
+    pub(crate) deploy: DeploySummary,
 }
 
 /// One deployment in the history of a stack, without its files and service specs.
@@ -53,6 +72,19 @@ pub(crate) struct DeploySummary {
     pub(crate) reason: String,
     /// Whether the deployment's client has not made all its changes yet.
     pub(crate) is_applying: bool,
+    /// Whether the history has the deployment's stack files.
+    pub(crate) has_files: bool,
+}
+
+/// Returns the number of the last deployment before the given one that was not rolled back.
+pub(crate) fn last_in_effect(
+    deploys: &[DeploySummary],
+    before: DeployNumber,
+) -> Option<DeployNumber> {
+    let is_in_effect = |it: &&DeploySummary| {
+        it.number < before && it.outcome != DeployOutcome::RolledBack && !it.is_applying
+    };
+    deploys.iter().rfind(is_in_effect).map(|it| it.number)
 }
 
 /// The response to `GET /x/v1/stacks/{name}/history/{number}`, and to `GET /x/v1/stacks/{name}/current` for the stack as

@@ -49,6 +49,11 @@ impl AuditActor {
         Self::new(who, String::new(), "socket".to_owned())
     }
 
+    /// Returns the same originator for another request, which has no audit record yet.
+    pub(crate) fn for_next_request(&self) -> Self {
+        Self { written: Arc::default(), ..self.clone() }
+    }
+
     pub(crate) fn is_at_socket(&self) -> bool {
         self.from == "socket"
     }

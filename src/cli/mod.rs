@@ -74,7 +74,7 @@ use route::RouteCommand;
 use service::ServiceCommand;
 use shell::{CommandContext, OutputStreams};
 use stack::StackCommand;
-pub use stack::deploy_checkout;
+pub use stack::{deploy_checkout, run_stack_job};
 use swarm::recovery::{BackupCommand, VerifyBackupArgs};
 use system::SystemCommand;
 use usage_error::is_usage_error;
@@ -98,8 +98,8 @@ pub enum ProgramMode {
     Daemon(Vec<OsString>),
     /// `swarm front`, which the daemon runs to start the reverse proxy process.
     ReverseProxy,
-    /// `swarm git-job`, which the daemon runs to read a git repository and deploy a commit.
-    GitJob,
+    /// `swarm stack-job`, which the daemon runs to deploy a git commit, or to plan and apply a change for a browser.
+    StackJob,
     /// `swarm tunnel`, which the daemon runs to start the process that encrypts overlay networks.
     Tunnel,
     /// `swarm tunnel-relay`, which the daemon runs to start the relay for nodes behind NAT.
@@ -137,7 +137,7 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
     }
     match (arguments.get(1).and_then(|word| word.to_str()), arguments.get(2..)) {
         (Some("front"), Some([])) => return Ok(ProgramMode::ReverseProxy),
-        (Some("git-job"), Some([])) => return Ok(ProgramMode::GitJob),
+        (Some("stack-job"), Some([])) => return Ok(ProgramMode::StackJob),
         (Some("tunnel"), Some([])) => return Ok(ProgramMode::Tunnel),
         (Some("tunnel-relay"), Some([])) => return Ok(ProgramMode::TunnelRelay),
         (Some("port-proxy"), Some([])) => return Ok(ProgramMode::PortProxy),

@@ -26,8 +26,8 @@ use crate::duties;
 use crate::env::{
     AsyncTaskScope, Env, Failpoints, FileSystemStorage, ForwardProxySettings, InjectedFaults, files,
 };
-use crate::git::GitProcessRunner;
 use crate::node::{self, ShutdownKind, alarm_reports, logs, remote_api, swarm_api};
+use crate::stack_job::StackJobProcessRunner;
 use settings::Settings;
 
 /// The file in the state directory that the running daemon locks, so that no second daemon starts
@@ -99,6 +99,20 @@ fn faults(args: &DaemonArgs) -> anyhow::Result<InjectedFaults> {
     Ok(InjectedFaults::armed(points))
 }
 
+/// Lets the API and the git sources start stack jobs, for as long as the returned runner is kept.
+fn start_stack_jobs(
+    server: &api::ApiServerHandle,
+    env: &Env,
+    settings: &Settings,
+) -> Arc<StackJobProcessRunner> {
+    let (run_dir, state_dir) = (&settings.run_dir, &settings.state_dir);
+    let runner =
+        Arc::new(StackJobProcessRunner::new(env.clone(), server.remote(), run_dir, state_dir));
+    server.set_stack_job_runner(Arc::<StackJobProcessRunner>::downgrade(&runner));
+    duties::start_git_polling(&server.use_cases(), Arc::<StackJobProcessRunner>::clone(&runner));
+    runner
+}
+
 /// Runs a node process from its start until a signal ends it.
 async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     let scope = AsyncTaskScope::root("node");
@@ -127,9 +141,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     };
     let server = api::serve(listen, deps, &scope).await?;
     duties::start_use_cases(server.use_cases());
-    let git =
-        GitProcessRunner::new(env.clone(), server.remote(), &settings.run_dir, &settings.state_dir);
-    duties::start_git_polling(&server.use_cases(), Arc::new(git));
+    let _stack_jobs = start_stack_jobs(&server, &env, &settings);
     let sockets = swarm_api::ContainerApiSockets {
         node: node.clone(),
         api: server.remote(),

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 /// The maximum number of errors that are shown.
 const MAX_SHOWN_ERRORS: usize = 10;
@@ -26,6 +27,25 @@ pub(crate) struct Diagnostic {
     text: String,
 }
 
+/// An error or warning with the name of its file and its line, if it is about one.
+#[derive(Clone, Debug)]
+pub(crate) struct LocatedMessage {
+    pub(crate) text: String,
+    pub(crate) file: Option<String>,
+    pub(crate) line: Option<usize>,
+}
+
+/// The interpolation of one variable in a Compose file.
+#[derive(Clone, Debug)]
+pub(super) struct VariableUse {
+    pub(super) name: String,
+    /// The key path of the text that uses the variable, such as `services.web.ports.[]`.
+    pub(super) path: String,
+    /// The text that uses the variable, before interpolation.
+    pub(super) text: Arc<str>,
+    pub(super) position: SourcePosition,
+}
+
 /// Collects the errors and warnings about stack files, with the files' text. Reading continues after an error, so that
 /// the user sees all errors at once.
 #[derive(Debug, Default)]
@@ -37,6 +57,7 @@ pub(crate) struct Diagnostics {
     ignored: RefCell<BTreeMap<String, SourcePosition>>,
     /// The line ranges that messages never quote, since they contain secrets.
     hidden: RefCell<Vec<(usize, RangeInclusive<usize>)>>,
+    variable_uses: RefCell<Vec<VariableUse>>,
     /// For tests: the record of which stack file fields the conversion code has looked up.
     #[cfg(test)]
     pub(super) field_reads: RefCell<super::field_tests::FieldReads>,
@@ -85,6 +106,39 @@ impl Diagnostics {
         self.ignored.borrow_mut().entry(key.to_owned()).or_insert(position);
     }
 
+    /// Records that a variable was interpolated.
+    pub(super) fn record_variable_use(&self, used: VariableUse) {
+        self.variable_uses.borrow_mut().push(used);
+    }
+
+    /// Returns the interpolations of variables so far.
+    pub(super) fn variable_uses(&self) -> Vec<VariableUse> {
+        self.variable_uses.borrow().clone()
+    }
+
+    /// Returns a message with the file and the line of a position.
+    pub(super) fn locate(&self, position: SourcePosition, text: String) -> LocatedMessage {
+        let files = self.files.borrow();
+        let file = files.get(position.file).filter(|_| position.line > 0).map(|it| it.0.clone());
+        LocatedMessage { text, line: file.as_ref().map(|_| position.line), file }
+    }
+
+    /// Returns the errors, and the warnings with the ignored keys, each with its file and line.
+    pub(super) fn located(&self) -> [Vec<LocatedMessage>; 2] {
+        [self.errors.borrow().clone(), self.all_warnings()]
+            .map(|all| all.into_iter().map(|it| self.locate(it.position, it.text)).collect())
+    }
+
+    /// Returns the warnings, and one more for each ignored key.
+    fn all_warnings(&self) -> Vec<Diagnostic> {
+        let mut warnings = self.warnings.borrow().clone();
+        warnings.extend(self.ignored.borrow().iter().map(|(key, position)| Diagnostic {
+            position: *position,
+            text: format!("`{key}` has no effect in a swarm"),
+        }));
+        warnings
+    }
+
     /// Returns the warnings for the user, if there are no errors.
     ///
     /// # Errors
@@ -127,11 +181,7 @@ impl Diagnostics {
     /// # Errors
     /// Fails if there is any warning or ignored key.
     pub(crate) fn deny_warnings(&self) -> anyhow::Result<()> {
-        let mut warnings = self.warnings.borrow().clone();
-        warnings.extend(self.ignored.borrow().iter().map(|(key, position)| Diagnostic {
-            position: *position,
-            text: format!("`{key}` has no effect in a swarm"),
-        }));
+        let warnings = self.all_warnings();
         if warnings.is_empty() { Ok(()) } else { anyhow::bail!("{}", self.render_all(&warnings)) }
     }
 

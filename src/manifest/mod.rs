@@ -21,6 +21,7 @@ pub(crate) mod traefik_file;
 mod tree;
 mod unconverted;
 pub(crate) mod volume_groups;
+pub(crate) mod without_folder;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,8 +38,8 @@ pub(crate) use compose::{StackSecretOrConfig, VariableLookup};
 #[cfg(feature = "cli")]
 pub(crate) use decode::text_of_any_size;
 pub(crate) use deploy_hook::{DeployHook, DeployHookPhase};
-pub(crate) use diagnostics::Diagnostics;
 use diagnostics::SourcePosition;
+pub(crate) use diagnostics::{Diagnostics, LocatedMessage};
 pub(crate) use kubernetes::KUSTOMIZATIONS;
 pub(crate) use relative_path::{RelativeMount, RelativePath};
 pub(crate) use source_files::source_files;
@@ -108,6 +109,10 @@ pub(crate) struct Stack {
     pub(crate) hooks: BTreeMap<String, DeployHook>,
     /// The names of the secrets and configs whose content only the stack's first deployment sets.
     pub(crate) install_only_payloads: BTreeSet<String>,
+    /// The names of the secrets that keep the content with which they are deployed. Their `data` is not used.
+    pub(crate) kept_secrets: BTreeSet<String>,
+    /// The names of the configs that keep the content with which they are deployed. Their `data` is not used.
+    pub(crate) kept_configs: BTreeSet<String>,
     /// The files that describe the stack, in the form in which the stack's history stores them.
     pub(crate) source_files: Vec<DeployFile>,
 }

@@ -38,9 +38,7 @@ pub(crate) fn define(
     let documents = yaml::parse(&text, file, log);
     let known = definitions(&documents);
     // In a directory of files, some may contain only routers or certificates.
-    let sections = ["http", "tcp", "udp", "tls"];
-    let has_any = |root| sections.iter().any(|section| get_ignoring_case(root, section).is_some());
-    if !documents.iter().any(has_any) && log.is_clean() {
+    if !documents.iter().any(has_traefik_section) && log.is_clean() {
         let is_static =
             documents.iter().any(|root| get_ignoring_case(root, "certificatesResolvers").is_some());
         let text = if is_static {
@@ -62,6 +60,16 @@ pub(crate) fn define(
             labels.entry(label).or_insert(value);
         }
     }
+}
+
+/// Whether a stored file is Traefik's dynamic configuration rather than a Compose file or a manifest.
+pub(super) fn is_traefik_file(text: &str) -> bool {
+    let documents = yaml::parse(text, 0, &Diagnostics::default());
+    documents.iter().any(|root| has_traefik_section(root) && root.get("services").is_none())
+}
+
+fn has_traefik_section(root: &YamlNode) -> bool {
+    ["http", "tcp", "udp", "tls"].iter().any(|section| get_ignoring_case(root, section).is_some())
 }
 
 /// The middlewares and TLS options of a Traefik configuration file, each converted to labels. The keys are

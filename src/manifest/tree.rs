@@ -97,6 +97,15 @@ impl YamlNode {
         }
     }
 
+    /// Returns the items of a list, or the values of a mapping.
+    pub(super) fn children(&self) -> Vec<&Self> {
+        match &self.value {
+            YamlValue::List(items) => items.iter().collect(),
+            YamlValue::Map(map) => map.values().map(|entry| &entry.node).collect(),
+            YamlValue::Null | YamlValue::Text { .. } => Vec::new(),
+        }
+    }
+
     /// Whether the node is null, an empty string, an empty list or an empty mapping.
     pub(super) fn is_empty(&self) -> bool {
         match &self.value {

@@ -24,6 +24,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 
 pub(super) use connection::RemoteConnection;
+pub(super) use redaction::masked_snapshot;
 use relayed::ForwardedReadRequest;
 
 use super::account_exec::ExecSessionRequest;
@@ -32,6 +33,7 @@ use super::context::HandlerContext;
 use super::error::Error;
 use super::exec_sessions::ExecAccountAndTask;
 use super::route_entry::{RouteAccessRule, RouteTable};
+use super::stack_job_runner::StackJobCaller;
 use crate::app::accounts::digest;
 use crate::app::audit::AuditActor;
 use crate::app::git_sources::job::GitDeployJob;
@@ -57,6 +59,8 @@ pub(super) enum RequestSource {
     Container(AccessRole),
     /// The connection of the process that deploys a commit of a followed git repository.
     GitJob(Arc<GitDeployJob>),
+    /// The connection of a stack job that a remote caller has started, with that caller's credential and audit identity.
+    StackJob { credential: Arc<Credential>, actor: AuditActor },
     /// A TLS connection from another machine.
     Remote(Arc<RemoteConnection>),
 }
@@ -76,7 +80,8 @@ pub(super) async fn auth_middleware(
     };
     let connection = match request.extensions().get::<RequestSource>() {
         Some(RequestSource::Socket(user)) => {
-            let actor = AuditActor::at_socket(*user);
+            let (actor, caller) = (AuditActor::at_socket(*user), StackJobCaller::Socket(*user));
+            request.extensions_mut().insert(caller);
             request.extensions_mut().insert(Caller::Root);
             let read = ForwardedReadRequest::of(&ctx, rule, &request);
             let response = run_audited(&ctx, path, actor, request, next).await;
@@ -87,13 +92,19 @@ pub(super) async fn auth_middleware(
         }
         Some(RequestSource::Monitor) => return next.run(request).await,
         Some(RequestSource::Container(role)) => {
-            let account = container_account(*role);
-            let identify = |_: &View| Ok((account, "container"));
+            let role = *role;
+            request.extensions_mut().insert(StackJobCaller::Container(role));
+            let identify = |_: &View| Ok(with_actor(container_account(role), "container"));
             return handle_local_request(&ctx, (path, rule), identify, request, next).await;
         }
         Some(RequestSource::GitJob(job)) => {
             let job = Arc::clone(job);
-            let identify = |view: &View| Ok((job.account(view)?, "git"));
+            let identify = |view: &View| Ok(with_actor(job.account(view)?, "git"));
+            return handle_local_request(&ctx, (path, rule), identify, request, next).await;
+        }
+        Some(RequestSource::StackJob { credential, actor }) => {
+            let (credential, actor) = (Arc::clone(credential), actor.for_next_request());
+            let identify = |view: &View| Ok((current_account(&ctx, view, &credential)?, actor));
             return handle_local_request(&ctx, (path, rule), identify, request, next).await;
         }
         Some(RequestSource::Remote(connection)) => Arc::clone(connection),
@@ -145,12 +156,31 @@ fn container_account(role: AccessRole) -> Account {
     Account { name, grants, origin: AccountOrigin::Containers, ..Account::default() }
 }
 
-/// Authorizes and handles a request from a container or a git job. `identify` returns the account that the socket stands
-/// for, and the request's origin for the audit log.
+/// Returns an account with its identity in the audit log, for requests from this origin.
+fn with_actor(account: Account, from: &str) -> (Account, AuditActor) {
+    let actor = AuditActor::new(account.name.clone(), String::new(), from.to_owned());
+    (account, actor)
+}
+
+/// Returns the account that a credential stands for now.
+fn current_account(
+    ctx: &HandlerContext,
+    view: &View,
+    credential: &Credential,
+) -> Result<Account, Error> {
+    let now = ctx.deps.env.clock.now().max(view.clock);
+    let access = view.cluster.as_ref().and_then(|it| it.spec.access.as_ref());
+    let account =
+        access.ok_or(AuthenticationError::Nobody).and_then(|it| it.admit(credential, now));
+    account.map_err(|error| Error::new(StatusCode::UNAUTHORIZED, error.to_string()))
+}
+
+/// Authorizes and handles a request from a container or a stack job. `identify` returns the account that the socket stands
+/// for, and its identity in the audit log.
 async fn handle_local_request(
     ctx: &HandlerContext,
     (path, rule): (&'static str, RouteAccessRule),
-    identify: impl FnOnce(&View) -> Result<(Account, &'static str), Error>,
+    identify: impl FnOnce(&View) -> Result<(Account, AuditActor), Error>,
     request: Request<Body>,
     next: Next,
 ) -> Response {
@@ -162,11 +192,10 @@ async fn handle_local_request(
         Ok(read) => read.view,
         Err(error) => return error.into_response(),
     };
-    let (account, from) = match identify(&view) {
-        Ok((account, from)) => (Arc::new(account), from),
+    let (account, actor) = match identify(&view) {
+        Ok((account, actor)) => (Arc::new(account), actor),
         Err(error) => return error.into_response(),
     };
-    let actor = AuditActor::new(account.name.clone(), String::new(), from.to_owned());
     let id = object_reference(&mut parts).await;
     if let Err(error) = rule.authorize(&view, &account, &id) {
         ctx.app.audit_denied(&actor, AuditedRequest::new(parts.method, path, parts.uri).to_event());
@@ -178,6 +207,9 @@ async fn handle_local_request(
     set_caller(&mut parts, &account);
     // All containers with this role share the name, so their streams are not counted.
     let response = run_audited(ctx, path, actor, Request::from_parts(parts, body), next).await;
+    if account.is_admin() && account.origin != AccountOrigin::Containers {
+        return response;
+    }
     redaction::redact_response(&account, &view, (rule, &id), response).await
 }
 
@@ -287,6 +319,9 @@ async fn authenticate_and_authorize(
     };
     actor.who.clone_from(&account.name);
     ctx.app.audit_key_use(&actor);
+    let caller =
+        StackJobCaller::Remote { credential: Arc::new(credential.clone()), actor: actor.clone() };
+    parts.extensions.insert(caller);
     connection.remember(credential, &account);
     let id = object_reference(parts).await;
     if let Err(error) = rule.authorize(&view, &account, &id) {

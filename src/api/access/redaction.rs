@@ -11,6 +11,7 @@ use super::super::route_entry::RouteAccessRule;
 use crate::app::authorization::{self, PermissionScope, ResourceKind};
 use crate::domain::access::{Account, NO_LABELS, Permission};
 use crate::domain::secret::masking::{HIDDEN, masked_label, masked_variable};
+use crate::domain::stack::StackSnapshot;
 use crate::domain::{Labels, ServiceId};
 use crate::state::State;
 
@@ -60,6 +61,13 @@ pub(super) async fn redact_response(
     redact_value(account, state, (row, id), &mut value);
     parts.headers.remove(header::CONTENT_LENGTH);
     Response::from_parts(parts, Body::from(format!("{value}\n")))
+}
+
+/// Returns a snapshot of a stack as viewers see it.
+pub(in crate::api) fn masked_snapshot(snapshot: &StackSnapshot) -> Result<StackSnapshot, Error> {
+    let mut value = serde_json::json!(snapshot);
+    hide(&mut value);
+    serde_json::from_value(value).map_err(|_| Error::internal("failed to redact the response"))
 }
 
 /// Removes from a JSON value what the account may not see.

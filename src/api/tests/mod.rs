@@ -30,6 +30,7 @@ mod serving;
 #[path = "../../../tests/support/skip.rs"]
 mod skip;
 mod stack_accounts;
+mod stack_changes;
 mod stack_history;
 mod stack_limits;
 mod streams;

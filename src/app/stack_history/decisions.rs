@@ -140,6 +140,32 @@ pub(super) fn take_over(edit: &mut StackHistoryEdit<'_>) {
     }
 }
 
+/// Returns the deployment whose stored files describe the stack after these deployments. Rollbacks lead to earlier files.
+pub(crate) fn files_in_effect(deploys: &[DeployRecord]) -> Option<DeployNumber> {
+    let last_in_effect = |deploys: &[DeployRecord]| {
+        deploys.iter().rposition(|it| it.outcome != DeployOutcome::RolledBack && !it.is_applying())
+    };
+    let (earlier, rest) = deploys.split_at(last_in_effect(deploys)?);
+    let record = rest.first()?;
+    match (record.files, &record.source) {
+        (RecordedFiles::Stored(_), _) => Some(record.number),
+        (RecordedFiles::TooLarge, _) => None,
+        (RecordedFiles::Absent, DeploySource::Rollback { to: Some(number) }) => {
+            let index = earlier.iter().position(|it| it.number == *number)?;
+            match earlier.get(index)?.files {
+                RecordedFiles::Stored(_) => Some(*number),
+                RecordedFiles::Absent | RecordedFiles::TooLarge => {
+                    files_in_effect(earlier.get(..=index)?)
+                }
+            }
+        }
+        (RecordedFiles::Absent, DeploySource::Rollback { to: None }) => {
+            files_in_effect(earlier.get(..last_in_effect(earlier)?)?)
+        }
+        (RecordedFiles::Absent, _) => files_in_effect(earlier),
+    }
+}
+
 /// Adds an entry for the stack as it is in `state`, unless `is_same` finds that the history already has it.
 fn record_found_state(
     edit: &mut StackHistoryEdit<'_>,

@@ -6,7 +6,7 @@
 mod decisions;
 pub(crate) mod duty;
 
-pub(crate) use decisions::NewDeploy;
+pub(crate) use decisions::{NewDeploy, files_in_effect};
 
 use super::{App, ChangeOrigin, Error, MAX_ATTEMPTS, admit};
 use crate::domain::access::Permission;
@@ -31,7 +31,9 @@ pub(crate) async fn begin_deploy(
     authorize(by, stack)?;
     check_text("stack name", stack)?;
     if !new.source.is_from_client() {
-        return Err(Error::invalid("Source: the kind must be command-line, git or rollback"));
+        return Err(Error::invalid(
+            "Source: the kind must be command-line, dashboard, git or rollback",
+        ));
     }
     if let DeploySource::Git { url, commit } = &mut new.source {
         check_text("Source.Url", url)?;

@@ -4,7 +4,7 @@ use anyhow::bail;
 use clap::Args;
 
 use super::PlanHasChangesError;
-use crate::api_types::stack_history::DeploySummary;
+use crate::api_types::stack_history::{DeploySummary, last_in_effect};
 use crate::cli::shell::CommandContext;
 use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
 use crate::cli::text::report::ReportArgs;
@@ -12,9 +12,7 @@ use crate::cli::text::rows::{OutputRow, TableLayout};
 use crate::client::stack::plan::PlanAction;
 use crate::client::stack::{diff, show};
 use crate::client::{Client, is_not_found, os};
-use crate::domain::stack::{
-    DeployNumber, DeployOutcome, DeploySource, ServiceChanges, StackSnapshot,
-};
+use crate::domain::stack::{DeployNumber, DeploySource, ServiceChanges, StackSnapshot};
 use crate::values::units;
 
 /// The maximum width of the column CHANGES in the default table, in characters.
@@ -152,14 +150,6 @@ pub(super) async fn history(client: &Client, stack: &str) -> anyhow::Result<Vec<
         }
         response => response,
     }
-}
-
-/// Returns the number of the last deployment before the given one that was not rolled back.
-fn last_in_effect(deploys: &[DeploySummary], before: DeployNumber) -> Option<DeployNumber> {
-    let is_in_effect = |it: &&DeploySummary| {
-        it.number < before && it.outcome != DeployOutcome::RolledBack && !it.is_applying
-    };
-    deploys.iter().rfind(is_in_effect).map(|it| it.number)
 }
 
 /// Formats the differences between two snapshots of a stack, with a final newline.

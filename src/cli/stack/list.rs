@@ -114,7 +114,7 @@ impl StackListArgs {
             *stacks.entry(name).or_default() += 1;
         }
         let row = |(name, count): (&str, u64)| {
-            let git = sources.iter().find(|it| it.stack == name).map(super::git::state_text);
+            let git = sources.iter().find(|it| it.stack == name).map(|it| it.state.clone());
             let row = OutputRow::default().with("Name", name).with("Services", count.to_string());
             row.with("Git", git.unwrap_or_default())
         };

@@ -4,6 +4,7 @@ mod deploy;
 mod files;
 mod git;
 mod history;
+mod job;
 mod limit;
 mod list;
 mod remove;
@@ -12,6 +13,7 @@ mod rollback;
 use clap::Subcommand;
 pub(crate) use deploy::PlanHasChangesError;
 pub use git::deploy_checkout;
+pub use job::run_stack_job;
 
 use super::shell::CommandContext;
 

@@ -18,8 +18,15 @@ fn deploy_path(stack: &str, number: DeployNumber) -> ApiPath {
 impl Client {
     /// Lists the recorded deployments of a stack, oldest first.
     pub(crate) async fn stack_history(&self, stack: &str) -> anyhow::Result<Vec<DeploySummary>> {
-        let response: StackHistoryResponse = self.get(&stack_path(stack, "history")).await?;
-        Ok(response.deploys)
+        Ok(self.stack_history_with_files(stack).await?.deploys)
+    }
+
+    /// Lists the recorded deployments of a stack, and names the one whose files are in effect.
+    pub(crate) async fn stack_history_with_files(
+        &self,
+        stack: &str,
+    ) -> anyhow::Result<StackHistoryResponse> {
+        self.get(&stack_path(stack, "history")).await
     }
 
     /// Returns the services and networks that a deployment has specified.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anyhow::Context as _;
 use serde_json::{Value, json};
 
 use super::plan::{self, DeployedStackState, LABEL_VERSION_OF, ObjectKind};
@@ -27,7 +28,9 @@ pub(super) async fn read_current_state(
     };
     let configs = plan::versions(&present.configs);
     for (file, payload) in &stack.configs {
-        let Some(payload) = payload else { continue };
+        let Some(payload) = payload.as_ref().filter(|_| !stack.kept_configs.contains(file)) else {
+            continue;
+        };
         for there in configs.get(file.as_str()).into_iter().flatten() {
             let data = there.spec.extra.get("Data").and_then(Value::as_str);
             if data.is_some_and(|data| base64::decode(data).is_ok_and(|data| data == payload.data))
@@ -38,13 +41,17 @@ pub(super) async fn read_current_state(
     }
     let secrets = plan::versions(&present.secrets);
     for (file, payload) in &stack.secrets {
-        let Some(payload) = payload else { continue };
+        let Some(payload) = payload.as_ref().filter(|_| !stack.kept_secrets.contains(file)) else {
+            continue;
+        };
         for there in secrets.get(file.as_str()).into_iter().flatten() {
             if secret_has_content(client, there, &payload.data).await? {
                 present.current.insert(there.id.clone());
             }
         }
     }
+    let kept = deployed_versions(stack, &present)?;
+    present.current.extend(kept);
     present.in_use = in_use(client, &present).await?;
     if !stack.hooks.is_empty() || stack.awaited_services().next().is_some() {
         let snapshots = follow::fetch_snapshots(client, name).await?;
@@ -52,6 +59,31 @@ pub(super) async fn read_current_state(
         present.failed_services = failed.map(|it| it.service.spec.name).collect();
     }
     Ok(present)
+}
+
+/// Returns the IDs of the versions of the secrets and configs that keep their deployed content: the version that a running
+/// service uses, or else the newest one.
+fn deployed_versions(stack: &Stack, present: &DeployedStackState) -> anyhow::Result<Vec<String>> {
+    let references = present.services.iter().flat_map(|it| it.spec.payload_references());
+    let used: BTreeSet<_> = references.filter_map(|it| plan::referenced(it, present)).collect();
+    let mut ids = Vec::new();
+    for (kind, kept, existing) in [
+        ("secret", &stack.kept_secrets, &present.secrets),
+        ("config", &stack.kept_configs, &present.configs),
+    ] {
+        let all = plan::versions(existing);
+        for name in kept {
+            let versions = all.get(name.as_str()).into_iter().flatten();
+            // Later versions have a growing number as a suffix.
+            let version = versions
+                .max_by_key(|it| (used.contains(&it.id), it.spec.name.len(), it.spec.name.clone()));
+            let version = version.with_context(|| {
+                format!("{kind} {name} does not exist, and its content is not stored: deploy from the stack's folder with `swarm stack deploy`")
+            })?;
+            ids.push(version.id.clone());
+        }
+    }
+    Ok(ids)
 }
 
 /// Returns the IDs of the outdated versions of the stack's secrets and configs that a deployment must not remove. A

@@ -66,6 +66,8 @@ pub(crate) struct PlannedDeploy {
     pub(crate) plan: StackPlan,
     /// What has started the deployment, for the stack's history.
     pub(crate) source: DeploySource,
+    /// Whether the deployment is recorded even if it changes nothing, so that the history stores its files.
+    pub(super) has_new_files: bool,
     history_head: HistoryHead,
     /// The services that an interrupted attempt at this deployment has changed, and that are awaited and rolled back with it.
     pub(crate) unfinished: BTreeSet<String>,
@@ -128,6 +130,7 @@ impl PlannedDeploy {
             stack,
             plan,
             source: DeploySource::CommandLine,
+            has_new_files: false,
             history_head,
             unfinished: [].into(),
             images: paths.images,
@@ -146,6 +149,7 @@ impl PlannedDeploy {
             stack: Stack::default(),
             plan,
             source,
+            has_new_files: false,
             history_head,
             unfinished: [].into(),
             images: Vec::new(),
@@ -171,7 +175,7 @@ impl PlannedDeploy {
         if plan.changing_steps().next().is_none() {
             session.out.line(format_args!("stack {name} is up to date"))?;
         }
-        let recorder = if plan.changes_stack() || !unfinished.is_empty() {
+        let recorder = if plan.changes_stack() || !unfinished.is_empty() || self.has_new_files {
             let history = (name.as_str(), history_head);
             DeployRecorder::begin(session, history, source.clone(), &stack.source_files).await?
         } else {

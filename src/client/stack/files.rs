@@ -112,7 +112,7 @@ impl StackFiles {
 
 /// Adds the label that gives the reverse proxy a service's port to each service that a `forwardAuth` middleware calls and
 /// that has no route of its own. The reverse proxy needs the label to find that service.
-fn label_forward_auth_services(stack: &mut Stack) {
+pub(super) fn label_forward_auth_services(stack: &mut Stack) {
     let specs = stack.services.values().map(|it| (&*it.spec.name, &it.spec.labels));
     for (name, port) in unrouted_auth_services(&specs.collect::<Vec<_>>()) {
         let specs = stack.services.values_mut().map(|it| &mut it.spec);
@@ -149,7 +149,7 @@ fn manifests(path: PathBuf) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Checks that a stack's name is valid as a prefix of service names.
-fn check_name(name: &str) -> anyhow::Result<()> {
+pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let begins = name.starts_with(|c: char| c.is_ascii_alphanumeric());
     if begins && name.chars().all(is_part) {

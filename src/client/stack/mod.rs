@@ -21,6 +21,7 @@ pub(crate) mod files;
 pub(crate) mod follow;
 pub(crate) mod history;
 mod hooks;
+pub(crate) mod job;
 mod jobs;
 mod mount_notes;
 pub(crate) mod plan;

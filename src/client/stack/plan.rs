@@ -384,7 +384,10 @@ fn orphaned_service_steps(
 }
 
 /// Returns the ID of the secret or config that a reference points to.
-fn referenced(reference: SecretOrConfigReference, present: &DeployedStackState) -> Option<String> {
+pub(super) fn referenced(
+    reference: SecretOrConfigReference,
+    present: &DeployedStackState,
+) -> Option<String> {
     let named = |all: &[reply::ApiSecretOrConfig], name: &String| {
         all.iter().find(|it| it.spec.name == *name).map(|it| it.id.clone())
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::history::is_history_unavailable;
-use super::plan::ObjectKind;
+use super::plan::{ObjectKind, PlanAction, PlanStep, StackPlan};
 use super::{list_with_canaries, stack_filter};
 use crate::client::filters::FilterArgs;
 use crate::client::observer::ClientWithOutputObserver;
@@ -49,15 +49,9 @@ pub(crate) async fn remove_stack(
         session.out.line(format_args!("Removing the git source of stack {stack}"))?;
     }
     is_there |= remove_services(session, stack, removal, &mut failures).await?;
-    for kind in [ObjectKind::Secret, ObjectKind::Config, ObjectKind::Network] {
-        let mine = stack_filter(stack);
-        // Each engine has a local copy of a network with the same labels; the managers remove the copies.
-        let mine = if kind == ObjectKind::Network { mine.with("scope", "swarm") } else { mine };
-        let found: Vec<Value> = session.client.list_objects(kind, &mine).await?;
-        for (id, name) in found.iter().filter_map(id_and_name) {
-            is_there = true;
-            remove(session, (kind, id, name), &mut failures).await?;
-        }
+    for (kind, id, name) in other_objects(session.client, stack).await? {
+        is_there = true;
+        remove(session, (kind, &id, &name), &mut failures).await?;
     }
     if failures.is_empty() {
         match session.client.remove_stack_history(stack).await {
@@ -67,6 +61,36 @@ pub(crate) async fn remove_stack(
         }
     }
     Ok(is_there.then_some(failures))
+}
+
+/// Returns the steps that the removal of a stack takes.
+///
+/// # Errors
+/// Fails if the daemon is unreachable.
+pub(super) async fn plan_removal(client: &Client, stack: &str) -> anyhow::Result<StackPlan> {
+    let services = names(&list_with_canaries(client, stack).await?).into_iter();
+    let others =
+        other_objects(client, stack).await?.into_iter().map(|(kind, _, name)| (kind, name));
+    let objects = services.map(|name| (ObjectKind::Service, name)).chain(others);
+    let steps = objects.map(|(kind, name)| PlanStep::new(kind, &name, PlanAction::Remove));
+    Ok(StackPlan { steps: steps.collect(), ..StackPlan::default() })
+}
+
+/// Lists the secrets, configs and networks of a stack, each with its ID and name.
+async fn other_objects(
+    client: &Client,
+    stack: &str,
+) -> anyhow::Result<Vec<(ObjectKind, String, String)>> {
+    let mut objects = Vec::new();
+    for kind in [ObjectKind::Secret, ObjectKind::Config, ObjectKind::Network] {
+        let mine = stack_filter(stack);
+        // Each engine has a local copy of a network with the same labels; the managers remove the copies.
+        let mine = if kind == ObjectKind::Network { mine.with("scope", "swarm") } else { mine };
+        let found: Vec<Value> = client.list_objects(kind, &mine).await?;
+        let found = found.iter().filter_map(id_and_name);
+        objects.extend(found.map(|(id, name)| (kind, id.to_owned(), name.to_owned())));
+    }
+    Ok(objects)
 }
 
 /// Removes the services of a stack, and returns whether the stack had any.

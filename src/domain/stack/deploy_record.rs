@@ -80,6 +80,8 @@ pub enum DeploySource {
     /// A user deployed files, with `swarm stack deploy` or a client library.
     #[default]
     CommandLine,
+    /// A user deployed files that a manager received from a browser.
+    Dashboard,
     /// The stack follows a git repository, and a commit of it was deployed.
     Git {
         /// The repository's URL, without credentials.
@@ -104,7 +106,7 @@ impl DeploySource {
     #[must_use]
     pub const fn is_from_client(&self) -> bool {
         match self {
-            Self::CommandLine | Self::Git { .. } | Self::Rollback { .. } => true,
+            Self::CommandLine | Self::Dashboard | Self::Git { .. } | Self::Rollback { .. } => true,
             Self::TakenOver | Self::External => false,
         }
     }
@@ -114,6 +116,7 @@ impl fmt::Display for DeploySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CommandLine => f.write_str("command line"),
+            Self::Dashboard => f.write_str("dashboard"),
             Self::Git { commit, .. } => write!(f, "git {commit:.12}"),
             Self::Rollback { to: Some(number) } => write!(f, "rollback to {number}"),
             Self::Rollback { to: None } => f.write_str("rollback"),

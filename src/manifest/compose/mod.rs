@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use interpolate::VariableLookup;
 pub(crate) use objects::StackSecretOrConfig;
-pub(super) use project::load;
+pub(super) use project::{load, normalize_path};
 
 use super::fields::YamlMappingReader;
 use super::tree::YamlNode;

@@ -3,11 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
 use super::paths::PathResolver;
 use super::{build, dotenv, merge, portable, ports};
-use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
+use crate::manifest::diagnostics::{Diagnostics, SourcePosition, VariableUse};
 use crate::manifest::fields::YamlMappingReader;
 use crate::manifest::tree::{Map, YamlNode, YamlValue};
 use crate::manifest::{ClientEnvironment, StackLoadOptions, decode, network_policy, yaml};
@@ -111,7 +112,7 @@ fn parent_dir(path: &Path) -> &Path {
 }
 
 /// Makes a path absolute and removes `.` and `..`.
-pub(super) fn normalize_path(dir: &Path, path: &Path) -> PathBuf {
+pub(in crate::manifest) fn normalize_path(dir: &Path, path: &Path) -> PathBuf {
     let mut cleaned = PathBuf::new();
     for part in dir.join(path).components() {
         match part {
@@ -383,7 +384,7 @@ impl ComposeProjectReader<'_> {
                 }
             }
             YamlValue::Text { text, .. } if text.contains('$') => {
-                match self.expanded(text, node.position, scope) {
+                match self.expanded(text, (path.as_str(), node.position), scope) {
                     Ok(expanded) => *text = expanded,
                     Err(InterpolationError::Template(template)) => {
                         let message = format!(
@@ -404,7 +405,7 @@ impl ComposeProjectReader<'_> {
     fn expanded(
         &self,
         text: &str,
-        position: SourcePosition,
+        (path, position): (&str, SourcePosition),
         scope: &ComposeFileContext,
     ) -> Result<String, InterpolationError> {
         let too_much = || {
@@ -414,7 +415,17 @@ impl ComposeProjectReader<'_> {
         if self.interpolated_bytes.get() > MAX_INTERPOLATED_BYTES {
             return too_much();
         }
-        let lookup = |name: &str| self.variable(scope, name);
+        let shared_text: Arc<str> = text.into();
+        let lookup = |name: &str| {
+            let (text, path) = (Arc::clone(&shared_text), path.to_owned());
+            self.log.record_variable_use(VariableUse {
+                name: name.to_owned(),
+                path,
+                text,
+                position,
+            });
+            self.variable(scope, name)
+        };
         let mut unset = |name: &str| {
             let message = format!("the variable {name} is not set: using an empty string");
             self.log.warn(position, message);

@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 pub use checkout::deploy_checkout;
 use clap::{Args, Subcommand};
 pub(super) use follow::StackFollowArgs;
-pub(super) use show::state_text;
 
 use crate::cli::shell::CommandContext;
 use crate::client::tls::DEFAULT_API_PORT;

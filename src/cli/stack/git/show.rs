@@ -7,7 +7,7 @@ use crate::cli::shell::CommandContext;
 use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
 use crate::cli::text::report::ReportArgs;
 use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::domain::git_source::{GitBranch, GitCommit, GitPauseReason};
+use crate::domain::git_source::{GitBranch, GitCommit};
 use crate::values::units;
 
 const GIT_SOURCE_LIST: ListDefinition = ListDefinition {
@@ -56,7 +56,7 @@ impl GitListArgs {
                 .with("Repository", source.spec.url.as_str())
                 .with("Branch", branch(source))
                 .with("Commit", source.status.deployed.as_ref().map_or("", GitCommit::short))
-                .with("State", state_text(source))
+                .with("State", source.state.clone())
         };
         let sources = shell.client.list_git_sources().await?;
         query.print(&mut shell.out, sources.iter().map(row))
@@ -72,22 +72,6 @@ impl GitInspectArgs {
 
 fn branch(source: &ApiGitSource) -> &str {
     source.spec.branch.as_ref().map_or("(default)", GitBranch::as_str)
-}
-
-/// Returns the state of a git source in a few words.
-pub(crate) fn state_text(source: &ApiGitSource) -> String {
-    let status = &source.status;
-    match (&status.running, status.paused, &status.finished) {
-        (_, Some(GitPauseReason::Rollback), _) => "paused by a rollback".to_owned(),
-        (_, Some(GitPauseReason::Restore), _) => "paused by a restore".to_owned(),
-        (None, Some(GitPauseReason::User), _) => "paused".to_owned(),
-        _ if source.denial.is_some() => "suspended".to_owned(),
-        _ if status.fetch_error.is_some() => "unreachable".to_owned(),
-        (Some(running), ..) => format!("deploying {}", running.commit.short()),
-        (.., Some(last)) if last.error.is_some() => format!("failed {}", last.commit.short()),
-        (.., Some(last)) => format!("deployed {}", last.commit.short()),
-        (.., None) => "pending".to_owned(),
-    }
 }
 
 fn describe(source: &ApiGitSource) -> String {
@@ -108,7 +92,7 @@ fn describe(source: &ApiGitSource) -> String {
         ("Webhook", enabled(source.webhook)),
         ("Owner", source.owner.clone().unwrap_or_default()),
         ("Deployed", status.deployed.as_ref().map(GitCommit::to_string).unwrap_or_default()),
-        ("State", state_text(source)),
+        ("State", source.state.clone()),
         ("Error", error.cloned().unwrap_or_default()),
     ];
     let lines = fields.iter().filter(|(_, value)| !value.is_empty());

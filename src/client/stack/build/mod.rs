@@ -135,6 +135,24 @@ pub(crate) async fn plan_images(
     Ok(())
 }
 
+/// Keeps the built images that run, with the records of their builds. Returns the names of their containers.
+///
+/// # Errors
+/// Fails if a container has neither a built image nor an `image`.
+pub(super) async fn keep_images(
+    session: &mut ClientWithOutputObserver<'_>,
+    (name, stack): (&str, &mut Stack),
+) -> anyhow::Result<Vec<String>> {
+    let containers = selection::select(session, name, stack, BuildPolicy::Never).await?;
+    keep_running_images(stack, &containers);
+    for container in containers.iter().filter(|it| !it.running_fingerprints.is_empty()) {
+        let Some(service) = stack.services.get_mut(&container.service) else { continue };
+        let label = reuse::LABEL_BUILD_FINGERPRINTS.to_owned();
+        service.spec.labels.insert(label, container.running_fingerprints.clone());
+    }
+    Ok(containers.into_iter().map(|it| it.name).collect())
+}
+
 /// Gives each container the built image that it runs, or a name that stands for its first build.
 fn keep_running_images(stack: &mut Stack, containers: &[BuiltContainer]) {
     for container in containers {

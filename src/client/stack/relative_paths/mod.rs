@@ -9,6 +9,7 @@
 mod archive;
 mod conversion;
 mod decisions;
+mod deployed;
 mod local_files;
 mod mode;
 mod mounts;
@@ -119,18 +120,43 @@ async fn read_and_plan(
     if stack.services.values().all(|it| it.relative_mounts.is_empty()) {
         return Ok(RelativePathsPlan::Host(Vec::new()));
     }
+    plan(stack, &read_running(client, name).await?, options).map_err(|it| refusal(name, &it))
+}
+
+/// Replaces a stack's relative paths with what they stand for in the running services, and returns the paths.
+///
+/// # Errors
+/// Fails if no running service has one of the paths.
+pub(super) async fn keep(
+    client: &Client,
+    (name, stack): (&str, &mut Stack),
+) -> anyhow::Result<Vec<String>> {
+    if stack.services.values().all(|it| it.relative_mounts.is_empty()) {
+        return Ok(Vec::new());
+    }
+    // A canary may run other uploads than its primary service.
+    let snapshot = client.current_snapshot(name).await?;
+    let services = snapshot.services.values().map(|it| it.spec.clone()).collect();
+    let running = RunningStack { name: name.to_owned(), services, volumes: BTreeSet::new() };
+    deployed::keep(stack, &running).map_err(|it| refusal(name, &it))
+}
+
+async fn read_running(client: &Client, name: &str) -> anyhow::Result<RunningStack> {
     let services = client.list_services(&stack_filter(name)).await?;
     let of_stack = FilterArgs::default().with("name", &format!("{name}_"));
     let volumes = client.list_volumes(&of_stack, false).await?;
-    let running = RunningStack {
+    Ok(RunningStack {
         name: name.to_owned(),
         services: services.into_iter().map(|it| it.spec).collect(),
         volumes: volumes.into_iter().map(|it| it.name).collect(),
-    };
-    plan(stack, &running, options).map_err(|refusals| {
-        let refusals = refusals.join("\n");
-        anyhow::anyhow!("stack {name} cannot be deployed, and nothing was changed:\n{refusals}")
     })
+}
+
+fn refusal(stack: &str, reasons: &[String]) -> anyhow::Error {
+    anyhow::anyhow!(
+        "stack {stack} cannot be deployed, and nothing was changed:\n{}",
+        reasons.join("\n")
+    )
 }
 
 /// Decides what becomes of a stack's relative paths, and reads or lists their files.

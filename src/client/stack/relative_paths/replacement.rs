@@ -13,7 +13,7 @@ use crate::domain::secret::CONFIG_BYTES_MAX;
 use crate::manifest::Stack;
 
 /// The name of a single file in the image that carries it.
-const FILE_IN_IMAGE: &str = "file";
+pub(super) const FILE_IN_IMAGE: &str = "file";
 /// The maximum number of files that a note names.
 const MAX_NAMED_FILES: usize = 3;
 

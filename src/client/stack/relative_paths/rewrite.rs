@@ -84,7 +84,8 @@ pub(super) fn replace(
     }
 }
 
-fn container_mut<'a>(
+/// Returns a sidecar or init container of a service by its name, or the main container for the empty name.
+pub(super) fn container_mut<'a>(
     service: &'a mut StackService,
     auxiliary: &str,
 ) -> Option<&'a mut ContainerSpec> {

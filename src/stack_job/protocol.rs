@@ -1,11 +1,21 @@
-//! The messages between the daemon and a git job: one line of JSON on its standard input, and one on its standard output.
+//! The messages between the daemon and a stack job: one line of JSON on its standard input, and lines on its standard output.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api_types::stack_jobs::StackJob;
 use crate::domain::git_source::{GitCommit, GitSourceSpec};
+
+/// The work of one stack job.
+#[derive(Serialize, Deserialize)]
+pub(super) enum StackJobRequest {
+    /// A job for a git source, which writes one `GitJobReport`.
+    Git(Box<GitJobRequest>),
+    /// A job for a caller of the API, which writes `StackJobEvent`s. The socket has that caller's rights.
+    ForCaller { job: Box<StackJob>, socket: PathBuf },
+}
 
 /// The work of one git job. It has no `Debug`, because it contains credentials.
 #[derive(Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! The confinement of a git job: its resource limits, its private file system, and its change of root directory and user.
+//! The confinement of a stack job: its resource limits, its private file system, and its change of root directory and user.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,11 +11,10 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::signal::{Signal, killpg};
 use nix::sys::stat::{Mode, umask};
 use nix::sys::statvfs::statvfs;
-use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
-
-use super::protocol::GitJobDeploy;
+use nix::unistd::{Gid, Uid, getpgrp, setgid, setgroups, setuid};
 
 /// The user ID and group ID of `nobody`, as which git and the deployment run.
 pub(super) const NOBODY: u32 = 65_534;
@@ -43,7 +42,7 @@ const LIMITS: [(Resource, u64); 4] = [
 ];
 
 /// Limits this process, and gives it a file system in memory that disappears with it. The process must have one thread.
-pub(super) fn create(deploy: Option<&GitJobDeploy>) -> io::Result<()> {
+pub(super) fn create(socket: Option<&Path>, scratch_dir: Option<&Path>) -> io::Result<()> {
     for (resource, limit) in LIMITS {
         let limit = limit.min(getrlimit(resource)?.1);
         setrlimit(resource, limit, limit)?;
@@ -59,8 +58,8 @@ pub(super) fn create(deploy: Option<&GitJobDeploy>) -> io::Result<()> {
     // These are opened first, because the new file system may hide their paths.
     let open =
         |path: &Path| File::options().read(true).custom_flags(OFlag::O_PATH.bits()).open(path);
-    let socket = deploy.map(|it| open(&it.socket)).transpose()?;
-    let scratch = deploy.map(|it| open(&it.scratch_dir)).transpose()?;
+    let socket = socket.map(open).transpose()?;
+    let scratch = scratch_dir.map(open).transpose()?;
     let options = format!("size={WORKSPACE_MIB}m,nr_inodes={WORKSPACE_INODES},mode=755");
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("tmpfs"), WORKSPACE, Some("tmpfs"), flags, Some(options.as_str()))?;
@@ -79,6 +78,11 @@ pub(super) fn create(deploy: Option<&GitJobDeploy>) -> io::Result<()> {
         .try_for_each(|it| chown(it, Some(NOBODY), Some(NOBODY)))
 }
 
+/// Gives this process a network namespace without interfaces. The process must have one thread.
+pub(super) fn leave_network() -> io::Result<()> {
+    Ok(unshare(CloneFlags::CLONE_NEWNET)?)
+}
+
 /// Makes the checkout, an empty `/tmp` and the API socket all that this process can reach, and gives up root for good.
 pub(super) fn enter_checkout() -> io::Result<()> {
     fs::remove_dir_all(GIT_HOME)?;
@@ -92,4 +96,17 @@ pub(super) fn enter_checkout() -> io::Result<()> {
 /// Whether the job's file system has no space or no inode left.
 pub(super) fn is_full() -> bool {
     statvfs(WORKSPACE).is_ok_and(|it| it.blocks_available() == 0 || it.files_available() == 0)
+}
+
+/// Kills this job and its git processes when the daemon's end of standard input closes, as it does if the daemon dies.
+pub(super) fn end_with_daemon() -> io::Result<()> {
+    // The thread has its own descriptor, so that it does not hold the lock on standard input.
+    let mut input =
+        std::fs::File::from(std::os::fd::AsFd::as_fd(&io::stdin()).try_clone_to_owned()?);
+    nix::unistd::dup2_stdin(std::fs::File::open("/dev/null")?)?;
+    let watch = move || {
+        io::copy(&mut input, &mut io::sink()).ok();
+        killpg(getpgrp(), Signal::SIGKILL).ok();
+    };
+    std::thread::Builder::new().spawn(watch).map(drop)
 }

@@ -1,0 +1,174 @@
+//! Plans the deployment of edited stack files without their folder. Built images, uploads, secrets, configs and the values
+//! of variables stay as they are deployed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::PlanNotes;
+use crate::api_types::stack_jobs::{
+    KeptStackInput, KeptStackInputKind, StackFileMessage, StackPlanResponse, StackVariable,
+    StackVariableSource,
+};
+use crate::client::Client;
+use crate::client::observer::ClientWithOutputObserver;
+use crate::client::stack::build;
+use crate::client::stack::deploy::{ImageResolution, PlannedDeploy};
+use crate::client::stack::files::{check_name, label_forward_auth_services};
+use crate::client::stack::plan::{ObjectKind, OrphanedServicePolicy, PlanAction};
+use crate::client::stack::relative_paths::{self, RelativePathOptions};
+use crate::domain::secret::masking::is_credential_name;
+use crate::domain::stack::{DeployFile, DeployNumber, DeploySource, StackSnapshot};
+use crate::manifest::without_folder::{self, DeployedStack, VariableValue};
+use crate::manifest::{LocatedMessage, Stack};
+
+/// The edited files of a stack, with the options of their deployment.
+pub(super) struct StackFileEdit<'a> {
+    pub(super) stack: &'a str,
+    /// The stack as it runs.
+    pub(super) current: &'a StackSnapshot,
+    /// The deployment whose stored files describe the running stack.
+    pub(super) files_of: Option<DeployNumber>,
+    pub(super) files: &'a [DeployFile],
+    pub(super) variables: &'a BTreeMap<String, Option<String>>,
+    pub(super) prune: bool,
+}
+
+impl StackFileEdit<'_> {
+    /// Plans the deployment, and describes it in `response`. Returns `None` if the files have errors or lack variables.
+    pub(super) async fn plan(
+        &self,
+        session: &mut ClientWithOutputObserver<'_>,
+        response: &mut StackPlanResponse,
+    ) -> anyhow::Result<Option<PlannedDeploy>> {
+        check_name(self.stack)?;
+        let stored = match self.files_of {
+            Some(number) => session.client.deploy_files(self.stack, number).await?,
+            None => Vec::new(),
+        };
+        // Without stored files, the pasted ones are the only description of what runs.
+        let files = match () {
+            () if self.current.services.is_empty() => &[][..],
+            () if stored.is_empty() => self.files,
+            () => stored.as_slice(),
+        };
+        let deployed = DeployedStack { name: self.stack, files, snapshot: self.current };
+        let edited = without_folder::convert(deployed, self.files, self.variables);
+        let needs_check =
+            edited.variables.values().any(|it| matches!(it.0, VariableValue::Unverified(_)));
+        let reproduced = match needs_check {
+            true => Box::pin(reproduced_services(session.client, deployed, self.variables)).await,
+            false => BTreeSet::new(),
+        };
+        for (name, (value, place)) in edited.variables {
+            let variable = describe_variable(name, value, &reproduced);
+            if variable.source == StackVariableSource::Missing {
+                response.errors.push(message(place));
+            }
+            response.variables.push(variable);
+        }
+        // Other errors may only be consequences of a missing variable.
+        if response.errors.is_empty() {
+            response.errors.extend(edited.errors.into_iter().map(message));
+            response.warnings.extend(edited.warnings.into_iter().map(message));
+        }
+        if !response.errors.is_empty() {
+            return Ok(None);
+        }
+        response.stores_files = edited.stack.source_files != stored;
+        let in_files: BTreeSet<_> =
+            edited.stack.services.values().map(|it| &it.spec.name).collect();
+        let orphans = self.current.services.keys().filter(|name| !in_files.contains(name));
+        response.orphans = orphans.cloned().collect();
+        let policy =
+            if self.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
+        let (mut planned, kept) =
+            Box::pin(plan_stack(session, (self.stack, edited.stack), policy)).await?;
+        let env_files = edited.kept_env_files.into_iter();
+        response.kept = kept;
+        response.kept.extend(
+            env_files.map(|name| KeptStackInput { kind: KeptStackInputKind::EnvFile, name }),
+        );
+        // The response lists these services, and the note would name a flag of the command line.
+        planned
+            .plan
+            .steps
+            .retain(|it| it.action != PlanAction::Keep || !response.orphans.contains(&it.name));
+        (planned.source, planned.has_new_files) = (DeploySource::Dashboard, response.stores_files);
+        Ok(Some(planned))
+    }
+}
+
+/// Plans a stack whose builds and relative paths stay as they are deployed. Also returns what it keeps.
+async fn plan_stack(
+    session: &mut ClientWithOutputObserver<'_>,
+    (name, mut stack): (&str, Stack),
+    orphans: OrphanedServicePolicy,
+) -> anyhow::Result<(PlannedDeploy, Vec<KeptStackInput>)> {
+    label_forward_auth_services(&mut stack);
+    let secrets: Vec<_> = stack.kept_secrets.iter().cloned().collect();
+    let configs: Vec<_> = stack.kept_configs.iter().cloned().collect();
+    let kept = [
+        (KeptStackInputKind::Build, build::keep_images(session, (name, &mut stack)).await?),
+        (KeptStackInputKind::Path, relative_paths::keep(session.client, (name, &mut stack)).await?),
+        (KeptStackInputKind::Secret, secrets),
+        (KeptStackInputKind::Config, configs),
+    ];
+    let kept = kept
+        .into_iter()
+        .flat_map(|(kind, names)| names.into_iter().map(move |name| KeptStackInput { kind, name }));
+    let paths = RelativePathOptions::for_client(session.client, None);
+    let stack = (name.to_owned(), stack);
+    let planned =
+        PlannedDeploy::new(session, stack, ImageResolution::Changed, orphans, &paths).await?;
+    Ok((planned, kept.collect()))
+}
+
+/// Returns the services that the stored files give as they run, if the variables with unknown values are left unset.
+async fn reproduced_services(
+    client: &Client,
+    deployed: DeployedStack<'_>,
+    given: &BTreeMap<String, Option<String>>,
+) -> BTreeSet<String> {
+    let mut stored = without_folder::convert(deployed, deployed.files, &BTreeMap::new());
+    // The user's values stand in only for the variables that the running services do not tell.
+    let is_unknown = |name: &String| {
+        stored.variables.get(name).is_some_and(|it| !matches!(it.0, VariableValue::Deployed(_)))
+    };
+    let given: BTreeMap<_, _> =
+        given.clone().into_iter().filter(|(name, _)| is_unknown(name)).collect();
+    if !given.is_empty() {
+        stored = without_folder::convert(deployed, deployed.files, &given);
+    }
+    if !stored.errors.is_empty() {
+        return BTreeSet::new();
+    }
+    let mut session = ClientWithOutputObserver { client, out: &mut PlanNotes::default() };
+    let planned =
+        plan_stack(&mut session, (deployed.name, stored.stack), OrphanedServicePolicy::Kept).await;
+    let steps = planned.into_iter().flat_map(|(planned, _)| planned.plan.steps);
+    let same = steps.filter(|it| {
+        it.kind == ObjectKind::Service && it.present.is_some() && it.changes.is_empty()
+    });
+    same.map(|it| it.name).collect()
+}
+
+fn describe_variable(
+    name: String,
+    value: VariableValue,
+    reproduced: &BTreeSet<String>,
+) -> StackVariable {
+    let (source, value) = match value {
+        VariableValue::Given => (StackVariableSource::Request, None),
+        VariableValue::Deployed(value) => (StackVariableSource::Deployed, Some(value)),
+        VariableValue::Unverified(services) if services.is_subset(reproduced) => {
+            (StackVariableSource::Unset, None)
+        }
+        VariableValue::Unverified(_) | VariableValue::Missing => {
+            (StackVariableSource::Missing, None)
+        }
+    };
+    StackVariable { value: value.filter(|_| !is_credential_name(&name)), name, source }
+}
+
+fn message(LocatedMessage { text, file, line }: LocatedMessage) -> StackFileMessage {
+    StackFileMessage { text, file, line }
+}

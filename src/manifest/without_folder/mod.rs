@@ -1,0 +1,252 @@
+//! Converts the edited files of a running stack without the folder and the variables with which it was deployed.
+//!
+//! The stored files and the edited files are first read as templates, in which a marker stands for each variable. Matching
+//! the stored template against the running services recovers the values of variables (`recovery`). Whatever else came from
+//! the folder is kept if both templates agree on it, and refused if they do not (`inputs`).
+
+mod inputs;
+mod recovery;
+mod variables;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+
+use self::inputs::FolderInputs;
+use self::variables::VariableResolver;
+pub(crate) use self::variables::VariableValue;
+use super::compose::normalize_path;
+use super::diagnostics::{LocatedMessage, SourcePosition, VariableUse};
+use super::tree::{Map, YamlNode};
+use super::{ClientEnvironment, Diagnostics, Project, Stack, StackLoadOptions, VariableLookup};
+use super::{source_files, traefik_file};
+use crate::domain::ServiceSpec;
+use crate::domain::container::ContainerSpec;
+use crate::domain::secret::masking::HIDDEN;
+use crate::domain::stack::{DeployFile, StackSnapshot};
+
+/// The directory that stands for the stack's folder. It is deep, so that paths with `..` keep their names.
+const FOLDER: &str = "/.stack-folder/-/-/-/-/-/-/-/-";
+/// The beginning of every path in or near [`FOLDER`].
+const FOLDER_ROOT: &str = "/.stack-folder";
+
+/// What the cluster has of a stack whose files are edited.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeployedStack<'a> {
+    pub(crate) name: &'a str,
+    /// The files that describe the running services; empty for a new stack.
+    pub(crate) files: &'a [DeployFile],
+    pub(crate) snapshot: &'a StackSnapshot,
+}
+
+/// The result of converting stack files without their folder.
+#[derive(Debug, Default)]
+pub(crate) struct StackWithoutFolder {
+    /// The stack, which must not be deployed if there are errors or missing variables.
+    pub(crate) stack: Stack,
+    /// The variables that the files use, each with the place of a use.
+    pub(crate) variables: BTreeMap<String, (VariableValue, LocatedMessage)>,
+    /// The services that keep the variables of their `env_file`, by their names in the files.
+    pub(crate) kept_env_files: BTreeSet<String>,
+    pub(crate) errors: Vec<LocatedMessage>,
+    pub(crate) warnings: Vec<LocatedMessage>,
+}
+
+/// Merged Compose files with all their profiles, in which a marker stands for each variable.
+#[derive(Debug, Default)]
+struct ComposeTemplate {
+    root: YamlNode,
+    uses: Vec<VariableUse>,
+    /// The names of the files that no other file includes or extends.
+    top_level: Vec<String>,
+}
+
+/// Converts `files`, which replace the files of a deployed stack. `given` has the variables that the user has set, or has
+/// chosen to leave unset.
+pub(crate) fn convert(
+    deployed: DeployedStack<'_>,
+    files: &[DeployFile],
+    given: &BTreeMap<String, Option<String>>,
+) -> StackWithoutFolder {
+    let before = ComposeTemplate::read(deployed.files, &|_| true);
+    // A file whose `include` was removed must not become a top-level file.
+    let was_included = |name: &str| {
+        deployed.files.iter().any(|it| it.name == name)
+            && before.top_level.iter().all(|it| it != name)
+    };
+    let after = ComposeTemplate::read(files, &|name| !was_included(name));
+    let profiles = deployed.active_profiles(&before);
+    let mut variables = VariableResolver::new(deployed, [&before, &after], given, &profiles);
+    let log = Diagnostics::default();
+    let mut project = load(files, (&after.top_level, &profiles), &|it| variables.lookup(it), &log);
+    variables.classify(&log.variable_uses());
+    let mut inputs = FolderInputs::new(deployed, [&before, &after], &mut variables, &log);
+    match &mut project {
+        Project::Compose(root) => inputs.replace(root),
+        Project::Kubernetes(documents) => documents.iter().for_each(|it| refuse_masked(it, &log)),
+    }
+    let (kept_secrets, kept_configs, kept_env_files) = inputs.finish();
+    let mut stack = with_files(files, &|_| None, |outside| {
+        let mut stack = project.stack(deployed.name, outside, &log);
+        for file in files.iter().filter(|it| traefik_file::is_traefik_file(&it.text)) {
+            traefik_file::define(&mut stack, Path::new(&file.name), outside, &log);
+        }
+        stack
+    });
+    stack.keep_deployed_content(kept_secrets, kept_configs);
+    stack.source_files = source_files(&log, Path::new(FOLDER));
+    refuse_folder_paths(&stack, &log);
+    let located = |it: LocatedMessage| LocatedMessage {
+        file: it.file.map(|name| without_folder(&name)),
+        text: without_folder(&it.text),
+        line: it.line,
+    };
+    let [errors, warnings] = log.located().map(|all| all.into_iter().map(located).collect());
+    let variables = variables.finish().into_iter().map(|(name, (value, position))| {
+        let text = format!(
+            "the value of the variable {name} is not stored and cannot be read from the running services: enter it, or leave it unset on purpose"
+        );
+        (name, (value, located(log.locate(position, text))))
+    });
+    StackWithoutFolder { stack, variables: variables.collect(), kept_env_files, errors, warnings }
+}
+
+impl ComposeTemplate {
+    /// Reads the files that `may_be_top_level` accepts, unless an earlier one includes them.
+    fn read(files: &[DeployFile], may_be_top_level: &dyn Fn(&str) -> bool) -> Self {
+        let marker = |name: &str| Some(recovery::marker(name));
+        let (mut template, mut read) = (Self::default(), BTreeSet::new());
+        for file in files.iter().filter(|it| may_be_top_level(&it.name)) {
+            if read.contains(&in_folder(Path::new(&file.name)))
+                || traefik_file::is_traefik_file(&file.text)
+            {
+                continue;
+            }
+            template.top_level.push(file.name.clone());
+            let log = Diagnostics::default();
+            let project = load(files, (&template.top_level, &["*".to_owned()]), &marker, &log);
+            read.extend(log.files().iter().map(|(name, _)| in_folder(Path::new(name))));
+            if let Project::Compose(root) = project {
+                (template.root, template.uses) = (root, log.variable_uses());
+            }
+        }
+        template
+    }
+
+    /// Returns the value below these keys.
+    fn at(&self, keys: &[&str]) -> Option<&YamlNode> {
+        keys.iter().try_fold(&self.root, |node, key| node.get(key))
+    }
+
+    /// Returns the services by their names in the files.
+    fn services(&self) -> impl Iterator<Item = (&String, &YamlNode)> {
+        let services: Option<&Map> = self.at(&["services"]).and_then(YamlNode::map);
+        services.into_iter().flatten().map(|(name, entry)| (name, &entry.node))
+    }
+}
+
+impl<'a> DeployedStack<'a> {
+    /// Returns the running container for a service of a Compose file, with the spec of the service whose tasks run it.
+    fn container(self, key: &str) -> Option<(&'a ServiceSpec, &'a ContainerSpec)> {
+        if let Some(service) = self.snapshot.services.get(&format!("{}_{key}", self.name)) {
+            return Some((&service.spec, &service.spec.task_template.container_spec));
+        }
+        self.snapshot.services.values().find_map(|service| {
+            let auxiliary =
+                service.spec.task_template.companions.iter().find(|it| it.name == key)?;
+            Some((&service.spec, &auxiliary.container_spec))
+        })
+    }
+
+    /// Returns the profiles whose services all run.
+    fn active_profiles(self, template: &ComposeTemplate) -> Vec<String> {
+        let (mut running, mut absent) = (BTreeSet::new(), BTreeSet::new());
+        for (key, service) in template.services() {
+            let profiles = if self.container(key).is_some() { &mut running } else { &mut absent };
+            profiles.extend(service.items("profiles").iter().filter_map(YamlNode::text));
+        }
+        running.difference(&absent).map(|it| (*it).to_owned()).collect()
+    }
+}
+
+/// Reads and merges the named top-level files, with these active profiles.
+fn load(
+    files: &[DeployFile],
+    (top_level, profiles): (&[String], &[String]),
+    variable: VariableLookup<'_>,
+    log: &Diagnostics,
+) -> Project {
+    let (paths, profiles) = (top_level.iter().map(Into::into).collect(), profiles.to_vec());
+    let request = StackLoadOptions { files: paths, env_files: Vec::new(), profiles };
+    let variable = |name: &str| match name {
+        "PWD" => Some(FOLDER.to_owned()),
+        "COMPOSE_PROFILES" => None,
+        _ => variable(name),
+    };
+    with_files(files, &variable, |outside| super::load(&request, outside, log))
+}
+
+/// Calls a function with an environment that has only these files and variables.
+fn with_files<T>(
+    files: &[DeployFile],
+    variable: VariableLookup<'_>,
+    convert: impl FnOnce(&ClientEnvironment<'_>) -> T,
+) -> T {
+    let read = |path: &Path, _: usize| {
+        let file = files.iter().find(|it| in_folder(Path::new(&it.name)) == in_folder(path));
+        let text = "the cluster does not have this file: deploy from the stack's folder with `swarm stack deploy`";
+        file.map(|it| it.text.clone().into_bytes())
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, text))
+    };
+    convert(&ClientEnvironment { read: &read, variable, dir: Path::new(FOLDER) })
+}
+
+fn in_folder(path: &Path) -> std::path::PathBuf {
+    normalize_path(Path::new(FOLDER), path)
+}
+
+/// Makes the paths in a text relative to the stack's folder.
+fn without_folder(text: &str) -> String {
+    text.replace(&format!("{FOLDER}/"), "")
+}
+
+/// Reports each value that the history has masked, because it would be deployed as it stands.
+fn refuse_masked(node: &YamlNode, log: &Diagnostics) {
+    if node.text() == Some(HIDDEN) {
+        let text = "this value is secret and was not stored: write it again, or deploy from the stack's folder with `swarm stack deploy`";
+        log.error(node.position, text);
+    }
+    node.children().into_iter().for_each(|child| refuse_masked(child, log));
+}
+
+/// Reports each service whose spec would get the path of the stack's folder, which is not known.
+fn refuse_folder_paths(stack: &Stack, log: &Diagnostics) {
+    for (key, service) in &stack.services {
+        let spec = serde_json::json!(service.spec).to_string();
+        let relative =
+            service.relative_mounts.iter().filter(|it| it.path.local.starts_with(FOLDER_ROOT));
+        if spec.matches(FOLDER_ROOT).count() > relative.count() {
+            let text = format!(
+                "services.{key} uses $PWD or ~, which only the machine with the stack's folder knows: write the absolute path, or deploy with `swarm stack deploy`"
+            );
+            log.error(SourcePosition::default(), text);
+        }
+    }
+}
+
+impl Stack {
+    /// Marks the named secrets and configs as keeping their deployed content, if the stack creates them.
+    pub(crate) fn keep_deployed_content(&mut self, secrets: Vec<String>, configs: Vec<String>) {
+        for (names, declared, kept) in [
+            (secrets, &mut self.secrets, &mut self.kept_secrets),
+            (configs, &mut self.configs, &mut self.kept_configs),
+        ] {
+            for name in names {
+                if let Some(Some(payload)) = declared.get_mut(&name) {
+                    payload.data.clear();
+                    kept.insert(name);
+                }
+            }
+        }
+    }
+}

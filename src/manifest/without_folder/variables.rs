@@ -1,0 +1,159 @@
+//! Decides where each variable of edited stack files gets its value, so that none silently falls back to its default.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::recovery::{marker, recover_variables};
+use super::{ComposeTemplate, DeployedStack};
+use crate::manifest::diagnostics::{SourcePosition, VariableUse};
+use crate::manifest::tree::YamlNode;
+
+/// What is known about the value of a variable in edited stack files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum VariableValue {
+    /// The user has set the variable, or has chosen to leave it unset.
+    Given,
+    /// The running services have this value.
+    Deployed(String),
+    /// The variable is used only where it was used before, in these services. It may stay unset if the stored files then
+    /// give these services as they run.
+    Unverified(BTreeSet<String>),
+    /// The value is not known.
+    Missing,
+}
+
+/// Finds the values of the variables in edited stack files.
+pub(super) struct VariableResolver<'a> {
+    deployed: DeployedStack<'a>,
+    before: &'a ComposeTemplate,
+    after: &'a ComposeTemplate,
+    given: &'a BTreeMap<String, Option<String>>,
+    recovered: BTreeMap<String, String>,
+    /// The beginnings of the key paths of the services whose profiles are not active.
+    inactive: Vec<String>,
+    found: BTreeMap<String, (VariableValue, SourcePosition)>,
+}
+
+impl<'a> VariableResolver<'a> {
+    pub(super) fn new(
+        deployed: DeployedStack<'a>,
+        [before, after]: [&'a ComposeTemplate; 2],
+        given: &'a BTreeMap<String, Option<String>>,
+        profiles: &[String],
+    ) -> Self {
+        let is_inactive = |service: &YamlNode| {
+            let own = service.items("profiles");
+            let is_active = |it: &YamlNode| profiles.iter().any(|name| it.text() == Some(name));
+            !own.is_empty() && !own.iter().any(is_active)
+        };
+        let inactive = after.services().filter(|(_, service)| is_inactive(service));
+        let inactive = inactive.map(|(key, _)| format!("services.{key}.")).collect();
+        let recovered = recover_variables(deployed, before);
+        Self { deployed, before, after, given, recovered, inactive, found: BTreeMap::new() }
+    }
+
+    /// Returns the value with which a variable is interpolated. A variable whose value does not matter gets a marker.
+    pub(super) fn lookup(&self, name: &str) -> Option<String> {
+        if let Some(value) = self.given.get(name) {
+            return value.clone();
+        }
+        let uses: Vec<_> = self.after.uses.iter().filter(|it| it.name == name).collect();
+        let is_irrelevant = !uses.is_empty() && uses.iter().all(|it| self.has_no_effect(it));
+        self.recovered.get(name).cloned().or_else(|| is_irrelevant.then(|| marker(name)))
+    }
+
+    /// Records what is known about the variables with these uses.
+    pub(super) fn classify(&mut self, uses: &[VariableUse]) {
+        for used in uses {
+            if used.name == "PWD" || self.has_no_effect(used) {
+                continue;
+            }
+            let value = self.known(&used.name).unwrap_or_else(|| {
+                if self.is_unchanged(used) {
+                    VariableValue::Unverified(self.services_affected_by(used))
+                } else {
+                    VariableValue::Missing
+                }
+            });
+            self.record(&used.name, value, used.position);
+        }
+    }
+
+    /// Returns the value of a variable that the files name without interpolation, and records if it is missing.
+    pub(super) fn require(&mut self, name: &str, position: SourcePosition) -> Option<String> {
+        let known = self.known(name);
+        let value = known.as_ref().and_then(|_| self.lookup(name));
+        self.record(name, known.unwrap_or(VariableValue::Missing), position);
+        value
+    }
+
+    /// Whether the user has set a variable, or has chosen to leave it unset.
+    pub(super) fn is_given(&self, name: &str) -> bool {
+        self.given.contains_key(name)
+    }
+
+    /// Whether the text at a key path has variables, and is as it was deployed, so that its deployed result can be kept.
+    pub(super) fn is_kept_text(&self, path: &str) -> bool {
+        let uses: Vec<_> = self.after.uses.iter().filter(|it| it.path == path).collect();
+        !uses.is_empty() && uses.iter().all(|it| self.is_unchanged(it) && !self.is_given(&it.name))
+    }
+
+    /// Records what is known about a variable. Of several results for one variable, the least certain one counts.
+    pub(super) fn record(&mut self, name: &str, value: VariableValue, position: SourcePosition) {
+        let Some(found) = self.found.get_mut(name) else {
+            self.found.insert(name.to_owned(), (value, position));
+            return;
+        };
+        match (&mut found.0, value) {
+            (VariableValue::Unverified(services), VariableValue::Unverified(more)) => {
+                services.extend(more);
+            }
+            (VariableValue::Missing, _)
+            | (_, VariableValue::Given | VariableValue::Deployed(_)) => {}
+            (_, value @ (VariableValue::Unverified(_) | VariableValue::Missing)) => {
+                *found = (value, position);
+            }
+        }
+    }
+
+    pub(super) fn finish(self) -> BTreeMap<String, (VariableValue, SourcePosition)> {
+        self.found
+    }
+
+    fn known(&self, name: &str) -> Option<VariableValue> {
+        if self.is_given(name) {
+            return Some(VariableValue::Given);
+        }
+        self.recovered.get(name).cloned().map(VariableValue::Deployed)
+    }
+
+    fn is_unchanged(&self, used: &VariableUse) -> bool {
+        self.before.uses.iter().any(|it| it.path == used.path && it.text == used.text)
+    }
+
+    /// Whether a use is in an inactive service, or in a part of the files whose deployed result is kept.
+    fn has_no_effect(&self, used: &VariableUse) -> bool {
+        let keys: Vec<&str> = used.path.split('.').collect();
+        match keys.as_slice() {
+            _ if self.inactive.iter().any(|it| used.path.starts_with(it.as_str())) => true,
+            ["name"]
+            | ["services", _, "build" | "env_file", ..]
+            | ["secrets" | "configs", .., "file"] => true,
+            ["secrets" | "configs", .., "content"] => self.is_kept_text(&used.path),
+            _ => false,
+        }
+    }
+
+    /// Returns the names of the running services whose specs a use may affect.
+    fn services_affected_by(&self, used: &VariableUse) -> BTreeSet<String> {
+        let key = used.path.strip_prefix("services.").and_then(|rest| rest.split('.').next());
+        let is_extended = self.deployed.files.iter().any(|it| it.text.contains("extends"));
+        match key.filter(|_| !is_extended).and_then(|key| self.deployed.container(key)) {
+            Some((spec, _)) => [spec.name.clone()].into(),
+            None => {
+                let own =
+                    key.filter(|_| !is_extended).map(|it| format!("{}_{it}", self.deployed.name));
+                self.deployed.snapshot.services.keys().cloned().chain(own).collect()
+            }
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! `swarm stack-job`, the process of a stack job.
+//!
+//! It has root only to set up its sandbox and to start git as `nobody`, and gives root up before it reads a stack file.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::ExitCode;
+
+use serde::Serialize;
+
+use super::protocol::{GitJobReport, StackJobRequest};
+use super::{git_job, sandbox};
+use crate::api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+use crate::api_types::stack_jobs::{StackJob, StackJobEvent};
+
+/// Runs the job on standard input, and writes its results to standard output. The arguments are the command line's functions
+/// that deploy the checkout in the current directory, and that run any other job on an API socket.
+#[must_use]
+pub fn run(
+    deploy_checkout: fn(CheckoutDeployRequest) -> CheckoutDeployResult,
+    run_stack_job: fn(StackJob, &Path, &mut (dyn Write + Send)) -> io::Result<()>,
+) -> ExitCode {
+    let mut line = String::new();
+    let request =
+        io::stdin().read_line(&mut line).ok().and_then(|_| serde_json::from_str(&line).ok());
+    let written = match request {
+        None => return ExitCode::FAILURE,
+        Some(StackJobRequest::Git(request)) => {
+            let report = git_job::perform(*request, deploy_checkout);
+            write_line(&report.unwrap_or_else(GitJobReport::Unreadable))
+        }
+        Some(StackJobRequest::ForCaller { job, socket }) => match confine(&socket) {
+            Ok(()) => run_stack_job(*job, Path::new(sandbox::API_SOCKET), &mut io::stdout()),
+            Err(error) => write_line(&StackJobEvent::Failed {
+                error: format!(
+                    "the manager cannot create the sandbox of the stack job ({error}): its daemon needs root, namespaces and chroot"
+                ),
+            }),
+        },
+    };
+    if written.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Leaves this process with an empty file system, no network and no root, so that it reaches only the API socket.
+fn confine(socket: &Path) -> io::Result<()> {
+    sandbox::create(Some(socket), None)?;
+    sandbox::leave_network()?;
+    sandbox::end_with_daemon()?;
+    sandbox::enter_checkout()
+}
+
+fn write_line(message: &impl Serialize) -> io::Result<()> {
+    writeln!(io::stdout(), "{}", serde_json::to_string(message)?)?;
+    io::stdout().flush()
+}
