@@ -25,6 +25,8 @@ export const may = (permission) => account.value?.Allowed?.includes(permission) 
 /** @param {string} stack */
 export const mayDeployStack = (stack) => may("deploy-all") || (account.value?.DeployableStacks?.includes(stack) ?? false);
 
+export const mayDeployAnyStack = () => may("deploy-all") || Boolean(account.value?.DeployableStacks?.length);
+
 /**
  * @param {Service | undefined} service
  * @param {ServicePermission} permission

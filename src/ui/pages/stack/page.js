@@ -1,5 +1,85 @@
-import { Page } from "../../components/layout.js";
-import { html } from "../../lib/html.js";
+// The page of one stack, with its tabs.
 
-/** @param {import("../../types.js").PageProps} props */
-export default ({ path }) => html`<${Page} title="stack/page">${path.join("/")}<//>`;
+import { ActionButton } from "../../components/action.js";
+import { Card, EmptyState, Loaded, Loading, Notice, Page, Tabs } from "../../components/layout.js";
+import { LogViewer } from "../../components/logs/viewer.js";
+import { Message, RelativeTime } from "../../components/text.js";
+import { apiPath } from "../../lib/api.js";
+import { sortedByName, useCluster } from "../../lib/cluster.js";
+import { html, useMemo } from "../../lib/html.js";
+import { useResource } from "../../lib/resource.js";
+import { href } from "../../lib/router.js";
+import { mayDeployStack } from "../../lib/session.js";
+import { removeAction } from "./actions.js";
+import { deployAddress } from "./deploy-summary.js";
+import { DeployDetails } from "./deploy.js";
+import { FileTab } from "./file.js";
+import { StackHealth } from "./health.js";
+import { HistoryTable } from "./history.js";
+import { ServicesTab } from "./services.js";
+import { Sites, useRoutes } from "./sites.js";
+
+/** @import { PageProps } from "../../types.js" */
+/** @import { Deploy, GitSource, StackHistory } from "./types.js" */
+
+/** @type {[string, string][]} */
+const PARENTS = [["Stacks", "#/stacks"]];
+
+/**
+ * Says that the stack's latest deploy is running or has not succeeded.
+ * @param {{ stack: string, deploy: Deploy }} props
+ */
+function LatestDeployNotice({ stack, deploy }) {
+  const link = html`<a href=${deployAddress(stack, deploy.Number)}>Show the deploy</a>`;
+  if (deploy.Outcome === "running") {
+    return html`
+      <${Notice} tone="busy" title=${`Deploy #${deploy.Number} is running`} actions=${link}>
+        ${deploy.Author} started it <${RelativeTime} time=${deploy.StartedAt} />.
+      <//>`;
+  }
+  /** @type {Partial<Record<Deploy["Outcome"], string>>} */
+  const endings = { failed: "has failed", "rolled-back": "was rolled back", interrupted: "was interrupted" };
+  return endings[deploy.Outcome] && html`
+    <${Notice} tone="warning" title=${`The latest deploy, #${deploy.Number}, ${endings[deploy.Outcome]}`} actions=${link}>
+      ${mayDeployStack(stack) && html`<${Message} text=${deploy.Reason} />`}
+    <//>`;
+}
+
+/** @param {PageProps} props */
+export default function StackPage({ path: [stack = "", tab = "", number] }) {
+  const all = useCluster().services, routes = useRoutes();
+  const services = useMemo(() => sortedByName([...all.values()].filter((service) => service.Stack === stack)), [all, stack]);
+  const updates = services.map((service) => `${service.Update} ${service.Wanted}`).join();
+  const history = useResource(apiPath`/x/v1/stacks/${stack}/history`, {}, { refreshOn: updates });
+  const sources = useResource("/x/v1/git-sources");
+  /** @type {GitSource | undefined} */
+  const source = sources.data?.Sources.find((/** @type {GitSource} */ candidate) => candidate.Stack === stack);
+  /** @type {Deploy | undefined} */
+  const latest = history.data?.Deploys.at(-1);
+  const mayDeploy = mayDeployStack(stack);
+  if (services.length === 0 && !latest && !source) {
+    const missing = () => (!sources.data && !sources.error ? html`<${Loading} />` : html`
+      <${Card}>
+        <${EmptyState} icon="stack" title="There is no such stack">
+          It may have been removed. ${mayDeploy && html`<a href=${href(["new-stack"], { name: stack })}>Create it from a file</a>`}
+        <//>
+      <//>`);
+    return html`<${Page} title=${stack} parents=${PARENTS}><${Loaded} resource=${history}>${missing}<//><//>`;
+  }
+  /** @param {StackHistory} data */
+  const withHistory = (data) => {
+    if (tab === "file") return html`<${FileTab} stack=${stack} history=${data} source=${source} />`;
+    return number ? html`<${DeployDetails} key=${number} stack=${stack} history=${data} number=${Number(number)} />`
+      : html`<${Card}><${HistoryTable} stack=${stack} deploys=${data.Deploys} /><//>`;
+  };
+  return html`
+    <${Page} title=${stack} parents=${PARENTS} status=${html`<${StackHealth} services=${services} />`}
+      subtitle=${html`<${Sites} routes=${routes} services=${services} />`}
+      actions=${mayDeploy && html`<${ActionButton} kind="danger" action=${() => removeAction(stack)}>Remove stack<//>`}>
+      <${Tabs} base=${["stacks", stack]} current=${tab} tabs=${[["", "Services"], ["logs", "Logs"], mayDeploy && ["file", "File"], ["history", "History"]]} />
+      ${latest && !["logs", "history"].includes(tab) && html`<${LatestDeployNotice} stack=${stack} deploy=${latest} />`}
+      ${tab === "logs" ? html`<${LogViewer} stack=${stack} />`
+        : ["file", "history"].includes(tab) ? html`<${Loaded} resource=${history}>${withHistory}<//>`
+          : html`<${ServicesTab} stack=${stack} services=${services} source=${source} />`}
+    <//>`;
+}

@@ -1,0 +1,88 @@
+// The editor of a stack's files. Errors appear at their lines, and a plan without errors opens the dialog that deploys it.
+
+import { openAction } from "../../components/action.js";
+import { Card, Notice } from "../../components/layout.js";
+import { Message } from "../../components/text.js";
+import { messageOf } from "../../lib/api.js";
+import { useConnection } from "../../lib/cluster.js";
+import { html, useState } from "../../lib/html.js";
+import { deployAction, requestPlan } from "./actions.js";
+import { KeptInputs, hasChanges } from "./plan.js";
+import { FileTextArea, selectLine } from "./text-area.js";
+import { Variables } from "./variables.js";
+
+/** @import { Children } from "../../types.js" */
+/** @import { FileMessage, StackFile, StackPlan } from "./types.js" */
+/** @import { VariableValues } from "./variables.js" */
+
+const MAX_SHOWN_ERRORS = 20;
+
+/** @param {{ errors: FileMessage[], namesFiles: boolean }} props */
+const Errors = ({ errors, namesFiles }) => html`
+  <${Notice} tone="bad" title="This cannot be deployed yet">
+    <ul class="file-errors">
+      ${errors.slice(0, MAX_SHOWN_ERRORS).map(({ Text: text, File: file, Line: line }) => html`
+        <li>
+          ${file && line && html`<button type="button" onClick=${() => selectLine(file, line)}>${namesFiles ? `${file}:${line}` : `Line ${line}`}</button>`}
+          <${Message} text=${text} />
+        </li>`)}
+      ${errors.length > MAX_SHOWN_ERRORS && html`<li>and ${errors.length - MAX_SHOWN_ERRORS} more</li>`}
+    </ul>
+  <//>`;
+
+/**
+ * @param {object} props
+ * @param {string} props.stack
+ * @param {StackFile[]} props.files
+ * @param {(files: StackFile[]) => void} props.onEdit
+ * @param {() => void} props.onDeployed
+ * @param {Children} props.title
+ * @param {Children} [props.actions] Buttons beside the one that plans.
+ * @param {Children} [props.children] Fields above the files.
+ */
+export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, children }) {
+  const { isStale } = useConnection();
+  const [variables, setVariables] = useState(/** @type {VariableValues} */ ({}));
+  const [result, setResult] = useState(/** @type {{ plan?: StackPlan, errors: FileMessage[], isUpToDate?: boolean }} */ ({ errors: [] }));
+  const [isPlanning, setPlanning] = useState(false);
+
+  /** @param {Event} event */
+  const submit = async (event) => {
+    event.preventDefault();
+    if (isPlanning) return;
+    setPlanning(true);
+    try {
+      const plan = await requestPlan(stack, { Kind: "deploy", Files: files, Variables: variables, Prune: false });
+      const isValid = plan.Errors.length === 0, isUpToDate = isValid && !hasChanges(plan) && !plan.StoresFiles;
+      setResult({ plan, errors: plan.Errors, isUpToDate });
+      if (isValid && !isUpToDate) openAction(deployAction(stack, { files, variables, plan }, onDeployed));
+    } catch (error) {
+      setResult({ errors: [{ Text: messageOf(error), File: null, Line: null }] });
+    }
+    setPlanning(false);
+  };
+  /** @type {(file: StackFile, text: string) => void} */
+  const edit = (file, text) => {
+    setResult({ ...result, isUpToDate: false });
+    onEdit(files.map((other) => (other === file ? { ...file, Text: text } : other)));
+  };
+  const buttons = html`
+    ${actions}
+    <button class="primary" aria-haspopup="dialog" disabled=${isStale || files.every((file) => file.Text.trim() === "")}>${isPlanning ? "Planning…" : "Plan"}</button>`;
+  return html`
+    <form class="stacked stack-editor" onSubmit=${submit}>
+      <div class="stacked" role="status">
+        ${result.errors.length > 0 && html`<${Errors} errors=${result.errors} namesFiles=${files.length > 1} />`}
+        ${result.isUpToDate && result.plan && html`
+          <${Notice} tone="good" title="No changes: the stack runs as this file describes it"><${KeptInputs} plan=${result.plan} /><//>`}
+      </div>
+      ${result.plan && result.plan.Variables.length > 0 && html`<${Variables} variables=${result.plan.Variables} values=${variables} onChange=${setVariables} />`}
+      <${Card} title=${title} actions=${buttons}>
+        ${children}
+        ${files.map((file) => html`
+          ${files.length > 1 && html`<h3 class="mono">${file.Name}</h3>`}
+          <${FileTextArea} key=${file.Name} file=${file} onInput=${(/** @type {string} */ text) => edit(file, text)}
+            errorLines=${result.errors.filter((error) => error.File === file.Name).map((error) => error.Line)} />`)}
+      <//>
+    </form>`;
+}

@@ -1,0 +1,56 @@
+// The tab with a stack's files: an editor, or the read-only files of a stack that follows git.
+
+import { Card, EmptyState, Loaded, Notice } from "../../components/layout.js";
+import { Badge } from "../../components/status.js";
+import { html } from "../../lib/html.js";
+import { mayDeployStack } from "../../lib/session.js";
+import { deployAddress } from "./deploy-summary.js";
+import { FileDifferences, useDeployFiles } from "./deploy.js";
+import { useDraft } from "./draft.js";
+import { StackEditor } from "./editor.js";
+import { GitCard } from "./git.js";
+import { FileTextArea } from "./text-area.js";
+
+/** @import { GitSource, StackFile, StackHistory } from "./types.js" */
+
+/** @type {StackFile[]} */
+export const EMPTY_FILES = [{ Name: "compose.yml", Text: "" }];
+
+/** @param {{ stack: string, history: StackHistory, stored: StackFile[] }} props */
+function EditableFiles({ stack, history: { FilesOf: base, Deploys: deploys }, stored }) {
+  const [draft, setDraft] = useDraft(stack);
+  const edited = draft && JSON.stringify(draft.files) !== JSON.stringify(stored) ? draft : null, files = edited?.files ?? stored;
+  const drift = deploys.filter((deploy) => deploy.Source.Kind === "external" && deploy.Number > (base ?? Infinity)).at(-1);
+  const title = html`<span class="row">${files.length === 1 ? files[0]?.Name : "Files"}${edited && html`<${Badge}>draft<//>`}</span>`;
+  return html`
+    ${base === null && html`
+      <${Notice} title="This stack has no stored file">
+        It was deployed with <code>docker stack deploy</code>, or its file is too large or too old to be kept. Paste the file to see its plan.
+      <//>`}
+    ${drift && html`
+      <${Notice} title="The services were changed outside this file">
+        Deploying the file may undo <a href=${deployAddress(stack, drift.Number)}>that change</a>. The plan shows it first.
+      <//>`}
+    ${edited && base !== null && edited.base !== base && html`
+      <${Notice} tone="warning" title=${`Deploy #${base} has replaced the file since you began this draft`}>
+        <p>Your draft differs from the deployed file in these lines:</p>
+        <${FileDifferences} before=${stored} after=${files} />
+      <//>`}
+    <${StackEditor} stack=${stack} files=${files} title=${title} onDeployed=${() => setDraft(null)}
+      onEdit=${(/** @type {StackFile[]} */ next) => setDraft({ files: next, base: edited ? edited.base : base })}
+      actions=${edited && html`<button type="button" onClick=${() => setDraft(null)}>Discard draft</button>`} />`;
+}
+
+/** @param {{ stack: string, history: StackHistory, source?: GitSource }} props */
+export function FileTab({ stack, history, source }) {
+  const mayDeploy = mayDeployStack(stack), files = useDeployFiles(stack, mayDeploy ? history.FilesOf : null);
+  if (!mayDeploy) {
+    return html`<${Card}><${EmptyState} icon="secret" title="Only deployers of this stack see its files">The files hold values that viewers may not see.<//><//>`;
+  }
+  /** @param {{ Files: StackFile[] }} data */
+  const content = ({ Files: stored }) => (!source ? html`<${EditableFiles} stack=${stack} history=${history} stored=${stored} />` : html`
+    <${GitCard} source=${source} />
+    ${history.FilesOf !== null && stored.map((file) => html`
+      <${Card} title=${file.Name} actions=${html`<span class="muted">Read-only: push a commit to change it.</span>`}><${FileTextArea} file=${file} /><//>`)}`);
+  return html`<${Loaded} resource=${history.FilesOf === null ? { data: { Files: EMPTY_FILES } } : files}>${content}<//>`;
+}

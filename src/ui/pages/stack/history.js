@@ -1,0 +1,36 @@
+// The list of a stack's deploys.
+
+import { ActionButton } from "../../components/action.js";
+import { EmptyState } from "../../components/layout.js";
+import { Table } from "../../components/table.js";
+import { RelativeTime } from "../../components/text.js";
+import { html } from "../../lib/html.js";
+import { mayDeployStack } from "../../lib/session.js";
+import { rollbackAction } from "./actions.js";
+import { Outcome, changesText, deployAddress, sourceText } from "./deploy-summary.js";
+
+/** @import { Column } from "../../components/table.js" */
+/** @import { Deploy } from "./types.js" */
+
+/**
+ * The button that returns a stack to a deploy, if the account may do that and the deploy is not the running state.
+ * @param {{ stack: string, deploy: Deploy, isLatest: boolean }} props
+ */
+export const RollbackButton = ({ stack, deploy, isLatest }) => mayDeployStack(stack) && !isLatest && html`
+  <${ActionButton} action=${() => rollbackAction(stack, deploy)} label=${`Roll back to #${deploy.Number}`}>Roll back<//>`;
+
+/** @param {{ stack: string, deploys: Deploy[] }} props */
+export function HistoryTable({ stack, deploys }) {
+  const latest = deploys.at(-1);
+  /** @type {Column<Deploy>[]} */
+  const columns = [
+    { label: "Deploy", cell: (deploy) => html`<a href=${deployAddress(stack, deploy.Number)}>#${deploy.Number} ${changesText(stack, deploy)}</a>` },
+    { label: "Outcome", cell: (deploy) => html`<${Outcome} deploy=${deploy} isLatest=${deploy === latest} />` },
+    { label: "When", cell: (deploy) => html`<${RelativeTime} time=${deploy.StartedAt} />`, isSecondary: true },
+    { label: "Who", cell: (deploy) => deploy.Author, isSecondary: true },
+    { label: "Source", cell: sourceText, isSecondary: true },
+    { label: "Actions", hidesLabel: true, isNumeric: true, cell: (deploy) => html`<${RollbackButton} stack=${stack} deploy=${deploy} isLatest=${deploy === latest} />` },
+  ];
+  const empty = html`<${EmptyState} icon="activity" title="No deploys yet">The cluster keeps the last ten deploys of each stack.<//>`;
+  return html`<${Table} label="Deploys" columns=${columns} rows=${[...deploys].reverse()} empty=${empty} rowKey=${(/** @type {Deploy} */ deploy) => deploy.Number} />`;
+}

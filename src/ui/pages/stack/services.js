@@ -1,0 +1,44 @@
+// The first tab of a stack: its services, their connections, and its git repository.
+
+import { ConnectionGraph } from "../../components/connection-graph.js";
+import { Card, EmptyState } from "../../components/layout.js";
+import { ServiceLink } from "../../components/links.js";
+import { StatusDot } from "../../components/status.js";
+import { Table } from "../../components/table.js";
+import { Message } from "../../components/text.js";
+import { shortImage } from "../../lib/format.js";
+import { isTroubled, serviceTone } from "../../lib/health.js";
+import { html } from "../../lib/html.js";
+import { href } from "../../lib/router.js";
+import { GitCard } from "./git.js";
+
+/** @import { Column } from "../../components/table.js" */
+/** @import { Service } from "../../types.js" */
+/** @import { GitSource } from "./types.js" */
+
+/** @type {Column<Service>[]} */
+const COLUMNS = [
+  { label: "Service", sortBy: (service) => service.Name, cell: (service) => html`<${StatusDot} tone=${serviceTone(service)} /><${ServiceLink} name=${service.Name} />` },
+  {
+    label: "Tasks",
+    cell: (service) => html`
+      ${service.Progress ?? `${service.Running}/${service.Wanted}`}
+      ${service.Reason && html`<div class="toned ${serviceTone(service)}"><${Message} text=${service.Reason} /></div>`}`,
+  },
+  { label: "Image", isSecondary: true, cell: (service) => html`<code>${shortImage(service.Image)}</code>` },
+  { label: "Logs", hidesLabel: true, cell: (service) => html`<a href=${href(["services", service.Name, "logs"])} aria-label=${`Logs of ${service.Name}`}>Logs</a>` },
+];
+
+/** @param {{ stack: string, services: Service[], source?: GitSource }} props */
+export function ServicesTab({ stack, services, source }) {
+  /** @param {Service} service */
+  const rank = (service) => (isTroubled(serviceTone(service)) ? 0 : 1);
+  const empty = html`<${EmptyState} icon="service" title="This stack has no services">Its history shows what happened to its deploys.<//>`;
+  return html`
+    <${Card}>
+      <${Table} label="Services" columns=${COLUMNS} rows=${[...services].sort((a, b) => rank(a) - rank(b))} empty=${empty}
+        rowKey=${(/** @type {Service} */ service) => service.ID} />
+    <//>
+    ${source && html`<${GitCard} source=${source} />`}
+    ${services.length > 0 && html`<${Card} title="Connections"><${ConnectionGraph} stack=${stack} /><//>`}`;
+}
