@@ -1,6 +1,6 @@
 // What the dashboard's tests share: a running lab with the stacks in fixture/, `swarm dashboard`, and Chromium.
 //
-// scripts/dashboard-test.sh runs the tests beside the lab's hosts. With DASHBOARD_FILES=src/ui, the browser gets the dashboard's files
+// scripts/dashboard-test.sh runs the tests beside the lab's hosts. With DASHBOARD_FILES=src/ui, the browser gets scripts and styles
 // from that folder in place of those in the program, so that a change to them needs no build.
 
 import assert from "node:assert/strict";
@@ -76,14 +76,13 @@ export async function newContext(problems, options = {}) {
     // Refused requests are logged too, and the page handles them.
     if (message.type() === "error" && !/^Failed to load resource|^WebSocket connection/.test(message.text())) problems.push(message.text());
   });
-  if (DASHBOARD_FILES) await context.route(/\/ui\//, serveFromFolder);
+  if (DASHBOARD_FILES) await context.route(/\/ui\/.*\.(js|css|svg)$/, serveFromFolder);
   return context;
 }
 
-async function serveFromFolder(route) {
-  const name = new URL(route.request().url()).pathname.slice("/ui/".length) || "index.html";
-  const policy = name.endsWith(".html") && (await route.fetch()).headers()["content-security-policy"];
-  await route.fulfill({ path: join(DASHBOARD_FILES, name), headers: policy ? { "content-security-policy": policy } : {} }).catch(() => route.abort());
+function serveFromFolder(route) {
+  const name = new URL(route.request().url()).pathname.slice("/ui/".length);
+  return route.fulfill({ path: join(DASHBOARD_FILES, name) }).catch(() => route.abort());
 }
 
 /** Starts `swarm dashboard`, and returns its process and its single-use URL. */
@@ -109,7 +108,6 @@ export async function openDashboard(t, address = "#/", { token, ...options } = {
   });
   const page = await context.newPage();
   await page.goto(dashboard?.url ?? `${MANAGER_URL}/ui/`);
-  if (DASHBOARD_FILES && dashboard) await page.waitForLoadState().then(() => page.reload());
   if (token) {
     await page.getByLabel("Token").fill(token);
     await page.keyboard.press("Enter");
