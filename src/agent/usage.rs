@@ -4,9 +4,11 @@
 //! Readings are sent only on request: a manager queries current or past readings (`history`) over the session.
 
 mod billing;
+mod connection_rates;
 mod files;
 mod history;
 mod kernel;
+mod recent;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +29,10 @@ use crate::env::{AsyncTaskScope, Env, Instant};
 use crate::wire::node::agent_message::Kind;
 use crate::wire::node::{AgentMessage, UsageReport, UsageRequest};
 use billing::CumulativeUsageStore;
+use connection_rates::ServiceConnectionRates;
 use history::UsageHistory;
 use kernel::{CgroupMounts, ContainerCgroups};
+use recent::RecentReadings;
 use routes::RouteTrafficWindow;
 
 /// Interval between two periodic readings of resource usage. A reading costs about 150 µs per task.
@@ -70,6 +74,9 @@ pub(super) struct UsageCollector {
     tasks: BTreeMap<TaskId, (ContainerCgroups, LastUsageReading)>,
     /// When the resource usage of all tasks on this node was last measured.
     read_at: Instant,
+    /// When the last periodic reading was taken. Queries do not delay the next one, or the history would have gaps.
+    sampled_at: Instant,
+    recent: RecentReadings,
     /// The reading that was last written to the usage history.
     last_recorded: NodeUsage,
     history: UsageHistory,
@@ -81,32 +88,6 @@ pub(super) struct UsageCollector {
     requests: ServiceConnectionRates,
     routes: RouteTrafficWindow,
     disk: Option<Disk>,
-}
-
-/// Connection rates of the services to which this node forwards traffic.
-#[derive(Debug, Default)]
-struct ServiceConnectionRates {
-    at: Instant,
-    /// Number of connections to each service at the last measurement.
-    opened: BTreeMap<ServiceId, u64>,
-    /// New connections to each service per 1000 seconds, averaged over the time between the last two measurements.
-    rates: BTreeMap<ServiceId, u64>,
-}
-
-impl ServiceConnectionRates {
-    /// Records new connection counters and recomputes the rates. A counter that is lower than before was reset, for
-    /// example because all nftables rules were reloaded, so its whole value counts as new connections.
-    fn update(&mut self, opened: BTreeMap<ServiceId, u64>, now: Instant) {
-        let span = now.since(self.at).as_millis().max(1);
-        let rate = |(service, count): (&ServiceId, &u64)| {
-            let before = self.opened.get(service).copied().unwrap_or_default();
-            let more = if *count < before { *count } else { *count - before };
-            let rate = u64::try_from(u128::from(more) * 1_000_000 / span).unwrap_or(u64::MAX);
-            (rate > 0).then_some((*service, rate))
-        };
-        self.rates = opened.iter().filter_map(rate).collect();
-        (self.at, self.opened) = (now, opened);
-    }
 }
 
 /// The last resource usage measurement of the host or of a task, and the time at which it was taken.
@@ -158,6 +139,8 @@ impl UsageCollector {
             host: LastUsageReading { at: now, usage: host },
             tasks: BTreeMap::new(),
             read_at: now,
+            sampled_at: now,
+            recent: RecentReadings::default(),
             routes: RouteTrafficWindow::default(),
             last_recorded: NodeUsage::default(),
             services: BTreeMap::new(),
@@ -181,7 +164,7 @@ impl UsageCollector {
     ) {
         let clock = Arc::clone(&self.env.clock);
         loop {
-            let rest = SAMPLE_INTERVAL.saturating_sub(clock.instant().since(self.read_at));
+            let rest = SAMPLE_INTERVAL.saturating_sub(clock.instant().since(self.sampled_at));
             let pending = tokio::select! {
                 biased;
                 pending = queries.recv() => match pending {
@@ -208,6 +191,7 @@ impl UsageCollector {
     /// Takes the periodic resource usage readings, or responds to a manager's usage query. Blocks the calling thread.
     fn work(mut self, pending: Option<PendingUsageQuery>) -> (Self, Option<UsageResponse>) {
         let Some(PendingUsageQuery { request, to }) = pending else {
+            self.sampled_at = self.env.clock.instant();
             self.read(&BTreeSet::new());
             self.disk = kernel::disk(&*self.env.machine, self.history.folder());
             self.record_history();
@@ -241,6 +225,10 @@ impl UsageCollector {
                 let routes = self.routes.update(Arc::clone(&self.shared.traffic.borrow()), now);
                 return vec![NodeUsage { routes, ..about }];
             }
+            UsageReportKind::Series => {
+                let readings = self.recent.after_history(self.history.read(query.series_start()));
+                return vec![NodeUsage { series: query.series(readings), ..about }];
+            }
             UsageReportKind::Nodes if query.since.is_none() => {
                 self.read_host(self.env.clock.instant())
             }
@@ -252,7 +240,7 @@ impl UsageCollector {
             now.directories = self.shared.directories.borrow().clone();
             return vec![now];
         };
-        let mut readings = self.history.read(since);
+        let mut readings: Vec<_> = self.history.read(since).collect();
         readings.push(now);
         query.downsample(readings)
     }
@@ -400,10 +388,22 @@ impl UsageCollector {
         self.add_to_totals(&growth);
     }
 
+    /// Keeps the latest measurements in memory, and once a minute also in the history on disk.
     fn record_history(&mut self) {
-        let reading = self.reading();
+        let mut reading = self.reading();
         let has_kernel = reading.host != Usage::default();
-        if has_kernel && reading.at.since(self.last_recorded.at) >= HISTORY_INTERVAL {
+        if !has_kernel {
+            return;
+        }
+        let assignments = Arc::clone(&self.shared.assignments.borrow());
+        let version = |id: &TaskId| assignments.task(*id).map(|it| (*id, (it.service, it.spec)));
+        reading.task_versions = reading.tasks.keys().filter_map(version).collect();
+        let traffic = Arc::clone(&self.shared.traffic.borrow());
+        let routes = Arc::clone(&self.shared.proxy_status.borrow().routes);
+        reading.service_requests = self.recent.new_requests(traffic, &routes, &assignments);
+        self.recent.push(reading.clone());
+        if reading.at.since(self.last_recorded.at) >= HISTORY_INTERVAL || self.recent.is_overdue() {
+            reading.service_requests = self.recent.end_minute();
             self.last_recorded = reading.since(&self.last_recorded);
             self.history.record(&self.last_recorded);
         }

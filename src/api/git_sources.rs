@@ -145,7 +145,9 @@ pub(super) async fn enable_webhook(
 ) -> Result<Response, Error> {
     let (secret, managers) = webhook::enable(&ctx.app, &req.by, &stack).await?;
     let status = ctx.remote_api_port_status().await;
-    Ok(json(StatusCode::OK, &GitWebhookSecretResponse { secret, managers, status }))
+    let dashboard_host = ctx.app.store()?.view().dashboard_host().map(str::to_owned);
+    let response = GitWebhookSecretResponse { secret, managers, dashboard_host, status };
+    Ok(json(StatusCode::OK, &response))
 }
 
 /// `DELETE /x/v1/git-sources/{name}/webhook-secret`: disables the webhook.

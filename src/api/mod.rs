@@ -88,6 +88,7 @@ mod task_details;
 mod tasks;
 mod terminal;
 mod usage;
+mod usage_series;
 mod version;
 mod view_history;
 mod volumes;

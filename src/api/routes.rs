@@ -1,18 +1,22 @@
-//! `GET /x/v1/routes`: the routes of the reverse proxy, with their backends, certificates and request metrics.
+//! The routes of the reverse proxy, with their backends, certificates and request metrics, and the dashboard's route.
 
 use std::collections::BTreeMap;
 
+use axum::body::Bytes;
 use axum::extract::State;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
+use http::StatusCode;
 
 use super::context::HandlerContext;
 use super::error::Error;
-use super::extract::ApiRequest;
+use super::extract::{self, ApiRequest};
 use crate::api_types::routes::{
-    ListedRoute, RequestMetrics, RouteBackendService, RouteCertificate, RouteLabelProblem,
-    RoutesResponse,
+    ListedRoute, PublishDashboardRequest, RequestMetrics, RouteBackendService, RouteCertificate,
+    RouteLabelProblem, RoutesResponse,
 };
+use crate::app::dashboard_route;
 use crate::domain::certificate::{CertificateProgress, CertificateState};
+use crate::domain::node::usage::series::RequestCounts;
 use crate::domain::node::usage::{RouteTraffic, UsageQuery, UsageReportKind};
 use crate::health::routes::{RouteStatus, routes};
 
@@ -42,6 +46,26 @@ pub(super) async fn list(
         drops_route: note.drops_route,
     });
     Ok(read.json(&RoutesResponse { routes, notes: notes.collect() }))
+}
+
+/// `POST /x/v1/dashboard`: publishes the dashboard at a host name, and responds when the nodes have its route.
+pub(super) async fn publish_dashboard(
+    State(ctx): State<HandlerContext>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let PublishDashboardRequest { host } = extract::typed(extract::json(&body, &[])?)?;
+    dashboard_route::publish(&ctx.app, &req.by, &host).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// `DELETE /x/v1/dashboard`: removes the dashboard's route.
+pub(super) async fn unpublish_dashboard(
+    State(ctx): State<HandlerContext>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    dashboard_route::unpublish(&ctx.app, &req.by).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// The reverse proxy's request statistics of the last minute, by route and service.
@@ -76,8 +100,10 @@ fn listed_route(row: &RouteStatus, traffic: &TrafficByRoute) -> ListedRoute {
 fn last_minute(traffic: &RouteTraffic) -> RequestMetrics {
     let requests = traffic.requests();
     let mean = traffic.total_us.checked_div(requests).unwrap_or_default();
+    let p95 = RequestCounts::answered(traffic).latency_percentile(95).unwrap_or_default();
     RequestMetrics {
         requests,
+        p95_microseconds: u64::try_from(p95.as_micros()).unwrap_or(u64::MAX),
         statuses: traffic.statuses,
         times: traffic.times,
         mean_microseconds: mean,

@@ -1,7 +1,7 @@
 //! The sockets of the API, with one task per connection. `router` handles the requests.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -157,7 +157,23 @@ impl RemoteApi {
     ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let remote = Arc::new(RemoteConnection::new(addr, certificate, token));
+        self.serve_remote(stream, RemoteConnection::new(addr, certificate, token));
+    }
+
+    /// Serves a connection that a node's reverse proxy has forwarded from the dashboard's host name. Its client must
+    /// authenticate like a remote client, and reaches only the dashboard's paths. `token` is as in [`Self::serve`].
+    pub fn serve_dashboard<S>(&self, stream: S, client: IpAddr, token: CancellationToken)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        self.serve_remote(stream, RemoteConnection::at_dashboard_host(client, token));
+    }
+
+    fn serve_remote<S>(&self, stream: S, remote: RemoteConnection)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let remote = Arc::new(remote);
         let (watched, ctx) = (Arc::clone(&remote), self.ctx.clone());
         self.scope.spawn("review", async move { watched.watch_authorization(&ctx).await });
         let (api, scope) = (self.api.clone(), self.scope.clone());

@@ -34,6 +34,11 @@ pub(crate) fn is_session_request(method: &Method, path: &str, headers: &HeaderMa
     is_allowed && is_session_path(path)
 }
 
+/// Whether a route's pattern is served at the dashboard's host name: the dashboard's files, and the API that it may call.
+pub(crate) fn is_dashboard_route(route: &str) -> bool {
+    route == "/" || route.starts_with("/ui/") || is_session_path(route)
+}
+
 fn is_session_path(path: &str) -> bool {
     let Some(segments) = segments(path) else { return false };
     match segments.iter().map(String::as_str).collect::<Vec<_>>()[..] {

@@ -59,6 +59,9 @@ pub(crate) struct GitWebhookSecretResponse {
     pub(crate) secret: String,
     /// The addresses of the managers, each of which accepts the webhook on its remote API port.
     pub(crate) managers: Vec<std::net::IpAddr>,
+    /// The host name of the published dashboard, which also accepts the webhook, and has a trusted certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) dashboard_host: Option<String>,
     #[serde(flatten)]
     pub(crate) status: super::accounts::RemoteApiPortStatus,
 }

@@ -62,6 +62,9 @@ pub(crate) struct RequestMetrics {
     /// A histogram of the response times.
     pub(crate) times: [u64; 8],
     pub(crate) mean_microseconds: u64,
+    /// The 95th percentile of the response times, estimated from the histogram.
+    #[serde(default)]
+    pub(crate) p95_microseconds: u64,
     pub(crate) received_bytes: u64,
     pub(crate) sent_bytes: u64,
 }
@@ -75,4 +78,11 @@ pub(crate) struct RouteLabelProblem {
     pub(crate) text: String,
     /// Whether this problem with a routing label keeps the reverse proxy from serving the route.
     pub(crate) drops_route: bool,
+}
+
+/// The body of `POST /x/v1/dashboard`, which publishes the dashboard at a host name of the reverse proxy.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub(crate) struct PublishDashboardRequest {
+    pub(crate) host: String,
 }

@@ -124,3 +124,55 @@ pub(crate) struct ServiceConnectionRate {
     pub(crate) to: String,
     pub(crate) count: u64,
 }
+
+/// One value for each step of a series; `None` where nothing was measured.
+pub(crate) type SeriesValues = Vec<Option<f64>>;
+
+/// The response to `GET /x/v1/usage/series`: the usage of a service, task or node over time, averaged over equal steps.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct UsageSeriesResponse {
+    /// The start of each step, in Unix seconds.
+    pub(crate) times: Vec<u64>,
+    pub(crate) step_seconds: u64,
+    /// The number of CPUs in use.
+    #[serde(rename = "CPUs")]
+    pub(crate) cpus: SeriesValues,
+    pub(crate) memory_bytes: SeriesValues,
+    pub(crate) received_bytes_per_second: SeriesValues,
+    pub(crate) sent_bytes_per_second: SeriesValues,
+    /// The HTTP requests; present only for a service that has a route or has had requests.
+    pub(crate) requests: Option<RequestSeries>,
+    /// The sum of the CPU limits of the tasks that run now, or a node's CPUs; `None` if there is no limit.
+    #[serde(rename = "LimitCPUs")]
+    pub(crate) limit_cpus: Option<f64>,
+    /// The sum of the memory limits of the tasks that run now, or a node's memory; `None` if there is no limit.
+    pub(crate) limit_memory_bytes: Option<f64>,
+    /// The deployments and updates of a service during the series, oldest first.
+    pub(crate) changes: Vec<SeriesChange>,
+    /// The names of the nodes that did not respond, and whose share is therefore missing.
+    pub(crate) silent: Vec<String>,
+}
+
+/// The HTTP requests that the reverse proxies of all nodes have handled for a service, in each step of a series.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct RequestSeries {
+    pub(crate) per_second: SeriesValues,
+    /// The requests per second that got a status from 500 to 599, including those to which no task responded.
+    pub(crate) errors_per_second: SeriesValues,
+    /// The median time to the first byte of the response, estimated from a histogram like the other percentiles.
+    pub(crate) p50_seconds: SeriesValues,
+    pub(crate) p95_seconds: SeriesValues,
+    pub(crate) p99_seconds: SeriesValues,
+}
+
+/// A deployment or update of a service, which a chart marks on its time axis.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct SeriesChange {
+    /// When the change began, in Unix seconds.
+    pub(crate) at: u64,
+    /// A few words that name the change, such as "Deploy 4".
+    pub(crate) text: String,
+}

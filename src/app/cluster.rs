@@ -21,6 +21,7 @@ const STORE_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, Error> {
     check_name(&request.spec)?;
     request.spec.access = None;
+    request.spec.dashboard_host = None;
     check_data_path(request.data_path_port)?;
     let availability = request.availability;
     let overrides = request.force_new_cluster.then(|| (request.spec.clone(), availability));
@@ -216,6 +217,7 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.worker_reads = spec.worker_reads.or(known.worker_reads);
     spec.former_managers.clone_from(&known.former_managers);
     spec.access.clone_from(&known.access);
+    spec.dashboard_host.clone_from(&known.dashboard_host);
 }
 
 /// Checks that the secrets that the ACME settings refer to exist and have valid content.

@@ -16,6 +16,7 @@ mod canaries;
 pub(crate) mod cluster;
 pub(crate) mod cluster_images;
 pub(crate) mod credentials;
+pub(crate) mod dashboard_route;
 mod dry_run;
 mod encryption;
 mod error;

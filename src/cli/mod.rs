@@ -309,7 +309,7 @@ enum CliAction {
     /// Manage alerts
     #[command(subcommand)]
     Alert(AlertCommand),
-    /// Serve the web dashboard on this machine
+    /// Serve the web dashboard on this machine, or publish it at a host name
     Dashboard(dashboard::DashboardArgs),
     /// Move tasks to less loaded nodes
     Rebalance(rebalance::RebalanceArgs),

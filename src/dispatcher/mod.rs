@@ -36,7 +36,7 @@ pub use attachments::{AttachError, NetworkAttachments};
 pub use audit::{AuditLog, AuditStorage, AuditVerification};
 pub use backups::{BackupLocationListing, DatabaseRestoreCommand, DumpOutputChunk};
 pub use logs::{AgentLogStreamItem, LogBroker, TaskLogSelection};
-pub use tunnels::{NodeTunnels, PortForwardAddressScope};
+pub use tunnels::{ForwardedApiClient, NodeTunnels, PortForwardAddressScope};
 pub use usage::ClusterUsageCollector;
 pub use volumes::{
     BackupOptions, RestoreOptions, StagedRestore, TransferProgress, TransferRequest,
@@ -55,8 +55,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::domain::NodeId;
 use crate::domain::cluster::timing::Timing;
+use crate::domain::{NodeId, Revision};
 use crate::env::{AsyncTaskScope, Env};
 use crate::identity::NodeIdentity;
 use crate::leader::{DialManager, LeaseSender};
@@ -173,6 +173,13 @@ impl Dispatcher {
     #[must_use]
     pub fn tunnels(&self) -> NodeTunnels {
         self.shared.tunnels.clone()
+    }
+
+    /// Waits until all nodes that are up have applied the changes up to a revision.
+    pub async fn wait_until_applied(&self, revision: Revision) {
+        let mut settled = self.shared.reporter.settled();
+        // The sender lives as long as this dispatcher.
+        drop(settled.wait_for(|applied| *applied >= revision).await);
     }
 
     /// The broker for the logs of tasks on any node.

@@ -4,6 +4,10 @@
 //! A [`Tunnel`] never shares a connection with a session: the request goes through the agent's session, and the agent
 //! connects back separately. Small requests that older agents support (logs, usage) go through the session itself.
 
+mod api_clients;
+
+pub use api_clients::ForwardedApiClient;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -14,6 +18,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::blobs::BlobSources;
@@ -52,8 +57,8 @@ const API_BUFFER_BYTES: usize = 64 << 10;
 
 type AgentOutbox = mpsc::Sender<Result<ManagerMessage, Status>>;
 type TunnelId = [u8; 16];
-/// Serves the API on a connection, for a client with the given role.
-type ApiConnectionHandler = dyn Fn(DuplexStream, AccessRole) + Send + Sync;
+/// Serves the API on a connection that a node has forwarded.
+type ApiConnectionHandler = dyn Fn(DuplexStream, ForwardedApiClient) + Send + Sync;
 
 /// An agent's session with this manager.
 #[derive(Clone, Debug)]
@@ -135,7 +140,10 @@ impl NodeTunnels {
     }
 
     /// Sets the handler for API connections that nodes forward to this manager; only the first call has an effect.
-    pub fn serve_api(&self, serve: impl Fn(DuplexStream, AccessRole) + Send + Sync + 'static) {
+    pub fn serve_api(
+        &self,
+        serve: impl Fn(DuplexStream, ForwardedApiClient) + Send + Sync + 'static,
+    ) {
         // The API is the same as long as the process lives.
         drop(self.api.set(Box::new(serve)));
     }
@@ -453,18 +461,20 @@ impl lines_server::Lines for NodeTunnels {
         let node = peer(&request)?.node;
         let mut frames = request.into_inner();
         let head = self.head(&mut frames).await?;
-        let role = self.role_of(node, &head.role)?;
+        let closed = CancellationToken::new();
+        let client = self.api_client(node, &head, closed.clone())?;
         let serve =
             self.api.get().ok_or_else(|| Status::unavailable("this manager is starting"))?;
         let (near, far) = tokio::io::duplex(API_BUFFER_BYTES);
         let (outgoing, receiver) = mpsc::channel(TUNNEL_QUEUE_CAPACITY);
         let tunnel = Tunnel::new(outgoing, Box::pin(frames));
         self.scope.spawn("api-tunnel", async move {
-            if let Err(error) = tunnel.join(far).await {
+            if let Some(Err(error)) = closed.run_until_cancelled(tunnel.join(far)).await {
                 tracing::debug!(node.id = %node, %error, "a node's connection to the API ended");
             }
+            closed.cancel();
         });
-        serve(near, role);
+        serve(near, client);
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver).map(Ok))))
     }
 }

@@ -126,6 +126,7 @@ impl ClusterUsageCollector {
         self.pending_queries().insert(id, responses);
         let agents = self.tunnels.connected(Format::USAGE).into_iter();
         let asked = agents.filter(|node| query.tasks.is_empty() || wanted.contains(node));
+        let asked = asked.filter(|node| query.node.is_none_or(|only| only == *node));
         let is_told = |node: &NodeId| {
             let request = UsageRequest { id, query: Some(query.into()) };
             self.tunnels.send_to_agent(*node, ToAgent::Usage(request)) == SendOutcome::Queued

@@ -168,6 +168,10 @@ pub struct ClusterSpec {
     /// The cluster-wide settings of the reverse proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub front: Option<ProxySpec>,
+    /// The host name at which the reverse proxy serves the dashboard (`swarm dashboard publish`). The API changes this field
+    /// only through a dedicated endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dashboard_host: Option<String>,
     /// Whether the traffic between nodes is encrypted for all overlay networks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encrypt_networks: Option<bool>,
@@ -231,6 +235,7 @@ impl Default for ClusterSpec {
             alerts: None,
             acme: None,
             front: None,
+            dashboard_host: None,
             encrypt_networks: None,
             guard_hosts: None,
             worker_reads: None,

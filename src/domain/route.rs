@@ -7,6 +7,7 @@ mod backends;
 pub mod canary;
 mod claims;
 mod cors;
+pub mod dashboard;
 mod display;
 mod error_pages;
 mod extras;
@@ -224,6 +225,8 @@ pub enum BackendScheme {
     Https,
     /// HTTP/2 without TLS.
     H2c,
+    /// HTTP/1.1 to a manager's API, through the node's daemon and its mutual TLS connection. No label selects this scheme.
+    ManagerApi,
 }
 
 /// A sticky-session cookie that pins a client to one task.

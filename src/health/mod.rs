@@ -11,6 +11,7 @@ pub mod backends;
 mod balance;
 mod cluster_images;
 mod copies;
+mod dashboard_route;
 pub mod data;
 mod deploy_outcome;
 mod disks;

@@ -3,7 +3,9 @@
 use super::{Alarm, AlarmName};
 use crate::domain::Timestamp;
 use crate::domain::certificate::{CertificateProgress, CertificateState, StoredAcmeRecordKind};
+use crate::domain::node::Reachability;
 use crate::domain::route::canary::Canary;
+use crate::domain::route::dashboard::DASHBOARD_SERVICE;
 use crate::domain::route::{ROUTE_PAGE, Route, RouteDiagnostic, candidate_names};
 use crate::state::State;
 
@@ -23,7 +25,7 @@ pub struct RouteStatus {
 pub struct RouteBackend {
     /// The name of the service that is a backend of the route.
     pub service: String,
-    /// The number of the service's tasks that are ready.
+    /// The number of the service's tasks that are ready; for the dashboard, the number of managers that are up.
     pub tasks: usize,
     /// If the backend service is a canary, the percentage of the route's clients that are sent to it.
     pub share: Option<u32>,
@@ -63,10 +65,16 @@ pub fn routes(state: &State, now: Timestamp) -> (Vec<RouteStatus>, Vec<RouteDiag
         drops_route: true,
     }));
     notes.extend(super::web_ports::notes(state));
+    notes.extend(super::dashboard_route::notes(state));
     (rows.collect(), notes)
 }
 
 fn member(state: &State, name: &str) -> Option<RouteBackend> {
+    if name == DASHBOARD_SERVICE {
+        let managers = state.managers().map(|(node, _)| node.status.reachability);
+        let tasks = managers.filter(|it| *it != Reachability::Unreachable).count();
+        return Some(RouteBackend { service: name.to_owned(), tasks, share: None });
+    }
     let service = state.service_named(name)?;
     let labels = &state.current_spec(service)?.labels;
     let canary = Canary::from_labels(labels);

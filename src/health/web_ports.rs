@@ -2,6 +2,7 @@
 
 use super::{Alarm, AlarmName};
 use crate::domain::ServiceSpec;
+use crate::domain::route::dashboard::DASHBOARD_SERVICE;
 use crate::domain::route::{ROUTE, Route, RouteDiagnostic};
 use crate::state::State;
 
@@ -43,7 +44,7 @@ fn conflicts(state: &State) -> Vec<ProxyPortConflict> {
     let mut all = state.routes().routes;
     all.retain(|route| {
         let spec = state.service_named(&route.service).and_then(|it| state.current_spec(it));
-        spec.is_some_and(|spec| spec.labels.contains_key(ROUTE))
+        route.service == DASHBOARD_SERVICE || spec.is_some_and(|it| it.labels.contains_key(ROUTE))
     });
     let conflicts = held.into_iter().map(|(port, holder)| {
         let routes = all.iter().filter(|it| it.service != *holder && (port == 80 || it.https));

@@ -263,6 +263,7 @@ impl NodeHandle {
             settings: settings.clone(),
             runtime: self.engine(record.node, scope),
             link: Arc::new(link),
+            dashboard_connections: self.forward_dashboard_connections(scope),
         };
         let worker = RunningWorker::start(&parts, record, record.managers.clone(), scope).await?;
         self.inner.parts.send_modify(|parts| parts.agent = Some(worker.agent()));

@@ -21,6 +21,7 @@ use tokio::net::{UnixListener, UnixStream};
 use super::membership::NodeHandle;
 use crate::agent;
 use crate::api::RemoteApi;
+use crate::dispatcher::ForwardedApiClient;
 use crate::domain::access::AccessRole;
 use crate::domain::access::swarm_api::socket;
 use crate::domain::node::assignment::{AssignmentItem, AssignmentSet};
@@ -57,7 +58,12 @@ impl ContainerApiSockets {
         loop {
             if let Some(dispatcher) = &*dispatchers.borrow_and_update() {
                 let api = self.api.clone();
-                let serve = move |stream, role| api.serve_container(stream, role);
+                let serve = move |stream, client| match client {
+                    ForwardedApiClient::Role(role) => api.serve_container(stream, role),
+                    ForwardedApiClient::Dashboard { addr, closed } => {
+                        api.serve_dashboard(stream, addr, closed);
+                    }
+                };
                 dispatcher.tunnels().serve_api(serve);
             }
             let store = stores.borrow_and_update().clone();

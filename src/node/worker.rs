@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::record::MembershipRecord;
 use super::settings::NodeSettings;
@@ -54,6 +54,8 @@ pub(super) struct WorkerDependencies {
     pub(super) settings: NodeSettings,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) link: Arc<dyn ManagerLink>,
+    /// The queue of the reverse proxy's connections that are to be forwarded to a manager's API.
+    pub(super) dashboard_connections: mpsc::Sender<reverse_proxy::DashboardConnection>,
 }
 
 impl RunningWorker {
@@ -78,7 +80,8 @@ impl RunningWorker {
         managers: Vec<SocketAddr>,
         scope: AsyncTaskScope,
     ) -> anyhow::Result<Self> {
-        let WorkerDependencies { env, settings, runtime, link } = parts.clone();
+        let WorkerDependencies { env, settings, runtime, link, dashboard_connections } =
+            parts.clone();
         let listeners = reverse_proxy::ReverseProxyListeners::open()
             .context("cannot open the listeners of the reverse proxy")?;
         let [http, https] =
@@ -122,6 +125,7 @@ impl RunningWorker {
         );
         let proxy = reverse_proxy::ReverseProxySettings {
             listeners,
+            dashboard_connections,
             node: record.node,
             run_dir: settings.run_dir.clone(),
         };

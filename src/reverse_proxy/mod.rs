@@ -12,14 +12,17 @@
 //! daemon starts its own proxy, redirects the ports to it, and lets the old one drain.
 //!
 //! `protocol`: the messages between agent and proxy · `config` (pure): assignments → commands · `process`: supervises the
-//! proxy process · `pid_files`: finds and signals earlier ones · `server`: the code that runs in that process.
+//! proxy process · `pid_files`: finds and signals earlier ones · `dashboard_socket`: the proxy's way to the managers ·
+//! `server`: the code that runs in that process.
 
 mod config;
+mod dashboard_socket;
 mod pid_files;
 mod process;
 mod protocol;
 pub mod server;
 
+pub use dashboard_socket::DashboardConnection;
 pub use pid_files::stop_leftover_process;
 
 use std::collections::BTreeMap;
@@ -27,7 +30,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use crate::domain::node::connectivity::ProxyStatus;
 use crate::domain::node::usage::ProxyTraffic;
@@ -86,6 +89,8 @@ fn listen() -> std::io::Result<TcpListener> {
 pub struct ReverseProxySettings {
     /// The listening sockets.
     pub listeners: ReverseProxyListeners,
+    /// Receives the proxy's connections for the dashboard's host name, which the daemon forwards to a manager.
+    pub dashboard_connections: mpsc::Sender<DashboardConnection>,
     /// The id of this node.
     pub node: NodeId,
     /// The directory of the proxy's PID files, which the next daemon reads.

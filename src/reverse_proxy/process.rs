@@ -16,6 +16,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
 use super::config::ProxyConfig;
+use super::dashboard_socket::DashboardSocket;
 use super::pid_files;
 use super::protocol::{ProxyCommand, ProxyReport, RouteMetricsReport};
 use super::{ProxyConfigSources, ReverseProxySettings};
@@ -212,6 +213,11 @@ impl ProxySupervisor {
         mut proxy: ProxyProcess,
         config: &mut ProxyConfig,
     ) -> io::Result<ProxySupervisionEndReason> {
+        let dashboard = DashboardSocket::bind(self.env.entropy.id(), proxy.child.id())?;
+        proxy.send(&ProxyCommand::DashboardSocket(dashboard.address().to_owned())).await?;
+        let queue = self.settings.dashboard_connections.clone();
+        let clock = Arc::clone(&self.env.clock);
+        let mut accepting = std::pin::pin!(dashboard.accept_into(&queue, &*clock));
         proxy.send_config(config, self.position()).await?;
         proxy.send(&ProxyCommand::Begin).await?;
         let mut next_ping = self.env.clock.sleep(PING_INTERVAL);
@@ -230,6 +236,7 @@ impl ProxySupervisor {
                 Ok(()) = self.sources.local.changed() => {}
                 Ok(()) = self.sources.are_certificates_pending.changed() => {}
                 Ok(()) = self.sources.is_open.changed() => continue,
+                never = &mut accepting => match never {},
                 () = &mut next_ping => {
                     next_ping = self.env.clock.sleep(PING_INTERVAL);
                     self.ping(&mut proxy).await?;

@@ -33,6 +33,8 @@ pub(super) enum ProxyCommand {
     Pages(BTreeMap<String, String>),
     /// Replaces the proxy's settings.
     Settings(ProxySettings),
+    /// Sets the address of the Unix socket through which the daemon forwards the dashboard's requests to a manager.
+    DashboardSocket(String),
     /// The initial configuration is complete: the proxy replies with [`ProxyReport::Ready`] and starts serving.
     Begin,
     /// Requests an acknowledgement: the proxy replies with [`ProxyReport::Reached`] and this sequence number once it has

@@ -27,7 +27,7 @@ mod middleware;
 mod normalize;
 mod pages;
 mod pools;
-mod proxy_protocol;
+pub(super) mod proxy_protocol;
 mod serve;
 mod shutdown;
 mod socket;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::State;
-use crate::domain::ServiceId;
 use crate::domain::certificate::CertificateInventory;
-use crate::domain::route::RouteTable;
+use crate::domain::route::{RouteTable, dashboard};
 use crate::domain::service::{PortConfig, Protocol};
+use crate::domain::{Labels, ServiceId};
 
 /// The port on which CAs validate HTTP-01 challenges.
 const CHALLENGE_PORT: u16 = 80;
@@ -29,7 +29,20 @@ impl State {
         let labelled: Vec<_> = labelled.collect();
         let services = labelled.iter();
         let services = services.map(|(name, labels, ports)| (name.as_str(), labels, ports.clone()));
-        RouteTable::of(services, true)
+        let dashboard = self.dashboard_labels();
+        let dashboard = dashboard.iter().map(|it| (dashboard::DASHBOARD_SERVICE, it, Vec::new()));
+        RouteTable::of(services.chain(dashboard), true)
+    }
+
+    /// The host name at which the dashboard is published; `None` if it is not.
+    #[must_use]
+    pub fn dashboard_host(&self) -> Option<&str> {
+        self.cluster.as_ref()?.spec.dashboard_host.as_deref()
+    }
+
+    /// The routing labels that stand for the published dashboard in route tables.
+    pub(super) fn dashboard_labels(&self) -> Option<Labels> {
+        self.dashboard_host().map(dashboard::labels)
     }
 
     /// The reverse proxy's certificates and their ACME orders.

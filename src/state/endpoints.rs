@@ -2,6 +2,7 @@
 //! peers, and the reverse proxy's secrets and configs. They are computed once per state snapshot, and only for objects
 //! that changed. Unchanged items keep their pointer, which makes comparing them cheap.
 
+mod dashboard;
 mod pages;
 mod reachability;
 
@@ -109,6 +110,7 @@ pub fn all(view: &View, previous: Option<&EndpointIndex>) -> EndpointIndex {
         }
     }
     pages::update(&mut index, &before, &touched);
+    dashboard::update(&mut index, &before);
     if index.traefik() != traefik {
         touched = all_services(view, &before);
     }
@@ -206,6 +208,14 @@ fn all_services(view: &View, before: &View) -> BTreeSet<ServiceId> {
 
 fn proxy_spec(view: &View) -> Option<&ProxySpec> {
     view.cluster.as_ref()?.spec.front.as_ref()
+}
+
+/// Adds the reverse proxy's cluster-wide settings to routing labels, unless there are none.
+fn add_proxy_settings(view: &View, routes: &mut Labels) {
+    let settings = proxy_spec(view).filter(|_| !routes.is_empty());
+    if let Some(Ok(settings)) = settings.map(serde_json::to_string) {
+        routes.insert(ProxySpec::LABEL.to_owned(), settings);
+    }
 }
 
 /// Returns the cluster-wide settings that affect the routes of all services: the data format version and the stack
@@ -316,10 +326,7 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
         if view.resolve_canary(spec).is_ok() {
             set.routes = view.route_table_labels(version, traefik);
         }
-        let settings = proxy_spec(view).filter(|_| !set.routes.is_empty());
-        if let Some(Ok(settings)) = settings.map(serde_json::to_string) {
-            set.routes.insert(ProxySpec::LABEL.to_owned(), settings);
-        }
+        add_proxy_settings(view, &mut set.routes);
         if !set.routes.is_empty() && service.replicas(spec) == Some(0) {
             set.routes.insert(ProxySpec::OFF.to_owned(), String::new());
         }

@@ -41,6 +41,7 @@ pub mod rebalance;
 mod route_claims;
 mod rows;
 mod rules;
+pub mod service_changes;
 mod stack_history;
 pub mod subnets;
 pub mod topology;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::{Change, Object, State};
 use crate::domain::access::{SHARED, stack_of};
 use crate::domain::labels::ROUTE_SHARE;
+use crate::domain::route::dashboard::DASHBOARD_SERVICE;
 use crate::domain::route::{
     RouteHostOwnership, RouteLabelAuthorRole, RouteOwnershipMetadata, TraefikLabelOwner,
     has_routing_labels, host_ranks,
@@ -102,7 +103,8 @@ impl State {
         let versions = versions.filter(|it| has_routing_labels(&it.spec.labels));
         let versions = versions.filter(|it| counts_all || self.is_reachable_by_proxy(&it.spec));
         let labels = |it| self.route_table_labels(it, TraefikLabelOwner::BuiltInProxy);
-        versions.map(|it| (it.spec.name.clone(), labels(it))).collect()
+        let dashboard = self.dashboard_labels().map(|it| (DASHBOARD_SERVICE.to_owned(), it));
+        versions.map(|it| (it.spec.name.clone(), labels(it))).chain(dashboard).collect()
     }
 
     /// The current spec version of a service.

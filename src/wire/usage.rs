@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use super::parts::{ProtobufEnum, encode_id, id, numbered, time_opt};
 use super::{DecodeError, types};
+use crate::domain::node::usage::series::{RequestCounts, ResourceRates, UsagePoint};
 use crate::domain::node::usage::{
     DataDirectoryKind, DirectoryDiskSpace, Disk, NodeUsage, RouteTraffic, Usage, UsageQuery,
     UsageReportKind, UsageTotals,
 };
 use crate::domain::{NodeId, ServiceId, TaskId, Timestamp};
 
-numbered!(UsageReportKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5 });
+numbered!(UsageReportKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5, Series = 190 });
 numbered!(DataDirectoryKind { Engine = 0, Volumes = 1, Daemon = 2 });
 
 impl From<&Usage> for types::Usage {
@@ -29,9 +30,14 @@ impl From<types::Usage> for Usage {
 
 impl From<&NodeUsage> for types::NodeUsage {
     fn from(it: &NodeUsage) -> Self {
-        let task = |(task, usage): (&TaskId, &Usage)| types::TaskUsage {
-            task: encode_id(task.to_bytes()),
-            usage: Some(usage.into()),
+        let task = |(task, usage): (&TaskId, &Usage)| {
+            let version = it.task_versions.get(task);
+            types::TaskUsage {
+                task: encode_id(task.to_bytes()),
+                usage: Some(usage.into()),
+                service: version.map(|(id, _)| encode_id(id.to_bytes())).unwrap_or_default(),
+                spec: version.map_or(0, |(_, number)| *number),
+            }
         };
         Self {
             node: encode_id(it.node.to_bytes()),
@@ -46,6 +52,8 @@ impl From<&NodeUsage> for types::NodeUsage {
             links: it.links.iter().map(link).collect(),
             routes: it.routes.iter().map(route).collect(),
             refused: it.refused.iter().map(refusal).collect(),
+            service_requests: it.service_requests.iter().map(service_requests).collect(),
+            series: it.series.iter().map(types::UsagePoint::from).collect(),
         }
     }
 }
@@ -59,6 +67,43 @@ fn encode_directory(it: &DirectoryDiskSpace) -> types::DirectoryDiskSpace {
 fn decode_directory(it: types::DirectoryDiskSpace) -> Option<DirectoryDiskSpace> {
     let kind = DataDirectoryKind::numbered("kind", it.kind).ok()?;
     Some(DirectoryDiskSpace { kind, path: it.path, disk: Disk { size: it.size, free: it.free } })
+}
+
+fn service_requests((id, counts): (&ServiceId, &RequestCounts)) -> types::ServiceRequestCounts {
+    types::ServiceRequestCounts { service: encode_id(id.to_bytes()), counts: Some(counts.into()) }
+}
+
+impl From<&RequestCounts> for types::RequestCounts {
+    fn from(it: &RequestCounts) -> Self {
+        Self { requests: it.requests, errors: it.errors, times: it.times.to_vec() }
+    }
+}
+
+impl From<types::RequestCounts> for RequestCounts {
+    fn from(it: types::RequestCounts) -> Self {
+        Self { requests: it.requests, errors: it.errors, times: padded_array(&it.times) }
+    }
+}
+
+impl From<&UsagePoint> for types::UsagePoint {
+    fn from(it: &UsagePoint) -> Self {
+        let resources = it.resources.map(|ResourceRates { nano_cpus, memory, received, sent }| {
+            types::ResourceRates { nano_cpus, memory, received, sent }
+        });
+        let requests = Some(&it.request_rates).filter(|rates| rates.requests > 0).map(Into::into);
+        Self { at: it.at.0, resources, requests, newest_spec: it.newest_spec }
+    }
+}
+
+impl From<types::UsagePoint> for UsagePoint {
+    fn from(it: types::UsagePoint) -> Self {
+        let resources =
+            it.resources.map(|types::ResourceRates { nano_cpus, memory, received, sent }| {
+                ResourceRates { nano_cpus, memory, received, sent }
+            });
+        let request_rates = it.requests.unwrap_or_default().into();
+        Self { at: Timestamp(it.at), resources, request_rates, newest_spec: it.newest_spec }
+    }
 }
 
 fn requests((service, rate): (&ServiceId, &u64)) -> types::Requests {
@@ -123,6 +168,14 @@ impl TryFrom<types::NodeUsage> for NodeUsage {
             let types::RouteTraffic { route, service, total_us, received, sent, .. } = it;
             ((route, service), RouteTraffic { statuses, times, total_us, received, sent })
         };
+        let version = |it: &types::TaskUsage| {
+            Some((TaskId::from_slice(&it.task)?, (ServiceId::from_slice(&it.service)?, it.spec)))
+        };
+        let task_versions = it.tasks.iter().filter_map(version).collect();
+        let counts = |it: types::ServiceRequestCounts| {
+            Ok((service(&it.service)?, it.counts.unwrap_or_default().into()))
+        };
+        let service_requests = it.service_requests.into_iter().map(counts);
         let disk = Disk { size: it.disk_size, free: it.disk_free };
         Ok(Self {
             node: id("node", &it.node, NodeId::from_slice)?,
@@ -136,6 +189,9 @@ impl TryFrom<types::NodeUsage> for NodeUsage {
             links: it.links.into_iter().map(link).collect::<Result<_, DecodeError>>()?,
             routes: it.routes.into_iter().map(traffic).collect(),
             refused: it.refused.into_iter().map(|it| ((it.from, it.to), it.count)).collect(),
+            task_versions,
+            service_requests: service_requests.collect::<Result<_, DecodeError>>()?,
+            series: it.series.into_iter().map(UsagePoint::from).collect(),
         })
     }
 }
@@ -147,6 +203,8 @@ impl From<&UsageQuery> for types::UsageQuery {
             since: it.since.unwrap_or_default().0,
             step: it.step.as_secs(),
             about: it.about.number(),
+            service: it.service.map(|id| encode_id(id.to_bytes())).unwrap_or_default(),
+            node: it.node.map(|id| encode_id(id.to_bytes())).unwrap_or_default(),
         }
     }
 }
@@ -161,6 +219,8 @@ impl TryFrom<types::UsageQuery> for UsageQuery {
             since: time_opt(it.since),
             step: Duration::from_secs(it.step),
             about: UsageReportKind::numbered("about", it.about)?,
+            service: ServiceId::from_slice(&it.service),
+            node: NodeId::from_slice(&it.node),
         })
     }
 }

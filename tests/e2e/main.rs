@@ -21,6 +21,7 @@ mod connectivity;
 mod containers;
 mod crowd;
 mod daemon_away;
+mod dashboard_host;
 mod dashboard_pages;
 mod data;
 mod disk;

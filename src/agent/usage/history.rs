@@ -15,7 +15,7 @@ use crate::env::{AppendOnlyFile, StorageDevice};
 const FILE_SPAN: Duration = Duration::from_secs(3_600);
 /// How long a file of the usage history is kept: until its last measurement is a day old.
 const RETENTION: Duration = Duration::from_secs(25 * 3_600);
-/// Maximum total size of all usage history files. They are normally smaller: one day of 100 tasks takes about 8 MiB.
+/// Maximum total size of all usage history files. They are normally smaller: one day of 100 tasks takes about 11 MiB.
 const MAX_TOTAL_BYTES: u64 = 64 << 20;
 
 /// The usage readings of the last 24 hours.
@@ -64,12 +64,13 @@ impl UsageHistory {
         Ok(())
     }
 
-    /// Returns the stored resource usage measurements since a given time, oldest first. Blocks the calling thread.
-    pub(super) fn read(&self, since: Timestamp) -> Vec<NodeUsage> {
+    /// Returns the stored resource usage measurements since a given time, oldest first. The iterator reads one file at
+    /// a time, and blocks the calling thread.
+    pub(super) fn read(&self, since: Timestamp) -> impl Iterator<Item = NodeUsage> {
         let files = self.files.list().unwrap_or_default().into_iter();
-        let files = files.filter(|(begun, _)| begun.after(FILE_SPAN) >= since);
+        let files = files.filter(move |(begun, _)| begun.after(FILE_SPAN) >= since);
         let readings = files.flat_map(|(_, path)| self.files.read(&path));
-        readings.filter(|reading| reading.at >= since).collect()
+        readings.filter(move |reading| reading.at >= since)
     }
 }
 
@@ -87,8 +88,9 @@ mod tests {
             ..NodeUsage::default()
         };
         let minutes = |since: u64| {
-            let all = open().read(Timestamp(since * 60_000_000_000));
-            all.iter().map(|it| it.at.0 / 60_000_000_000).collect::<Vec<_>>()
+            let history = open();
+            let all = history.read(Timestamp(since * 60_000_000_000));
+            all.map(|it| it.at.0 / 60_000_000_000).collect::<Vec<_>>()
         };
         let mut history = open();
         (1..=100).for_each(|minute| history.record(&reading(minute)));

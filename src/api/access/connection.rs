@@ -2,7 +2,7 @@
 //! used it are revoked or changed; the client then reconnects and is authorized again. It is also closed when a
 //! service leaves the scope of the grants that authorized its request, because its labels or its stack have changed.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +27,8 @@ pub(in crate::api) struct RemoteConnection {
     pub(super) addr: SocketAddr,
     /// The digest of the client certificate, if the client presented one.
     pub(super) certificate: Option<String>,
+    /// Whether a node's reverse proxy has forwarded the connection from the dashboard's host name.
+    pub(super) is_at_dashboard_host: bool,
     /// The token that closes the connection when it is cancelled, and that is cancelled when the connection ends.
     pub(in crate::api) closed: CancellationToken,
     /// The credentials used on this API connection, each with a copy of its account from the time of authentication.
@@ -72,7 +74,13 @@ impl RemoteConnection {
         closed: CancellationToken,
     ) -> Self {
         let certificate = certificate.map(super::digest);
-        Self { addr, certificate, closed, identities: Mutex::default(), request: Mutex::default() }
+        let (identities, request) = (Mutex::default(), Mutex::default());
+        Self { addr, certificate, is_at_dashboard_host: false, closed, identities, request }
+    }
+
+    /// Creates the connection of a client of the reverse proxy at the dashboard's host name. Its port is not known.
+    pub(in crate::api) fn at_dashboard_host(client: IpAddr, closed: CancellationToken) -> Self {
+        Self { is_at_dashboard_host: true, ..Self::new(SocketAddr::new(client, 0), None, closed) }
     }
 
     fn identities(&self) -> MutexGuard<'_, Vec<(Credential, Account)>> {
@@ -139,6 +147,9 @@ impl RemoteConnection {
         let mut request = self.request();
         let view = ctx.deps.store.borrow().as_ref().map(crate::raft::Store::view);
         let Some(view) = view else { return false };
+        if self.is_at_dashboard_host && view.dashboard_host().is_none() {
+            return false;
+        }
         let Some(access) = view.cluster.as_ref().and_then(|it| it.spec.access.as_ref()) else {
             return false;
         };

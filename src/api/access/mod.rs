@@ -34,6 +34,7 @@ use super::error::Error;
 use super::exec_sessions::ExecAccountAndTask;
 use super::route_entry::{RouteAccessRule, RouteTable};
 use super::stack_job_runner::StackJobCaller;
+use crate::api_types::browser::is_dashboard_route;
 use crate::app::accounts::digest;
 use crate::app::audit::AuditActor;
 use crate::app::git_sources::job::GitDeployJob;
@@ -106,6 +107,9 @@ pub(super) async fn auth_middleware(
             let (credential, actor) = (Arc::clone(credential), actor.for_next_request());
             let identify = |view: &View| Ok((current_account(&ctx, view, &credential)?, actor));
             return handle_local_request(&ctx, (path, rule), identify, request, next).await;
+        }
+        Some(RequestSource::Remote(it)) if it.is_at_dashboard_host && !is_dashboard_route(path) => {
+            return Error::no_route().into_response();
         }
         Some(RequestSource::Remote(connection)) => Arc::clone(connection),
         None => return unauthorized(&AuthenticationError::Nobody),

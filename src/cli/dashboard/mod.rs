@@ -4,6 +4,7 @@
 //! daemon like every other command. The printed URL has a single-use token, which starts the browser's `session`.
 
 mod proxy;
+mod publish;
 mod session;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -18,16 +19,21 @@ use crate::api_types::status::StatusResponse;
 use crate::cli::os;
 use crate::cli::shell::{CommandContext, StdoutKind};
 use proxy::DashboardProxy;
+use publish::DashboardRouteCommand;
 use session::DashboardSession;
 
 /// The arguments of `swarm dashboard`, which serves the web dashboard on this machine.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Examples:
   swarm dashboard
   swarm -H ssh://root@host-1 dashboard
+  swarm dashboard publish swarm.example.com
 
 In a terminal, the command opens the default browser, or the one that BROWSER names.
-Press Ctrl-C to stop the dashboard.")]
+Press Ctrl-C to stop the dashboard."
+)]
 pub(crate) struct DashboardArgs {
     /// Port to listen on, on the loopback interface (default: any free port)
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
@@ -35,11 +41,16 @@ pub(crate) struct DashboardArgs {
     /// Only print the URL, and do not open a browser
     #[arg(long)]
     no_browser: bool,
+    #[command(subcommand)]
+    command: Option<DashboardRouteCommand>,
 }
 
 impl DashboardArgs {
     /// Serves the web dashboard until the user stops the command.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        if let Some(command) = self.command {
+            return command.run(shell).await;
+        }
         let status: StatusResponse = serde_json::from_slice(&shell.client.status_raw().await?)
             .context("cannot parse the daemon's status")?;
         if status.cluster.is_none() {

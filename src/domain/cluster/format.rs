@@ -118,6 +118,8 @@ impl Format {
     pub const STACK_HISTORY: Self = Self(5);
     /// The first data format version in which a stack can follow a git repository.
     pub const GIT_SOURCES: Self = Self(5);
+    /// The first data format version in which the reverse proxy can serve the dashboard at a host name.
+    pub const DASHBOARD_ROUTE: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 

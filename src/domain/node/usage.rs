@@ -1,9 +1,13 @@
 //! The resource usage of nodes, tasks and services.
 
+pub mod series;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::domain::service::VersionNumber;
 use crate::domain::{Labels, NodeId, ServiceId, TaskId, Timestamp};
+use series::{RequestCounts, UsagePoint};
 
 /// The resource usage of a machine or task. `memory` and `pids` are current values, `nano_cpus` is
 /// an average, and all others are totals since the start.
@@ -93,6 +97,12 @@ pub struct NodeUsage {
     pub routes: BTreeMap<(String, String), RouteTraffic>,
     /// The packets that the network policy denied on the node in the last hour, by source and destination.
     pub refused: BTreeMap<(String, String), u64>,
+    /// The service and spec version of each task. Nodes keep them in their history, which outlasts the tasks' records.
+    pub task_versions: BTreeMap<TaskId, (ServiceId, VersionNumber)>,
+    /// The requests that the node's reverse proxy has handled for each service since the previous reading in the history.
+    pub service_requests: BTreeMap<ServiceId, RequestCounts>,
+    /// The node's response to a query of the kind [`UsageReportKind::Series`].
+    pub series: Vec<UsagePoint>,
 }
 
 /// The reverse proxy's request metrics for one route.
@@ -265,6 +275,10 @@ pub struct UsageQuery {
     pub step: Duration,
     /// The kind of usage to report.
     pub about: UsageReportKind,
+    /// The service whose usage a series shows. Without one, it shows that of `tasks`, or of the host if there are none.
+    pub service: Option<ServiceId>,
+    /// The only node to ask; all nodes if absent.
+    pub node: Option<NodeId>,
 }
 
 /// Selects the metrics that a usage query returns, such as the resource usage of tasks or the requests of each route.
@@ -283,6 +297,8 @@ pub enum UsageReportKind {
     Routes,
     /// The packets that the network policy has denied.
     Refusals,
+    /// The average usage of one service, task or host in each step since the query's start.
+    Series,
 }
 
 impl UsageQuery {
@@ -304,8 +320,10 @@ impl UsageQuery {
         kept
     }
 
-    /// Removes the tasks that this query does not select from a node's usage reading.
+    /// Removes from a node's usage reading the tasks that this query does not select, and what only a series needs.
     pub fn select(&self, reading: &mut NodeUsage) {
+        reading.task_versions.clear();
+        reading.service_requests.clear();
         if self.about == UsageReportKind::Nodes {
             reading.tasks.clear();
         } else if !self.tasks.is_empty() {

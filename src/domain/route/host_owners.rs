@@ -112,6 +112,10 @@ impl<'a> HostNameOwners<'a> {
         host: &str,
     ) -> Option<&'a RoutedService<'a>> {
         let claims = self.claims.get(host)?;
+        // The dashboard shares its host name with nobody, whoever asked first: other pages there could use its sessions.
+        if let Some(dashboard) = claims.iter().find(|it| it.service.is_dashboard()) {
+            return Some(dashboard.service);
+        }
         let first = claims.first()?;
         let is_owner = |it: &&HostNameClaim<'_>| {
             it.rank == 0 || it.service.namespace() == first.service.namespace()
@@ -288,6 +292,9 @@ pub(super) fn owned_host_message(
     owner: &RoutedService<'_>,
     service: &RoutedService<'_>,
 ) -> String {
+    if owner.is_dashboard() {
+        return format!("the host name {host} belongs to the dashboard: use another name");
+    }
     let (what, advice) = if host == ANY_HOST {
         ("routes that name no host belong".to_owned(), "name the host with Host(`…`)")
     } else {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::claims::{RouteLabelAuthorRole, RouteOwnershipMetadata};
+use super::dashboard::DASHBOARD_SERVICE;
 use super::native::addresses;
 use super::short_names::resolve_service_name;
 use crate::domain::Labels;
@@ -45,11 +46,18 @@ impl<'a> RoutedService<'a> {
 
     pub(super) fn namespace(&self) -> RouteNamespace<'_> {
         let RouteOwnershipMetadata { stack, claims, .. } = &self.origin;
-        if stack.is_empty() && claims.author == RouteLabelAuthorRole::LabelScopedDeployer {
+        let is_isolated =
+            stack.is_empty() && claims.author == RouteLabelAuthorRole::LabelScopedDeployer;
+        if is_isolated || self.is_dashboard() {
             RouteNamespace::Service(self.name)
         } else {
             RouteNamespace::Stack(stack)
         }
+    }
+
+    /// Whether these are the labels of the published dashboard, and not those of a real service.
+    pub(super) fn is_dashboard(&self) -> bool {
+        self.name == DASHBOARD_SERVICE
     }
 
     /// Whether an admin wrote the service's routing labels.

@@ -7,7 +7,9 @@ use super::canary::{self, CANARY};
 use super::host_owners::HostNameOwners;
 use super::services::RoutedServices;
 use super::traefik::{self, TraefikDefinitions};
-use super::{RouteDiagnostic, RouteRule, RouteTable, forward_auth, native, response_timeout};
+use super::{
+    RouteDiagnostic, RouteRule, RouteTable, dashboard, forward_auth, native, response_timeout,
+};
 use crate::domain::Labels;
 
 /// Whether a service has labels that configure the reverse proxy. This is fast, since it runs for every changed service.
@@ -38,6 +40,7 @@ impl RouteTable {
         let mut owners = native::RouteAddressOwners { all: &all, taken: BTreeMap::new() };
         let mut traefik_definitions = TraefikDefinitions::new(&all);
         let (mut canaries, mut pages) = (Vec::new(), BTreeMap::new());
+        services.retain(|(name, ..)| *name != dashboard::DASHBOARD_SERVICE);
         for (name, labels, mut ports) in services {
             if let Some(canary) = labels.get(CANARY) {
                 canaries.push((name, canary));
@@ -75,6 +78,8 @@ impl RouteTable {
             let length = path_length(&route.rule);
             (Reverse(route.priority), Reverse(length), route.https, route.name.clone())
         });
+        // The dashboard comes last, so that no label can refer to its pool.
+        dashboard::add(&mut table, &all);
         table.notes.sort();
         table.notes.dedup();
         table

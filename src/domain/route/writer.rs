@@ -18,7 +18,7 @@ impl RouteSettingValue<BackendScheme> {
     /// The scheme's text in a label.
     pub(crate) fn text(&self) -> &str {
         match self {
-            Self::Typed(BackendScheme::Http) => "http",
+            Self::Typed(BackendScheme::Http | BackendScheme::ManagerApi) => "http",
             Self::Typed(BackendScheme::Https) => "https",
             Self::Typed(BackendScheme::H2c) => "h2c",
             Self::Verbatim(text) => text,

@@ -110,6 +110,10 @@ impl AgentConnection {
                 Vec::new()
             }
             Ok(ProxyCommand::Settings(settings)) => self.state.set_settings(&settings),
+            Ok(ProxyCommand::DashboardSocket(address)) => {
+                self.state.set_dashboard_socket(&address);
+                Vec::new()
+            }
             Ok(ProxyCommand::Begin) => {
                 self.begin.cancel();
                 return vec![ProxyReport::Ready];

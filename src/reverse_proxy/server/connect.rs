@@ -20,6 +20,7 @@ use super::socket::PeerSocket;
 use super::worker::{WorkerExecutor, WorkerThreadState, spawn};
 use crate::domain::route::BackendScheme;
 use crate::env::Instant;
+use crate::reverse_proxy::dashboard_socket;
 
 /// The timeout for connecting to a task. It allows for one lost SYN packet, which is retransmitted after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -167,6 +168,13 @@ pub(super) async fn open(
     addr: SocketAddr,
     ConnectOptions { scheme, http_version, proxy_header }: ConnectOptions,
 ) -> io::Result<BackendConnection> {
+    if scheme == BackendScheme::ManagerApi {
+        let address = Arc::clone(&worker.shared.snapshot.load().dashboard_socket);
+        let header = proxy_header.unwrap_or_default();
+        let connected = dashboard_socket::connect(&address, &header);
+        let stream = worker.with_timeout(CONNECT_TIMEOUT, connected).await?;
+        return http_handshake(stream, http_version).await.map_err(io::Error::other);
+    }
     let stream = worker.with_timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await?;
     let mut stream = PeerSocket::new(stream)?;
     if let Some(proxy_header) = &proxy_header {

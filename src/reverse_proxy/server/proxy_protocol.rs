@@ -14,7 +14,9 @@ const MAX_V1_HEADER_BYTES: usize = 107;
 
 /// Reads the mandatory PROXY protocol header and returns the client's address. Returns `None` if the header carries no
 /// client IP address, as in the load balancer's own health checks.
-pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<IpAddr>> {
+pub(in crate::reverse_proxy) async fn read(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<Option<IpAddr>> {
     let mut head = [0; 12];
     stream.read_exact(&mut head).await?;
     if &head == SIGNATURE {

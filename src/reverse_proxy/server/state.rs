@@ -1,7 +1,7 @@
 //! Stores the configuration from the agent, and builds the immutable snapshot that requests read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::matcher::{CompiledRoute, RouteIndex, parse_ip_range};
 use super::metrics::MetricsRegistry;
 use super::pools::{Backend, BackendOptions, BackendPool};
-use crate::domain::route::{DEFAULT_BACKEND_PORT, PoolMember, RouteBackendPool};
+use crate::domain::route::{BackendScheme, DEFAULT_BACKEND_PORT, PoolMember, RouteBackendPool};
 use crate::env::Instant;
 use crate::reverse_proxy::protocol::{ProxySettings, TaskEndpoint};
 
@@ -25,6 +25,8 @@ pub(super) struct ConfigSnapshot {
     /// The responses to ACME HTTP-01 challenges, by token.
     pub(super) challenges: Arc<BTreeMap<String, String>>,
     pub(super) settings: Arc<ParsedSettings>,
+    /// The address of the daemon's socket for the dashboard's requests.
+    pub(super) dashboard_socket: Arc<str>,
     /// The custom error pages, by config name.
     pages: Arc<BTreeMap<String, String>>,
 }
@@ -149,6 +151,11 @@ impl ProxyState {
         errors
     }
 
+    /// Sets the address of the daemon's socket for the dashboard's requests.
+    pub(super) fn set_dashboard_socket(&mut self, address: &str) {
+        self.snapshot.dashboard_socket = address.into();
+    }
+
     /// Replaces the custom error pages.
     pub(super) fn set_pages(&mut self, pages: BTreeMap<String, String>) {
         self.snapshot.pages = Arc::new(pages);
@@ -194,9 +201,16 @@ impl ProxyState {
         let backend_options = BackendOptions { threads: self.threads, has_health_check, released };
         let mut members = Vec::new();
         let mut expects_tasks = false;
+        // The daemon selects the manager, so the pool has one backend, whose address is not used.
+        let managers = (pool.scheme == BackendScheme::ManagerApi).then(|| {
+            let addr = Ipv4Addr::UNSPECIFIED.into();
+            vec![TaskEndpoint { id: "manager".to_owned(), addr, port: Some(0), weight: 1 }]
+        });
         for member in &pool.members {
             let PoolMember { service, port, .. } = member;
-            let tasks = match self.services.get(service) {
+            let known =
+                if managers.is_some() { Some(&managers) } else { self.services.get(service) };
+            let tasks = match known {
                 Some(Some(tasks)) => tasks.as_slice(),
                 Some(None) => continue,
                 // The agent has not sent this service's tasks yet.

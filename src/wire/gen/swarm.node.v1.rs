@@ -537,6 +537,9 @@ pub struct LineHead {
     /// FetchImage
     #[prost(message, optional, tag = "110")]
     pub image: ::core::option::Option<ImageRequest>,
+    /// Ask: the IP address of a client of the node's reverse proxy, at the dashboard's host name
+    #[prost(string, tag = "190")]
+    pub dashboard_client: ::prost::alloc::string::String,
 }
 /// The node gives a volume away, in passes. The messages of the line are VolumeFrames.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

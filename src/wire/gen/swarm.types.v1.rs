@@ -1086,6 +1086,12 @@ pub struct TaskUsage {
     pub task: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "2")]
     pub usage: ::core::option::Option<Usage>,
+    /// in a node's own history only
+    #[prost(bytes = "bytes", tag = "190")]
+    pub service: ::prost::bytes::Bytes,
+    /// the version of the service's spec that the task runs
+    #[prost(uint64, tag = "191")]
+    pub spec: u64,
 }
 /// What a node and its tasks use at a time.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1113,8 +1119,58 @@ pub struct NodeUsage {
     pub routes: ::prost::alloc::vec::Vec<RouteTraffic>,
     #[prost(message, repeated, tag = "90")]
     pub refused: ::prost::alloc::vec::Vec<Refusal>,
+    /// since the previous reading; in a node's own history only
+    #[prost(message, repeated, tag = "190")]
+    pub service_requests: ::prost::alloc::vec::Vec<ServiceRequestCounts>,
+    #[prost(message, repeated, tag = "191")]
+    pub series: ::prost::alloc::vec::Vec<UsagePoint>,
     #[prost(message, repeated, tag = "210")]
     pub directories: ::prost::alloc::vec::Vec<DirectoryDiskSpace>,
+}
+/// The HTTP requests that a reverse proxy has handled for a service.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestCounts {
+    #[prost(uint64, tag = "1")]
+    pub requests: u64,
+    #[prost(uint64, tag = "2")]
+    pub errors: u64,
+    /// as in RouteTraffic
+    #[prost(uint64, repeated, tag = "3")]
+    pub times: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServiceRequestCounts {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub service: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub counts: ::core::option::Option<RequestCounts>,
+}
+/// The average usage on one node during one step of a series.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsagePoint {
+    /// the start of the step
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+    /// absent: no task ran
+    #[prost(message, optional, tag = "2")]
+    pub resources: ::core::option::Option<ResourceRates>,
+    /// per million seconds
+    #[prost(message, optional, tag = "3")]
+    pub requests: ::core::option::Option<RequestCounts>,
+    #[prost(uint64, tag = "4")]
+    pub newest_spec: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResourceRates {
+    #[prost(uint64, tag = "1")]
+    pub nano_cpus: u64,
+    #[prost(uint64, tag = "2")]
+    pub memory: u64,
+    /// bytes per second
+    #[prost(uint64, tag = "3")]
+    pub received: u64,
+    #[prost(uint64, tag = "4")]
+    pub sent: u64,
 }
 /// The size and free space of the file system that holds one of a node's data directories.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1216,7 +1272,13 @@ pub struct UsageQuery {
     /// seconds between two readings of the past
     #[prost(uint64, tag = "3")]
     pub step: u64,
-    /// 0 nodes and tasks, 1 nodes alone, 2 bills, 3 links, 4 routes, 5 refusals
+    /// 0 nodes and tasks, 1 nodes alone, 2 bills, 3 links, 4 routes, 5 refusals, 190 a series
     #[prost(uint32, tag = "4")]
     pub about: u32,
+    /// of a series; empty: that of the tasks or, without tasks, of the node
+    #[prost(bytes = "bytes", tag = "190")]
+    pub service: ::prost::bytes::Bytes,
+    /// empty: all nodes
+    #[prost(bytes = "bytes", tag = "191")]
+    pub node: ::prost::bytes::Bytes,
 }

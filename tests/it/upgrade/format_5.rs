@@ -213,3 +213,17 @@ fn a_git_source_stores_its_settings_and_its_progress_as_json() {
     let end = fields.map(|(key, text)| long_field(key, text)).concat();
     assert_ends_with(Object::GitSource(Arc::new(source)), &end);
 }
+
+#[test]
+fn the_cluster_stores_the_dashboards_host_name_only_while_it_is_published() {
+    let mut cluster = samples::cluster();
+    let stored = |cluster: &swarm::domain::Cluster| {
+        let object = Object::Cluster(Arc::new(cluster.clone()));
+        let bytes = encode_object(&object);
+        assert_eq!(decode_object(&bytes), Ok(object));
+        String::from_utf8_lossy(&bytes).into_owned()
+    };
+    assert!(!stored(&cluster).contains("Dashboard"));
+    cluster.spec.dashboard_host = Some("swarm.example.com".to_owned());
+    assert!(stored(&cluster).contains(r#""DashboardHost":"swarm.example.com""#));
+}

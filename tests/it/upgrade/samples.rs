@@ -49,7 +49,7 @@ fn network_id() -> NetworkId {
     NetworkId::from_bytes([0x44; 16])
 }
 
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     Cluster {
         id: ClusterId::from_bytes([0x55; 16]),
         meta: meta(),

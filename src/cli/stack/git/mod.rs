@@ -88,9 +88,14 @@ impl StackGitCommand {
             }
             Self::Webhook { stack, disable: false } => {
                 let webhook = shell.client.enable_git_webhook(&stack).await?;
-                crate::cli::access::warn_of_port_error(shell, &webhook.status)?;
-                for manager in webhook.managers {
-                    let address = SocketAddr::new(manager, DEFAULT_API_PORT);
+                let addresses = if let Some(host) = webhook.dashboard_host {
+                    vec![host]
+                } else {
+                    crate::cli::access::warn_of_port_error(shell, &webhook.status)?;
+                    let managers = webhook.managers.into_iter();
+                    managers.map(|it| SocketAddr::new(it, DEFAULT_API_PORT).to_string()).collect()
+                };
+                for address in addresses {
                     shell.out.line(format_args!(
                         "URL:    https://{address}/x/v1/git-sources/{stack}/webhook"
                     ))?;

@@ -1,0 +1,3 @@
+//! The dashboard at a host name of the reverse proxy.
+
+mod full;
