@@ -4,7 +4,10 @@
 pub(super) const FILES: &[(&str, &[u8])] = &[
     ("components/action.js", include_bytes!("components/action.js")),
     ("components/alarm.js", include_bytes!("components/alarm.js")),
+    ("components/charts/chart.js", include_bytes!("components/charts/chart.js")),
+    ("components/charts/definitions.js", include_bytes!("components/charts/definitions.js")),
     ("components/charts/panels.js", include_bytes!("components/charts/panels.js")),
+    ("components/charts/plot.js", include_bytes!("components/charts/plot.js")),
     ("components/connection-graph.js", include_bytes!("components/connection-graph.js")),
     ("components/current-page.js", include_bytes!("components/current-page.js")),
     ("components/form.js", include_bytes!("components/form.js")),
@@ -74,6 +77,7 @@ pub(super) const FILES: &[(&str, &[u8])] = &[
     ("pages/payloads/list.js", include_bytes!("pages/payloads/list.js")),
     ("pages/payloads/secrets.js", include_bytes!("pages/payloads/secrets.js")),
     ("pages/routes/page.js", include_bytes!("pages/routes/page.js")),
+    ("pages/routes/summary.js", include_bytes!("pages/routes/summary.js")),
     ("pages/sections.js", include_bytes!("pages/sections.js")),
     ("pages/service/list.js", include_bytes!("pages/service/list.js")),
     ("pages/service/page.js", include_bytes!("pages/service/page.js")),

@@ -1,5 +1,138 @@
-import { Page } from "../../components/layout.js";
-import { html } from "../../lib/html.js";
+// The routes of the reverse proxy, with their backends, traffic and certificates.
 
-/** @param {import("../../types.js").PageProps} props */
-export default ({ path }) => html`<${Page} title="routes/page">${path.join("/")}<//>`;
+import { formatLatency } from "../../components/charts/definitions.js";
+import { FilterInput, useFilter } from "../../components/form.js";
+import { Card, EmptyState, Loaded, Notice, Page, Stat } from "../../components/layout.js";
+import { ServiceLink } from "../../components/links.js";
+import { Badge, StatusDot } from "../../components/status.js";
+import { Table } from "../../components/table.js";
+import { ExternalLink, Message, RelativeTime } from "../../components/text.js";
+import { capitalize, command, formatNumber, plural } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { useResource } from "../../lib/resource.js";
+import { href } from "../../lib/router.js";
+import { DASHBOARD_SERVICE, shareOf, summarizeRoutes, urlOf } from "./summary.js";
+
+/** @import { Column } from "../../components/table.js" */
+/** @import { RouteSummary } from "./summary.js" */
+/** @import { Route, RouteLabelProblem, RouteList } from "./types.js" */
+
+const MAX_SHOWN_PROBLEMS = 20;
+
+export default function RoutesPage() {
+  const resource = useResource("/x/v1/routes");
+  return html`
+    <${Page} title="Routes" subtitle="What the reverse proxy serves on ports 80 and 443 of every node. Figures are for the last minute.">
+      <${Loaded} resource=${resource}>${(/** @type {RouteList} */ list) => html`<${Routes} list=${list} />`}<//>
+    <//>`;
+}
+
+/** @param {{ list: RouteList }} props */
+function Routes({ list }) {
+  const matches = useFilter(), summaries = summarizeRoutes(list.Routes);
+  const rows = summaries.filter(({ route }) => matches(route.Name, ...route.Addresses, ...route.Services.map((backend) => backend.Name)));
+  const problems = list.Notes.filter((note) => matches(note.Service, note.Text)).sort((a, b) => Number(b.DropsRoute) - Number(a.DropsRoute));
+  return html`
+    ${problems.slice(0, MAX_SHOWN_PROBLEMS).map((note) => html`<${LabelProblem} note=${note} />`)}
+    ${problems.length > MAX_SHOWN_PROBLEMS && html`
+      <p class="muted">There are ${problems.length - MAX_SHOWN_PROBLEMS} more problems. Filter by a service to see them.</p>`}
+    ${summaries.length === 0 ? html`
+      <${Card}>
+        <${EmptyState} icon="route" title="No service has a route" command=${command("service", "update", "--route-add", "shop.example.com", "SERVICE")}>
+          A route gives a service a host name with a certificate. In a stack file, it is the label <code>swarm.route</code>.
+        <//>
+      <//>` : html`
+      <${Figures} summaries=${summaries} />
+      <div class="routes">
+        <${Card} title=${plural(rows.length, "route")} actions=${html`<${FilterInput} label="Filter routes" />`}>
+          <${Table} label="Routes" columns=${COLUMNS} rows=${rows} rowKey=${(/** @type {RouteSummary} */ row) => row.route.Name} />
+        <//>
+      </div>`}`;
+}
+
+/** @param {{ name: string }} props */
+const BackendName = ({ name }) => (name === DASHBOARD_SERVICE ? "Dashboard" : html`<${ServiceLink} name=${name} />`);
+
+/** @param {{ note: RouteLabelProblem }} props */
+const LabelProblem = ({ note }) => html`
+  <${Notice} tone=${note.DropsRoute ? "bad" : "warning"}
+    title=${html`<${BackendName} name=${note.Service} />: ${note.DropsRoute ? "a route is not served" : "a route needs attention"}`}>
+    <p><code>${note.Label}</code> <${Message} text=${`${capitalize(note.Text)}.`} /></p>
+  <//>`;
+
+/** @param {{ summaries: RouteSummary[] }} props */
+function Figures({ summaries }) {
+  const requests = summaries.reduce((sum, row) => sum + row.requests, 0), errors = summaries.reduce((sum, row) => sum + row.errors, 0);
+  const troubled = summaries.filter((row) => row.problem !== "");
+  const certificates = summaries.flatMap(({ route }) => route.Certificate ?? []);
+  const expiries = certificates.flatMap(({ Until }) => (Until ? Date.parse(Until) : []));
+  return html`
+    <div class="stats">
+      <${Stat} label="Routes that work" value="${summaries.length - troubled.length} of ${summaries.length}" tone=${troubled[0]?.tone} />
+      <${Stat} label="Requests" value=${formatNumber(requests)} />
+      <${Stat} label="Errors" value=${formatNumber(errors)} tone=${errors > 0 ? "warning" : undefined}>5xx and unanswered<//>
+      <${Stat} label="Valid certificates" value="${expiries.length} of ${certificates.length}">
+        ${expiries.length > 0 && html`the first expires <${RelativeTime} time=${Math.min(...expiries)} />`}
+      <//>
+    </div>`;
+}
+
+/** @param {RouteSummary} row */
+const addressCell = ({ route, tone, problem }) => html`
+  <div class="route-address">
+    <${StatusDot} tone=${tone} />
+    <div>
+      ${route.Addresses.map((address) => {
+        const url = urlOf(route, address);
+        return html`<div>${url ? html`<${ExternalLink} url=${url}>${address}<//>` : html`<code>${address}</code>`}</div>`;
+      })}
+      ${problem && html`<small class="toned ${tone}">${problem}</small>`}
+    </div>
+  </div>`;
+
+/** @param {Route} route */
+const backendsCell = (route) => route.Services.map((backend) => {
+  const share = shareOf(route, backend), noun = backend.Name === DASHBOARD_SERVICE ? "manager" : "task";
+  return html`
+    <div>
+      <${BackendName} name=${backend.Name} /> <span class="muted">${plural(backend.Tasks, noun)}</span>
+      ${share !== null && html` <${Badge}>${share} %<//>`}
+    </div>`;
+});
+
+/** @param {RouteSummary} row */
+const requestsCell = ({ route, requests }) => (route.Service === DASHBOARD_SERVICE ? formatNumber(requests)
+  : html`<a href=${href(["services", route.Service, "metrics"])} title="Show the charts">${formatNumber(requests)}</a>`);
+
+/** @param {Route} route */
+function certificateCell({ Certificate: certificate, HTTPS }) {
+  if (!certificate) return html`<span class="muted">${HTTPS ? "None needed" : "HTTP only"}</span>`;
+  const { State, Until, Error: error, NextTry } = certificate;
+  const [tone, label] = {
+    valid: ["good", "Valid"],
+    ordering: ["busy", Until ? "Renewing" : "Ordering"],
+    failed: Until ? ["warning", "Renewal failed"] : ["bad", "Failed"],
+    "not ordered": Until ? ["warning", "Not renewed"] : ["idle", "None"],
+  }[State];
+  return html`
+    <${Badge} tone=${tone}>${label}<//>
+    ${Until && html` <span class="muted">expires <${RelativeTime} time=${Until} /></span>`}
+    ${error && html`<small class="muted"><${Message} text=${`${capitalize(error)}.`} /></small>`}
+    ${NextTry && html`<small class="muted">Next attempt ${Date.parse(NextTry) > Date.now() ? html`<${RelativeTime} time=${NextTry} />` : "now"}.</small>`}`;
+}
+
+/** @type {Column<RouteSummary>[]} */
+const COLUMNS = [
+  { label: "Address", cell: addressCell, sortBy: ({ route }) => route.Addresses.join() },
+  { label: "Backends", cell: ({ route }) => backendsCell(route), sortBy: ({ route }) => route.Service },
+  { label: "Requests", isNumeric: true, isSecondary: true, cell: requestsCell, sortBy: (row) => row.requests },
+  {
+    label: "Errors", isNumeric: true, isSecondary: true, sortBy: (row) => row.errors,
+    cell: ({ errors }) => html`<span class=${errors > 0 ? "toned bad" : "muted"}>${formatNumber(errors)}</span>`,
+  },
+  {
+    label: "Latency (p95)", isNumeric: true, isSecondary: true, sortBy: (row) => row.slowestP95Seconds,
+    cell: (row) => (row.slowestP95Seconds > 0 ? formatLatency(row.slowestP95Seconds) : html`<span class="muted">–</span>`),
+  },
+  { label: "Certificate", cell: ({ route }) => certificateCell(route), sortBy: ({ route }) => route.Certificate?.Until ?? "" },
+];

@@ -1,0 +1,66 @@
+// What the routes page shows of a route: its figures, its links and its worst problem.
+
+import { compareNames, formatPercent } from "../../lib/format.js";
+
+/** @import { Tone } from "../../types.js" */
+/** @import { Route } from "./types.js" */
+
+/** The name that stands for the published dashboard in place of a service. */
+export const DASHBOARD_SERVICE = "(dashboard)";
+/** The share of failed requests from which a route counts as failing. */
+const FAILING_ERROR_SHARE = 0.05;
+/** @type {Tone[]} */
+const TONE_ORDER = ["bad", "warning", "busy", "good"];
+
+/** @typedef {ReturnType<typeof summarize>} RouteSummary */
+
+/** @param {Route} route */
+function summarize(route) {
+  const traffic = [route.Unanswered, ...route.Services.map((backend) => backend.LastMinute)];
+  const requests = traffic.reduce((sum, { Requests }) => sum + Requests, 0);
+  const errors = traffic.reduce((sum, { Statuses }) => sum + Statuses[4], 0);
+  const slowestP95Seconds = Math.max(0, ...route.Services.map((backend) => backend.LastMinute.P95Microseconds)) / 1e6;
+  return { route, requests, errors, slowestP95Seconds, ...worstProblem(route, requests, errors) };
+}
+
+/**
+ * @param {Route} route
+ * @param {number} requests
+ * @param {number} errors
+ * @returns {{ tone: Tone, problem: string }}
+ */
+function worstProblem({ Services, Certificate }, requests, errors) {
+  const failed = `${errors * 200 < requests ? "Under 1 %" : formatPercent(errors, requests)} of the requests failed.`;
+  if (Services.every((backend) => backend.Tasks === 0)) return { tone: "bad", problem: "No task is ready to respond." };
+  if (Certificate?.State === "failed" && !Certificate.Until) return { tone: "bad", problem: "The certificate could not be issued." };
+  if (errors > 0) return { tone: errors >= requests * FAILING_ERROR_SHARE ? "bad" : "warning", problem: failed };
+  if (Certificate?.Error && Certificate.Until) return { tone: "warning", problem: "The certificate is not being renewed." };
+  return { tone: Certificate?.State === "ordering" && !Certificate.Until ? "busy" : "good", problem: "" };
+}
+
+/**
+ * Summarizes routes, the troubled ones first.
+ * @param {Route[]} routes
+ */
+export const summarizeRoutes = (routes) => routes.map(summarize).sort((a, b) =>
+  TONE_ORDER.indexOf(a.tone) - TONE_ORDER.indexOf(b.tone) || compareNames(a.route.Addresses.join(), b.route.Addresses.join()));
+
+/**
+ * Returns the URL of one of a route's addresses, or `null` for a wildcard or a rule. Without a certificate, a route is served over HTTP.
+ * @param {Route} route
+ * @param {string} address
+ */
+export function urlOf({ HTTPS, Certificate, Service }, address) {
+  const isSecure = Service === DASHBOARD_SERVICE || (HTTPS && Boolean(Certificate?.Until));
+  return /^[\w.-]+(\/\S*)?$/.test(address) ? `${isSecure ? "https" : "http"}://${address}` : null;
+}
+
+/**
+ * Returns the percentage of clients that a backend gets, or `null` unless the route has one service and its canary.
+ * @param {Route} route
+ * @param {Route["Services"][number]} backend
+ */
+export function shareOf({ Services }, backend) {
+  const other = Services.length === 2 ? Services.find((it) => it !== backend)?.Share : null;
+  return backend.Share ?? (other == null ? null : 100 - other);
+}
