@@ -45,6 +45,7 @@ mod json_response;
 mod log_merge;
 mod log_selection;
 mod log_source;
+mod log_stream;
 mod map;
 mod member_names;
 mod metrics;

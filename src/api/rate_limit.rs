@@ -37,8 +37,14 @@ const WEBHOOK_LIMIT: RateLimit =
 /// The maximum number of open streams per account.
 const MAX_STREAMS: usize = 64;
 /// The routes with streaming responses.
-const STREAMING_ROUTES: &[&str] =
-    &["/events", "/x/v1/events", "/x/v1/map", "/services/{id}/logs", "/tasks/{id}/logs"];
+const STREAMING_ROUTES: &[&str] = &[
+    "/events",
+    "/x/v1/events",
+    "/x/v1/map",
+    "/x/v1/logs",
+    "/services/{id}/logs",
+    "/tasks/{id}/logs",
+];
 /// The number of callers in the rate limiter above which the entries of idle callers are evicted.
 const MAX_TRACKED_CALLERS: usize = 4_096;
 

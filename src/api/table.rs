@@ -13,8 +13,8 @@ use super::route_entry::{ApiRoute, RouteAccessRule, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
     attachments, autoscale, backups, capacity, cluster_images, dashboard, deploy_check, events,
-    explain, git_builds, git_sources, images, instances, map, metrics, network_rules, networks,
-    nodes, one_off, payload_reports, payloads, ports, rebalance, recent_events, recovery,
+    explain, git_builds, git_sources, images, instances, log_stream, map, metrics, network_rules,
+    networks, nodes, one_off, payload_reports, payloads, ports, rebalance, recent_events, recovery,
     registry_auth, remote, routes, service_logs, services, stack_changes, stack_history, status,
     swarm, system, task_details, tasks, terminal, usage,
 };
@@ -128,6 +128,7 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/tasks", tasks::list, See, Each(Task)),
     route!(GET, "/tasks/{id}", tasks::inspect, See, One(Task)),
     route!(GET, "/tasks/{id}/logs", service_logs::of_task, See, One(Task)),
+    route!(GET, "/x/v1/logs", log_stream::stream, See, Filtered),
     route!(GET, "/x/v1/tasks/{id}", task_details::inspect, See, One(Task)),
     route!(GET, "/x/v1/tasks/{id}/containers", task_details::containers::list, See, One(Task)),
     route!(GET, "/x/v1/tasks/{id}/terminal", terminal::open, Deploy, Exec),

@@ -12,6 +12,8 @@ pub(crate) mod events;
 pub(crate) mod git_sources;
 pub(crate) mod images;
 pub(crate) mod login;
+#[cfg(feature = "daemon")]
+pub(crate) mod logs;
 pub(crate) mod map;
 pub(crate) mod network_rules;
 pub(crate) mod nodes;

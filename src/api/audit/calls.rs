@@ -3,9 +3,10 @@
 
 use http::{Method, Uri};
 
+use super::super::extract::QueryParams;
 use super::super::task_containers;
 use crate::app::audit::AuditActor;
-use crate::app::slots;
+use crate::app::{lookup, slots};
 use crate::domain::access::audit::AuditEvent;
 use crate::domain::text::url;
 use crate::state::View;
@@ -118,6 +119,19 @@ impl AuditedRequest {
             "/services/{id}/logs" | "/tasks/{id}/logs" => {
                 let service =
                     slots::find(view?, &url::unescape(self.parameter("{id}"))).ok()?.service;
+                Some(new_event("logs", "service", &service.name))
+            }
+            "/x/v1/logs" => {
+                let params = QueryParams::parse(self.uri.query()?);
+                if let Some(stack) = params.non_empty("stack") {
+                    let event = new_event("logs", "stack", stack);
+                    return Some(AuditEvent { stack: event.name.clone(), ..event });
+                }
+                let view = view?;
+                let service = match params.non_empty("task") {
+                    Some(task) => view.service(lookup::task(view, task).ok()?.service)?,
+                    None => lookup::service(view, params.get("service")?).ok()?,
+                };
                 Some(new_event("logs", "service", &service.name))
             }
             _ if self.is_engine_request() => {

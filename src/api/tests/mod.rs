@@ -16,6 +16,7 @@ mod images;
 mod instances;
 mod labels;
 mod log_selection;
+mod log_stream;
 mod logins;
 mod monitoring;
 mod network_rules;

@@ -16,28 +16,28 @@ fn spec(name: &str, labels: &Value) -> Value {
 }
 
 /// A remote request whose response is still open.
-struct OpenRequest {
-    response: http::Response<hyper::body::Incoming>,
+pub(super) struct OpenRequest {
+    pub(super) response: http::Response<hyper::body::Incoming>,
     connection: CancellationToken,
     _sender: hyper::client::conn::http1::SendRequest<Body>,
 }
 
 impl TestApi {
-    async fn create_labelled_service(&self, name: &str, labels: &Value, task: u8) {
+    pub(super) async fn create_labelled_service(&self, name: &str, labels: &Value, task: u8) {
         let created = self.post("/services/create", &spec(name, labels)).await;
         assert_eq!(created.status, StatusCode::CREATED, "{created:?}");
         let task = running(self.store().view().service_named(name).unwrap(), task);
         put(&self.store(), vec![Object::Task(Arc::new(task))]).await;
     }
 
-    async fn replace_labels(&self, name: &str, labels: &Value) {
+    pub(super) async fn replace_labels(&self, name: &str, labels: &Value) {
         let version = &self.get(&format!("/services/{name}")).await.json()["Version"]["Index"];
         let path = format!("/services/{name}/update?version={version}");
         let updated = self.post(&path, &spec(name, labels)).await;
         assert_eq!(updated.status, StatusCode::OK, "{updated:?}");
     }
 
-    async fn open_remote(&self, token: &str, method: Method, path: &str) -> OpenRequest {
+    pub(super) async fn open_remote(&self, token: &str, method: Method, path: &str) -> OpenRequest {
         let (mut sender, connection) = self.connect_remote(None).await;
         let request = Request::builder().method(method).uri(path).header("host", "docker");
         let request = request.header("authorization", token).body(Body::empty()).unwrap();

@@ -24,6 +24,21 @@ pub struct SearchPattern {
 pub struct InvalidSearchPattern(String);
 
 impl SearchPattern {
+    /// Creates the pattern that finds a plain text, ignoring case.
+    ///
+    /// # Errors
+    /// Fails if the text is too long.
+    pub fn case_insensitive_literal(text: &str) -> Result<Self, InvalidSearchPattern> {
+        let mut pattern = "(?i)".to_owned();
+        for character in text.chars() {
+            if r"\.+*?()|[]{}^$".contains(character) {
+                pattern.push('\\');
+            }
+            pattern.push(character);
+        }
+        pattern.parse()
+    }
+
     /// The pattern as the user wrote it.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -1,0 +1,64 @@
+//! The messages of the stream `GET /x/v1/logs`, which has the merged logs of a stack, service or task.
+
+use serde::{Deserialize, Serialize};
+
+/// A message in the stream of `GET /x/v1/logs`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "Event", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
+pub(crate) enum LogEvent {
+    /// A line that a container has written.
+    Line(LogLineMessage),
+    /// All lines that existed before the request have been sent. Without `follow`, this is the last message.
+    BacklogEnd {
+        /// Whether older lines were left out because of `tail`. A request with `until` returns them.
+        has_older: bool,
+        /// How many lines at the end of each container's log a request with `search` or `until` examines.
+        scan_limit: u64,
+    },
+    /// The logs of the tasks on the named node are missing, because the node does not respond.
+    NodeUnreachable { node: String, message: String },
+    /// The named node responds again, and the logs of its tasks continue.
+    NodeReachable { node: String },
+    /// The log of the task with this ID, on the named node, could not be read to its end.
+    OutputMissing { task: String, node: String, message: String },
+    /// The logs of some tasks are missing, because the request selects too many tasks.
+    TooManyTasks { message: String },
+    /// A followed log has no more lines, for the given reason. A client must not reconnect.
+    End { message: String },
+    /// A heartbeat that shows that the connection is alive. Unknown events of later releases are decoded as a heartbeat.
+    #[serde(other)]
+    Heartbeat,
+}
+
+/// A line of a container's log, with its origin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LogLineMessage {
+    /// When the line was written, in RFC 3339 with nine fractional digits in UTC, so that times sort as text.
+    pub(crate) time: String,
+    /// The name of the task's service.
+    pub(crate) service: String,
+    /// The ID of the task.
+    pub(crate) task: String,
+    /// The replica number of the task; `None` in a global service.
+    pub(crate) slot: Option<u32>,
+    /// The name of the task's node.
+    pub(crate) node: String,
+    /// The sidecar or init container that wrote the line; empty for the main container.
+    pub(crate) container: String,
+    /// The output stream to which the line was written.
+    pub(crate) stream: OutputStreamName,
+    /// The text without its line ending. Bytes that are not UTF-8 are replaced with U+FFFD.
+    pub(crate) text: String,
+    /// Whether the text is only the beginning of a long line.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) truncated: bool,
+}
+
+/// One of the two output streams of a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum OutputStreamName {
+    Stdout,
+    Stderr,
+}
