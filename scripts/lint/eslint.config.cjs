@@ -11,5 +11,5 @@ module.exports = [
   { files: ["src/ui/**"], languageOptions: { globals: globals.browser } },
   { files: ["scripts/**", "tests/**"], languageOptions: { globals: globals.node } },
   // Tests pass functions to the browser.
-  { files: ["tests/dashboard/**", "scripts/dashboard-picture.mjs"], languageOptions: { globals: globals.browser } },
+  { files: ["tests/dashboard/**"], languageOptions: { globals: globals.browser } },
 ];
