@@ -12,7 +12,7 @@ use super::convert::event::ApiEventMessage;
 use super::event_hub::EventHub;
 use super::node_control::NodeDiagnostics;
 use crate::app::Caller;
-use crate::domain::Timestamp;
+use crate::domain::{ServiceId, Timestamp};
 use crate::health::{self, AlarmTracker, AlarmTransition, HealthInputs, HealthReport, RaisedAlarm};
 use crate::raft::Store;
 use crate::state::View;
@@ -63,6 +63,13 @@ impl AlarmCheckResult {
         let sees = |service| caller.sees_service(&view, service);
         self.keep_visible_alarms(caller);
         health::report_on_services(&self.inputs(), &self.raised, &sees)
+    }
+
+    /// Removes the alarms that are not about a service, and builds a health report that covers only that service.
+    pub(super) fn restrict_to_service(&mut self, service: ServiceId) -> HealthReport {
+        let view = self.view.clone().unwrap_or_default();
+        self.raised.retain(|raised| raised.alarm.service(&view) == Some(service));
+        health::report_on_services(&self.inputs(), &self.raised, &|other| other == service)
     }
 
     /// Removes the alarms that a caller may not see.

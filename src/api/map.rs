@@ -30,8 +30,8 @@ use crate::app::Caller;
 use crate::app::authorization::{self, PermissionScope, ResourceKind};
 use crate::domain::access::Permission;
 use crate::domain::node::Role;
-use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::instance::ExternalInstance;
+use crate::domain::service::job::LABEL_SCHEDULE;
 use crate::domain::task::Slot;
 use crate::domain::{Node, Service, ServiceId, Task};
 use crate::env::Env;
@@ -206,7 +206,6 @@ fn service(state: &Replicated, service: &Service) -> Option<ClusterOverviewServi
         let protocol = port.protocol.as_str();
         format!("{}:{}/{protocol}", port.published_port, port.target_port)
     });
-    let needs = spec.labels.get(DEPENDS_ON).into_iter().flat_map(|names| names.split_whitespace());
     let networks = state.networks_of(spec);
     let networks = networks.iter().filter_map(|id| Some(state.networks.get(id)?.name.clone()));
     Some(ClusterOverviewService {
@@ -225,13 +224,15 @@ fn service(state: &Replicated, service: &Service) -> Option<ClusterOverviewServi
         ports: ports.collect(),
         networks: networks.collect(),
         stack: spec.labels.get("com.docker.stack.namespace").cloned(),
-        depends_on: needs.map(str::to_owned).collect(),
+        schedule: spec.labels.get(LABEL_SCHEDULE).cloned(),
+        canary_of: state.primary_of(spec).map(|primary| primary.service.name.clone()),
+        depends_on: spec.dependencies().map(str::to_owned).collect(),
         instances: service.instances.iter().map(instance).collect(),
         allowed: Vec::new(),
     })
 }
 
-fn instance(instance: &ExternalInstance) -> ClusterOverviewExternalInstance {
+pub(super) fn instance(instance: &ExternalInstance) -> ClusterOverviewExternalInstance {
     ClusterOverviewExternalInstance {
         address: instance.at.to_string(),
         health: instance.health.as_str().to_owned(),

@@ -73,6 +73,8 @@ mod routes;
 mod schemas;
 mod secret_masking;
 mod server;
+mod service_actions;
+mod service_detail;
 mod service_logs;
 mod service_spec;
 mod services;

@@ -145,6 +145,7 @@ fn cluster(
         running: it.progress.running,
         progress: Some(it.progress.to_string()),
         reason: it.reason.clone(),
+        failing: it.is_failing,
     });
     let hints = summary
         .hints

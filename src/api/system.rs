@@ -22,7 +22,7 @@ use crate::domain::text::url;
 /// How long to wait for a registry to resolve an image's digest. After a timeout, the Docker client warns and continues
 /// with the image name without a digest. If the service's image had a digest before, that change replaces all of its
 /// tasks, so the timeout is generous.
-const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The API version (Engine 23) from which clients build images with BuildKit by default.
 const BUILDKIT_SINCE: ApiVersion = ApiVersion::new(1, 42);
 

@@ -15,8 +15,8 @@ use super::{
     attachments, autoscale, backups, capacity, cluster_images, dashboard, deploy_check, events,
     explain, git_builds, git_sources, images, instances, log_stream, map, metrics, network_rules,
     networks, nodes, one_off, payload_reports, payloads, ports, rebalance, recent_events, recovery,
-    registry_auth, remote, routes, service_logs, services, stack_changes, stack_history, status,
-    swarm, system, task_details, tasks, terminal, usage,
+    registry_auth, remote, routes, service_actions, service_detail, service_logs, services,
+    stack_changes, stack_history, status, swarm, system, task_details, tasks, terminal, usage,
 };
 use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
 use crate::api_types::stack_jobs::MAX_STACK_CHANGE_BYTES;
@@ -123,6 +123,14 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/services", services::list, See, Each(Service)),
     route!(GET, "/services/{id}", services::inspect, See, One(Service)),
     route!(GET, "/services/{id}/logs", service_logs::of_service, See, One(Service)),
+    route!(GET, "/x/v1/services/{id}", service_detail::inspect, See, One(Service)),
+    route!(
+        GET,
+        "/x/v1/services/{id}/configuration",
+        service_detail::configuration,
+        See,
+        One(Service)
+    ),
     route!(GET, "/x/v1/services/{id}/room", capacity::of_service, See, One(Service)),
     route!(GET, "/x/v1/services/{id}/explain", explain::of_service, See, One(Service)),
     route!(GET, "/tasks", tasks::list, See, Each(Task)),
@@ -192,6 +200,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/services/{id}/rules", network_rules::add, Deploy, One(Service)),
     route!(DELETE, "/x/v1/services/{id}/rules", network_rules::remove, Deploy, One(Service)),
     route!(POST, "/x/v1/services/{id}/rollback", services::roll_back, Deploy, One(Service)),
+    route!(POST, "/x/v1/services/{id}/plan", service_actions::plan, Deploy, One(Service)),
+    route!(POST, "/x/v1/services/{id}/apply", service_actions::apply, Deploy, One(Service)),
     route!(POST, "/x/v1/services/{id}/run", one_off::run, Deploy, OneOffTask),
     route!(POST, "/x/v1/stacks/check", deploy_check::check, Deploy, Each(Service))
         .body_limit(MAX_CHECK_BYTES),

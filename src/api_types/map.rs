@@ -70,6 +70,12 @@ pub(crate) struct ClusterOverviewService {
     pub(crate) ports: Vec<String>,
     pub(crate) networks: Vec<String>,
     pub(crate) stack: Option<String>,
+    /// The cron expression of a cron job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) schedule: Option<String>,
+    /// The name of the primary service, if this service is a canary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) canary_of: Option<String>,
     pub(crate) depends_on: Vec<String>,
     pub(crate) instances: Vec<ClusterOverviewExternalInstance>,
     /// What the caller may do with the service. Only the dashboard reads this field.

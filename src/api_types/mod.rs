@@ -20,6 +20,8 @@ pub(crate) mod nodes;
 pub(crate) mod one_off;
 pub(crate) mod payloads;
 pub(crate) mod routes;
+pub(crate) mod service_actions;
+pub(crate) mod service_detail;
 pub(crate) mod services;
 pub(crate) mod stack_history;
 pub(crate) mod stack_jobs;

@@ -167,6 +167,9 @@ pub(crate) struct UnconvergedService {
     /// of the cluster state's data format omit this field.
     pub(crate) progress: Option<String>,
     pub(crate) reason: String,
+    /// Whether the service has a problem, rather than tasks that are only starting. Older daemons omit this field.
+    #[serde(default)]
+    pub(crate) failing: bool,
 }
 
 /// A line of advice to the operator about one service, as part of the cluster's status.

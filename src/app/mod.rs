@@ -40,6 +40,7 @@ mod periodic;
 pub(crate) mod rebalance;
 pub(crate) mod remote_access;
 pub(crate) mod scaling;
+pub(crate) mod service_actions;
 pub(crate) mod services;
 pub(crate) mod slots;
 pub(crate) mod stack_history;

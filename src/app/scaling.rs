@@ -109,10 +109,7 @@ async fn edit(app: &App, by: &ChangeOrigin, text: &str, edit: SpecEdit<'_>) -> R
 }
 
 fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
-    let mode = spec.mode.scaled(count);
-    let text = "scale can only be used with replicated or replicated-job mode";
-    spec.mode = mode.ok_or_else(|| Error::control(GrpcStatusCode::InvalidArgument, text))?;
-    Ok(())
+    spec.set_replicas(count).map_err(|text| Error::control(GrpcStatusCode::InvalidArgument, text))
 }
 
 /// Sets the replica count of a service.

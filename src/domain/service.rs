@@ -1,10 +1,13 @@
 //! A service: its spec as the user wrote it, the versions of the spec, and its recorded state.
 
+pub(crate) mod action;
 pub mod autoscale;
 mod canary;
+pub(crate) mod changes;
 pub mod cron;
 pub mod disruption;
 pub(super) mod ignored_settings;
+pub(crate) mod image;
 pub mod instance;
 pub mod job;
 pub mod job_times;
@@ -15,6 +18,7 @@ pub mod placement;
 pub mod policy;
 mod ports;
 pub mod progress;
+pub(crate) mod scale_risk;
 pub mod scaling_schedule;
 pub mod slot_command;
 pub mod stateful;
@@ -377,6 +381,11 @@ impl ServiceSpec {
     #[must_use]
     pub const fn replicas(&self) -> Option<u64> {
         self.mode.replicas()
+    }
+
+    /// The full names of the services that this service depends on.
+    pub(crate) fn dependencies(&self) -> impl Iterator<Item = &str> {
+        self.labels.get(DEPENDS_ON).into_iter().flat_map(|names| names.split_whitespace())
     }
 
     /// The effective restart policy. A job's task is replaced only if it failed.

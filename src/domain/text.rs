@@ -1,4 +1,5 @@
-//! Text formats that several subjects share: durations, URLs, Base64, hex, media types, search patterns and spelling suggestions.
+//! Text formats that several subjects share: durations, sizes, URLs, Base64, hex, media types, search patterns and spelling
+//! suggestions.
 
 pub mod base64;
 pub mod duration;
@@ -6,4 +7,5 @@ pub mod hex;
 pub mod media_type;
 pub mod pattern;
 pub mod spelling;
+pub(crate) mod units;
 pub mod url;

@@ -229,9 +229,11 @@ fn summarize(
         let is_converged = !behind.lacks_tasks() && description.is_none();
         let findings = routes.remove(&service.name).unwrap_or_default();
         if !is_converged || !findings.problems.is_empty() {
+            let is_failing =
+                behind.is_failing || description.is_some() || !findings.problems.is_empty();
             let reason = Some(description.unwrap_or(behind.reason)).filter(|it| !it.is_empty());
             let reasons: Vec<_> = reason.into_iter().chain(findings.problems).collect();
-            let behind = ServiceHealth { reason: reasons.join("; "), ..behind };
+            let behind = ServiceHealth { reason: reasons.join("; "), is_failing, ..behind };
             summary.behind_count += 1;
             if summary.behind.len() < MAX_LISTED_SERVICES {
                 summary.behind.push(behind);

@@ -29,7 +29,8 @@ pub struct ServiceHealth {
     pub progress: ReplicaCounts,
     /// The reason why one of the service's missing tasks is not running; may be empty.
     pub reason: String,
-    /// Whether a missing task has failed or cannot start, rather than still starting.
+    /// Whether a missing task has failed or cannot start, rather than still starting. In a health report, any other
+    /// problem of the service counts too.
     pub is_failing: bool,
 }
 

@@ -112,6 +112,11 @@ impl State {
         networks
     }
 
+    /// The names of all networks by their IDs, with which specs refer to them.
+    pub(crate) fn network_names(&self) -> Vec<(String, &str)> {
+        self.networks.values().map(|it| (it.id.to_string(), it.name.as_str())).collect()
+    }
+
     /// The network that a user means by a name or an id.
     #[must_use]
     pub fn network_by_target(&self, target: &str) -> Option<NetworkId> {
@@ -191,6 +196,16 @@ impl State {
         self.services.values().filter(|service| {
             let is_internal = |spec: &Arc<ServiceSpec>| spec.is_internal();
             !service.removing && !self.current_spec(service).is_some_and(is_internal)
+        })
+    }
+
+    /// The services that declare a dependency on the service with this name.
+    pub(crate) fn dependents_of<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<Service>> {
+        self.user_services().filter(move |service| {
+            self.current_spec(service).is_some_and(|spec| spec.dependencies().any(|it| it == name))
         })
     }
 

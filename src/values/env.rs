@@ -6,6 +6,7 @@ use anyhow::{Context, bail};
 
 use super::UsageError;
 use crate::domain::Labels;
+use crate::domain::service::action::variable_name;
 
 /// A function that looks up a variable in the CLI user's environment, for `--env NAME` without a value.
 pub(crate) type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -50,11 +51,11 @@ pub(crate) fn environment(
     }
     let mut kept: Vec<String> = Vec::new();
     for variable in variables {
-        let name = name_of(&variable);
+        let name = variable_name(&variable);
         if kept.contains(&variable) {
             continue;
         }
-        kept.retain(|known| name_of(known) != name);
+        kept.retain(|known| variable_name(known) != name);
         kept.push(variable);
     }
     Ok(kept)
@@ -65,18 +66,13 @@ pub(crate) fn environment(
 /// # Errors
 /// Fails if the variable has no name.
 pub(crate) fn variable(flag: &str, lookup: EnvLookup<'_>) -> anyhow::Result<String> {
-    if name_of(flag).is_empty() {
+    if variable_name(flag).is_empty() {
         bail!(UsageError(format!("invalid environment variable: {flag}")));
     }
     if flag.contains('=') {
         return Ok(flag.to_owned());
     }
     Ok(lookup(flag).map_or_else(|| flag.to_owned(), |value| format!("{flag}={value}")))
-}
-
-/// The name of `NAME=value`.
-pub(crate) fn name_of(variable: &str) -> &str {
-    variable.split('=').next().unwrap_or_default()
 }
 
 /// Parses `key[=value]` flags to a map.

@@ -9,7 +9,8 @@ pub(crate) mod mount;
 pub(crate) mod number;
 pub(crate) mod placement;
 pub(crate) mod port;
-pub(crate) mod units;
+
+pub(crate) use crate::domain::text::units;
 pub(crate) mod words;
 
 /// A usage error: arguments that contradict each other or the object that they refer to.

@@ -12,7 +12,7 @@ use crate::app::authorization::{self, PermissionScope, ResourceKind};
 use crate::domain::access::{Account, NO_LABELS, Permission};
 use crate::domain::secret::masking::{HIDDEN, masked_label, masked_variable};
 use crate::domain::stack::StackSnapshot;
-use crate::domain::{Labels, ServiceId};
+use crate::domain::{Labels, ServiceId, ServiceSpec};
 use crate::state::State;
 
 /// The fields of a cluster and of its spec that every account may see; the others may hold URLs with passwords.
@@ -125,6 +125,16 @@ fn redact_value(
             }
         }
     }
+}
+
+/// Returns a service spec as an account that may not change the service sees it. Responses that flatten or compare
+/// specs start from this, because [`redact_response`] cannot recognize the values in them.
+pub(in crate::api) fn redacted_spec(spec: &ServiceSpec) -> Result<ServiceSpec, Error> {
+    let redacted = serde_json::to_value(spec).and_then(|mut value| {
+        hide(&mut value);
+        serde_json::from_value(value)
+    });
+    redacted.map_err(|_| Error::internal("failed to redact the response"))
 }
 
 /// Removes the lists of containers and services that use a network, secret or config which is shared by all stacks,

@@ -72,11 +72,12 @@ impl AuditedRequest {
     /// Whether the request may have changed something other than the replicated cluster state.
     pub(super) fn has_side_effects(&self) -> bool {
         // Clients renew registrations constantly; the first registration and the removal are audited as state changes.
-        // The check of a deployment is a dry run, and a deployment is audited when it begins, not for its progress.
+        // Plans and checks are dry runs, and a deployment is audited when it begins, not for its progress.
         // A stack job makes requests of its own, which are audited under its caller's name.
         let is_exempt = matches!(
             self.route,
             "/api/services/register"
+                | "/x/v1/services/{id}/plan"
                 | "/x/v1/stacks/check"
                 | "/x/v1/stacks/{name}/plan"
                 | "/x/v1/stacks/{name}/apply"

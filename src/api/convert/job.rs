@@ -4,7 +4,6 @@ use serde_json::{Map, Value, json};
 
 use super::put;
 use crate::domain::service::UpdateState;
-use crate::domain::service::job::JobSchedule;
 use crate::domain::service::time_zone::TimeZoneDatabase;
 use crate::domain::{Service, ServiceSpec, Timestamp};
 use crate::state::State;
@@ -37,9 +36,7 @@ fn schedule_status(service: &Service, spec: &ServiceSpec, zones: &TimeZoneDataba
             "Ended": time(run.ended), "Error": run.error, "LeftOut": run.skipped,
         })
     });
-    let decided = service.cron_history.last_scheduled;
-    let schedule = JobSchedule::of(spec).ok().flatten().filter(|_| decided.0 > 0);
-    let next = schedule.and_then(|it| it.next(decided, zones));
+    let next = service.next_cron_run(spec, zones);
     json!({ "Next": next.and_then(time), "Runs": runs.collect::<Vec<_>>() })
 }
 

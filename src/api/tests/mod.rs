@@ -28,6 +28,7 @@ mod payload_users;
 mod policy;
 mod revocation;
 mod route_owners;
+mod service_actions;
 mod serving;
 #[path = "../../../tests/support/skip.rs"]
 mod skip;

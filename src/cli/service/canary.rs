@@ -108,8 +108,7 @@ pub(super) async fn run(
             follow::wait_for_convergence(shell, &id, follow, AwaitedServiceChange::Update).await
         }
         (CanaryAction::Promote, canary) => {
-            let mut spec = service.spec.clone();
-            spec.task_template = next.task_template.clone();
+            let spec = service.spec.with_version_of(next);
             update(shell, service, &spec, auth.as_deref()).await?;
             shell.out.line(name)?;
             // The canary keeps serving until the service's tasks run the new version.

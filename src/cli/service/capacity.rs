@@ -9,10 +9,7 @@ use clap::Args;
 use crate::api_types::services::ServiceCapacityResponse;
 use crate::cli::os;
 use crate::cli::shell::CommandContext;
-
-/// The highest replica count to which a service can be scaled without any confirmation prompt about the cluster's
-/// capacity.
-const MAX_UNCONFIRMED_REPLICAS: u64 = 20;
+use crate::domain::service::scale_risk::{MAX_UNCONFIRMED_REPLICAS, ScaleRisk};
 
 /// The `--yes` flag, which skips the confirmation prompt when the requested replicas exceed the cluster's capacity.
 #[derive(Args, Clone, Debug, Default)]
@@ -25,7 +22,7 @@ pub(crate) struct CapacityConfirmationFlags {
 /// Returns a message that the requested replica count exceeds the cluster's capacity, or `None` if all tasks fit.
 fn excess(capacity: ServiceCapacityResponse, name: &str, count: u64) -> Option<String> {
     let ServiceCapacityResponse { running, room } = capacity;
-    (count > room.max(running)).then(|| {
+    (ScaleRisk::of(running, count, room) == Some(ScaleRisk::ExceedsCapacity)).then(|| {
         format!("{name}: the cluster has capacity for {room} tasks, but {count} are requested")
     })
 }

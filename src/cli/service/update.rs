@@ -176,7 +176,7 @@ impl ServiceUpdateArgs {
             // Further changes apply to the canary's version.
             let mut next = service.spec.clone();
             if let Some(canary) = canary::find(shell, &next).await? {
-                next.task_template = canary.spec.task_template;
+                next = next.with_version_of(&canary.spec);
             }
             self.change(shell, &mut next).await?;
             return canary::run(shell, &service, &next, step, &self.follow).await;
@@ -332,16 +332,8 @@ impl KeyValueEditFlags {
             map.retain(|key, _| !remove.contains(key));
             map.extend(env::pairs(add));
         }
-        let variables = &mut container.env;
-        variables.retain(|known| !self.env_rm.iter().any(|name| name == env::name_of(known)));
-        for flag in &self.env_add {
-            let variable = env::variable(flag, lookup)?;
-            let name = env::name_of(&variable);
-            match variables.iter_mut().find(|known| env::name_of(known) == name) {
-                Some(known) => *known = variable,
-                None => variables.push(variable),
-            }
-        }
+        let added = self.env_add.iter().map(|flag| env::variable(flag, lookup));
+        spec.edit_environment(&added.collect::<Result<Vec<_>, _>>()?, &self.env_rm);
         Ok(())
     }
 }

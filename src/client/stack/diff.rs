@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::changes::changes;
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
 use super::scaling::AutoscalePolicyChange;
+use crate::domain::service::changes::changes;
 use crate::domain::service::versions::TaskSpecDifference;
 use crate::domain::stack::{RecordedService, StackSnapshot};
 

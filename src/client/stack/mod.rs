@@ -10,7 +10,6 @@
 
 pub(crate) mod build;
 mod canaries;
-mod changes;
 mod checks;
 mod current_state;
 pub(crate) mod default_files;

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 pub(crate) use self::step::{DesiredStackObject, ObjectKind, PlanAction, PlanStep};
-use super::changes::changes;
 use super::preserve::preserve_external_changes;
 use super::relative_paths::RelativePathOutcome;
 use super::scaling::{self, AutoscalePolicyChange};
@@ -17,6 +16,7 @@ use crate::client::reply;
 use crate::domain::container::ConfigReference;
 use crate::domain::secret::reference::SecretOrConfigReference;
 use crate::domain::service::DEPENDS_ON;
+use crate::domain::service::changes::changes;
 use crate::domain::service::versions::TaskSpecDifference;
 pub(super) use crate::domain::stack::labels::{
     LABEL_FILE_REPLICAS, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_VERSION_OF,

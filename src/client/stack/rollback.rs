@@ -9,11 +9,12 @@ use super::plan::{
     StackPlan,
 };
 use super::scaling::AutoscalePolicyChange;
-use super::{canaries, changes, hooks, jobs, show};
+use super::{canaries, hooks, jobs, show};
 use crate::client::engine_api::services::ServiceUpdateOptions;
 use crate::client::observer::ClientWithOutputObserver;
 use crate::client::reply;
 use crate::domain::ServiceSpec;
+use crate::domain::service::changes;
 use crate::domain::service::versions::TaskSpecDifference;
 
 /// Returns the sequence number of the stack deployment that last changed a service spec, which is stored in a label.

@@ -3,13 +3,13 @@
 
 use anyhow::Context;
 
-use super::changes::FieldChange;
 use super::rollback::deploy_number;
 use crate::client::Client;
 use crate::client::extensions::services::ReplicasAfterAutoscaling;
 use crate::client::reply;
 use crate::domain::ServiceSpec;
 use crate::domain::service::autoscale::Autoscale;
+use crate::domain::service::changes::FieldChange;
 use crate::domain::stack::labels::{LABEL_AUTOSCALE, LABEL_PREVIOUS_AUTOSCALE};
 use crate::manifest::StackService;
 

@@ -38,6 +38,11 @@ impl ServiceSpec {
         key.is_some_and(|key| aliases.any(|alias| alias == key))
     }
 
+    /// Returns this spec with the version of another one: its task template, but not its name, labels, mode or ports.
+    pub(crate) fn with_version_of(&self, other: &Self) -> Self {
+        Self { task_template: other.task_template.clone(), ..self.clone() }
+    }
+
     /// Turns the spec of a service's new version into that of its managed canary, which gets `percent` of the traffic and
     /// of the service's `replicas`. The canary publishes no ports and has no routes of its own.
     pub(crate) fn into_managed_canary(mut self, percent: u32, replicas: u64) -> Self {

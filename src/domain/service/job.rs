@@ -308,6 +308,16 @@ impl JobRun {
 }
 
 impl Service {
+    /// The time at which the next run of a cron job is due; `None` if the job is suspended or has no schedule.
+    pub(crate) fn next_cron_run(
+        &self,
+        spec: &ServiceSpec,
+        zones: &TimeZoneDatabase,
+    ) -> Option<Timestamp> {
+        let decided = self.cron_history.last_scheduled;
+        JobSchedule::of(spec).ok().flatten().filter(|_| decided.0 > 0)?.next(decided, zones)
+    }
+
     /// Whether a task belongs to the job's current or most recent run. Always true for other services.
     #[must_use]
     pub fn is_in_current_run(&self, task: &Task) -> bool {

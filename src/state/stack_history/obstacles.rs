@@ -72,7 +72,7 @@ impl State {
     }
 
     /// Names the volumes whose data a service with this spec could not reach, or would be free to leave.
-    fn unreachable_data(&self, spec: &ServiceSpec) -> Vec<String> {
+    pub(crate) fn unreachable_data(&self, spec: &ServiceSpec) -> Vec<String> {
         let current = self.service_named(&spec.name).and_then(|it| self.current_spec(it));
         let is_bound = |spec: &ServiceSpec, source: &str| {
             let sources = spec.tied_sources(&spec.labels);

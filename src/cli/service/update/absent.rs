@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::lists::is_removed_host;
 use super::{ServiceUpdateArgs, is_removed_port, kind_of};
 use crate::domain::ServiceSpec;
-use crate::values::env;
+use crate::domain::service::action::variable_name;
 
 impl ServiceUpdateArgs {
     /// Returns a warning for each removal flag of `swarm service update`, such as `--env-rm`, that matches nothing in the
@@ -33,7 +33,7 @@ impl ServiceUpdateArgs {
         check("container-label", &maps.container_label_rm, &|it| labels.contains_key(it));
         check("sysctl", &maps.sysctl_rm, &|it| container.sysctls.contains_key(it));
         let variables = &container.env;
-        check("env", &maps.env_rm, &|it| variables.iter().any(|known| env::name_of(known) == it));
+        check("env", &maps.env_rm, &|it| variables.iter().any(|known| variable_name(known) == it));
         let constraints = task.placement.iter().flat_map(|it| &it.constraints);
         let constraints: Vec<&String> = constraints.collect();
         check("constraint", &lists.constraint_rm, &|it| constraints.contains(&it));

@@ -3,9 +3,9 @@
 use serde_json::Value;
 
 pub(crate) use crate::client::engine_api::objects::ObjectKind;
-use crate::client::stack::changes::FieldChange;
 use crate::client::stack::scaling::AutoscalePolicyChange;
 use crate::domain::ServiceSpec;
+use crate::domain::service::changes::FieldChange;
 
 /// The change that a step of a deployment plan makes to a network, secret, config or service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,19 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::client::image::RESOLVED_DIGEST_FIELD;
+use super::image::RESOLVED_DIGEST_FIELD;
 use crate::domain::ServiceSpec;
 use crate::domain::secret::masking::is_credential_name;
 use crate::domain::service::DEPENDS_ON;
 use crate::domain::service::policy::UpdatePolicy;
 use crate::domain::stack::labels::{BOOKKEEPING_LABELS, LABEL_LAST_DEPLOY};
-use crate::values::units;
+use crate::domain::text::units;
 
 /// A field of a service spec that a deployment changes, with its old and new value. A value is `None` where the field is
 /// absent.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(crate) struct FieldChange {
     pub(crate) field: String,
     pub(crate) from: Option<String>,
@@ -30,7 +32,7 @@ const ITEM_KEY_FIELDS: [&str; 6] =
 const OMITTED_PATH_PREFIXES: [&str; 2] = ["TaskTemplate.ContainerSpec.", "TaskTemplate."];
 
 /// Returns the fields that differ between two service specs; `networks` maps network IDs to names.
-pub(super) fn changes(
+pub(crate) fn changes(
     from: &ServiceSpec,
     to: &ServiceSpec,
     networks: &BTreeMap<&str, &str>,
@@ -61,6 +63,15 @@ pub(super) fn changes(
         }
     };
     differ.map(change).collect()
+}
+
+/// Returns the fields of a service spec that have a value, by the paths that [`changes`] uses; `networks` maps network
+/// IDs to names.
+pub(crate) fn spec_fields(
+    spec: &ServiceSpec,
+    networks: &BTreeMap<&str, &str>,
+) -> BTreeMap<String, String> {
+    fields(normalized(spec), networks)
 }
 
 /// Normalizes a spec for comparison: fills in defaults and removes a deployment's bookkeeping labels.

@@ -1,0 +1,197 @@
+//! The responses of `GET /x/v1/services/{id}` and `GET /x/v1/services/{id}/configuration`. Times are in RFC 3339 format.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::map::ClusterOverviewExternalInstance;
+use super::status::StatusAlarm;
+use crate::domain::container::MountKind;
+use crate::domain::service::PortConfig;
+use crate::domain::service::autoscale::Autoscale;
+use crate::domain::service::changes::FieldChange;
+
+/// The response to `GET /x/v1/services/{id}`: a service's condition, its tasks, and the objects that it uses.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceDetailResponse {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// The version of the service, with which an action detects a concurrent change.
+    pub(crate) version: u64,
+    pub(crate) created_at: String,
+    /// The kinds of action that apply to the service now, such as `scale`, whether or not the caller may take them.
+    pub(crate) actions: Vec<String>,
+    /// The number of replicas or, for a replicated job, of completions.
+    pub(crate) replicas: Option<u64>,
+    pub(crate) condition: ServiceCondition,
+    /// The last rolling update or rollback, unless the service was changed afterwards.
+    pub(crate) rollout: Option<ServiceRollout>,
+    /// The tasks that should run, by slot, followed by the ended ones, newest first.
+    pub(crate) tasks: Vec<ServiceTaskRow>,
+    /// The images of the spec versions that the tasks run, by version number.
+    pub(crate) images: BTreeMap<u64, String>,
+    /// The number of the current spec version.
+    pub(crate) current_spec: u64,
+    pub(crate) ports: Vec<PortConfig>,
+    pub(crate) mounts: Vec<ServiceMountRow>,
+    pub(crate) secrets: Vec<String>,
+    pub(crate) configs: Vec<String>,
+    /// The names of the services that depend on this one, as far as the caller may see them.
+    pub(crate) dependents: Vec<String>,
+    /// The network policy rules that name the service, as far as the caller may see them.
+    pub(crate) network_rules: Vec<String>,
+    pub(crate) autoscaling: Option<ServiceAutoscaling>,
+    pub(crate) canaries: Vec<ServiceCanaryRow>,
+    pub(crate) cron: Option<CronJobDetail>,
+    /// The instances of an external service.
+    pub(crate) instances: Vec<ClusterOverviewExternalInstance>,
+}
+
+/// What is wrong with a service, in the words of `swarm status`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceCondition {
+    /// Why the service is not in its desired state, and what to do; absent if it is, or if its tasks are only starting.
+    pub(crate) problem: Option<String>,
+    pub(crate) alarms: Vec<StatusAlarm>,
+    /// Advice that does not make the service unhealthy.
+    pub(crate) hints: Vec<String>,
+    /// The IDs of the ended tasks that explain why slots do not work now, newest first.
+    pub(crate) failed_tasks: Vec<String>,
+}
+
+/// The state of a service's last rolling update or rollback.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceRollout {
+    /// Docker's word for the state, such as `updating` or `rollback_completed`.
+    pub(crate) state: String,
+    pub(crate) message: String,
+    pub(crate) started_at: Option<String>,
+    pub(crate) completed_at: Option<String>,
+}
+
+/// A task of a service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceTaskRow {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    /// The name of the task's slot, such as `web.2`, or `web.host-1` in a global service.
+    pub(crate) name: String,
+    /// The name of the task's node.
+    pub(crate) node: Option<String>,
+    pub(crate) state: String,
+    pub(crate) role: TaskRowRole,
+    /// The number of the spec version that the task runs.
+    pub(crate) spec: u64,
+    /// Whether the task's spec version differs from the current one in a way that requires replacing the task.
+    pub(crate) outdated: bool,
+    /// The number of the cron job run that the task belongs to.
+    pub(crate) run: Option<u64>,
+    pub(crate) error: String,
+    pub(crate) exit_code: Option<i64>,
+    /// Whether the kernel killed the task's container for lack of memory.
+    pub(crate) out_of_memory: bool,
+    /// When the task reached its state.
+    pub(crate) since: String,
+}
+
+/// What a task contributes to its service now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum TaskRowRole {
+    /// The task runs and may receive connections.
+    Serving,
+    /// The task waits for a node.
+    Unscheduled,
+    /// The task has a node, but does not run or is not ready.
+    Starting,
+    /// A user has paused the task's container.
+    Paused,
+    /// The task's node is unreachable, so its state is unknown.
+    Unreachable,
+    /// The task has ended or is being stopped.
+    Ended,
+}
+
+/// A mount of one of a service's containers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceMountRow {
+    pub(crate) kind: MountKind,
+    /// The volume, host path or image, as the spec names it.
+    pub(crate) source: String,
+    pub(crate) target: String,
+    pub(crate) read_only: bool,
+    /// The names of the volumes that the source stands for, each with the nodes on which the cluster has recorded its data.
+    pub(crate) volumes: BTreeMap<String, Vec<String>>,
+}
+
+/// The autoscaling policy of a service, and the autoscaler's last decision.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceAutoscaling {
+    pub(crate) policy: Autoscale,
+    /// The reason for the last change of the number of replicas.
+    pub(crate) message: Option<String>,
+    pub(crate) changed_at: Option<String>,
+}
+
+/// A canary of a service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceCanaryRow {
+    pub(crate) name: String,
+    /// The percentage of the primary service's clients that the canary gets.
+    pub(crate) percent: u32,
+    /// Whether `swarm service update --canary` created the canary, so that it can be promoted and aborted.
+    pub(crate) managed: bool,
+    /// Whether the primary service's spec already has the canary's version.
+    pub(crate) promoted: bool,
+}
+
+/// The schedule and the recent runs of a cron job.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CronJobDetail {
+    /// The cron expression and its time zone; absent if the schedule was removed.
+    pub(crate) schedule: Option<String>,
+    pub(crate) suspended: bool,
+    pub(crate) next: Option<String>,
+    /// The recent runs, newest first.
+    pub(crate) runs: Vec<CronJobRunRow>,
+}
+
+/// A run of a cron job.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CronJobRunRow {
+    pub(crate) number: u64,
+    /// The scheduled time; absent if a user started the run.
+    pub(crate) due: Option<String>,
+    pub(crate) began: Option<String>,
+    /// When the run ended; absent while it is in progress.
+    pub(crate) ended: Option<String>,
+    /// Why the run failed; empty if it did not.
+    pub(crate) error: String,
+    /// The number of runs that were skipped while this one was in progress.
+    pub(crate) skipped: u32,
+}
+
+/// The response to `GET /x/v1/services/{id}/configuration`. An account that may not change the service gets the values
+/// that `swarm service inspect` shows to it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceConfigurationResponse {
+    /// The version of the service, with which an action detects a concurrent change.
+    pub(crate) version: u64,
+    /// The values of the current spec by field path, such as `Image` or `Env.LOG_LEVEL`.
+    pub(crate) fields: BTreeMap<String, String>,
+    /// The differences from the spec that a rollback would restore; absent if there is no such spec.
+    pub(crate) changes: Option<Vec<FieldChange>>,
+    /// Whether sensitive values were replaced by a placeholder.
+    pub(crate) redacted: bool,
+}

@@ -1,0 +1,44 @@
+//! Tells the task failures that still affect a service from those that a later task has overcome.
+
+use std::collections::BTreeMap;
+
+use crate::domain::task::Slot;
+use crate::domain::{Service, Task, TaskState, Timestamp};
+use crate::state::State;
+
+/// Returns the ended tasks that explain why slots of a service do not work now: at most one for each slot, newest first.
+pub(crate) fn current_failures<'a>(
+    state: &'a State,
+    service: &Service,
+    now: Timestamp,
+) -> Vec<&'a Task> {
+    let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
+    for task in state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove) {
+        slots.entry(task.slot).or_default().push(task);
+    }
+    let failures = slots.values().filter_map(|tasks| failure_of_slot(service, tasks, now));
+    let mut failures: Vec<&Task> = failures.filter(|it| !state.is_outdated(service, it)).collect();
+    failures.sort_by_key(|task| std::cmp::Reverse(task.status.at));
+    failures
+}
+
+fn failure_of_slot<'a>(service: &Service, tasks: &[&'a Task], now: Timestamp) -> Option<&'a Task> {
+    let is_job = service.job.is_some();
+    // A container that keeps exiting with status 0 is in a crash loop too.
+    let is_exit_failure = !is_job && tasks.iter().any(|task| task.is_restarting(now));
+    let has_failed = |task: &&Task| match task.status.state {
+        TaskState::Failed | TaskState::Rejected => true,
+        TaskState::Complete => is_exit_failure,
+        _ => false,
+    };
+    let failed = tasks.iter().copied().filter(has_failed).max_by_key(|it| it.meta.created_at)?;
+    let has_recovered = tasks.iter().any(|task| {
+        let works = if is_job {
+            task.status.state == TaskState::Complete
+        } else {
+            task.status.serves() && !task.is_restarting(now)
+        };
+        works && task.meta.created_at > failed.meta.created_at
+    });
+    (!has_recovered && !service.is_stopped(failed.slot)).then_some(failed)
+}
