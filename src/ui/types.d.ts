@@ -38,6 +38,10 @@ export interface Service {
   Networks: string[];
   Stack: string | null;
   DependsOn?: string[];
+  /** The cron expression of a cron job. */
+  Schedule?: string;
+  /** The name of a canary's primary service. */
+  CanaryOf?: string;
   /** The endpoints of an external service. */
   Instances: { Address: string; Health: string; Message: string }[];
 }
@@ -94,7 +98,7 @@ export interface ClusterStatus {
     Managers: { Total: number; Reachable: number; Quorum: number };
     Services: { Total: number; Behind: number };
     Hints: { Service: string; Text: string }[];
-    Behind: { Service: string; Reason: string }[];
+    Behind: { Service: string; Reason: string; Failing: boolean }[];
   } | null;
 }
 

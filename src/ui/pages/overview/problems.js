@@ -28,11 +28,11 @@ const MAX_OUTPUTS = 3;
  */
 function serviceProblems({ services }, status) {
   // The status has reasons with remedies, but only for the first few services.
-  const reasons = new Map(status?.Cluster?.Behind.map((it) => [it.Service, it.Reason]));
+  const reasons = new Map(status?.Cluster?.Behind.map((it) => [it.Service, it]));
   return [...services.values()].flatMap((service) => {
-    const tone = serviceTone(service), reason = reasons.get(service.Name) || service.Reason;
+    const tone = serviceTone(service), reason = reasons.get(service.Name)?.Reason || service.Reason;
     // A service with all its tasks can still have a problem, such as a crash loop or a route that fails.
-    const hasOtherProblem = reason !== service.Reason && reason.includes("`");
+    const hasOtherProblem = reasons.get(service.Name)?.Failing;
     if (tone === "bad" || hasOtherProblem) return [{ service, tone: /** @type {Tone} */ ("bad"), reason: reason || service.Message || "" }];
     return tone === "busy" && !service.Completed ? [{ service, tone, reason: reason || service.Message || "" }] : [];
   }).sort((a, b) => toneRank(a.tone) - toneRank(b.tone) || compareNames(a.service.Name, b.service.Name));

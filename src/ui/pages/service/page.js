@@ -1,5 +1,75 @@
-import { Page } from "../../components/layout.js";
-import { html } from "../../lib/html.js";
+// The page of a service: its heading with the actions, and its tabs.
 
-/** @param {import("../../types.js").PageProps} props */
-export default ({ path }) => html`<${Page} title="service/page">${path.join("/")}<//>`;
+import { ServiceCharts } from "../../components/charts/panels.js";
+import { Card, EmptyState, Loaded, Page, Tabs } from "../../components/layout.js";
+import { ServiceLink } from "../../components/links.js";
+import { LogViewer } from "../../components/logs/viewer.js";
+import { Badge } from "../../components/status.js";
+import { apiPath } from "../../lib/api.js";
+import { findByName, useCluster } from "../../lib/cluster.js";
+import { shortImage } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { useResource } from "../../lib/resource.js";
+import { href } from "../../lib/router.js";
+import { mayOnService } from "../../lib/session.js";
+import { ActionButtons } from "./actions.js";
+import { Configuration } from "./configuration.js";
+import { Overview } from "./overview.js";
+import { Runs } from "./runs.js";
+import { kindOf, stateOf, taskCounts } from "./summary.js";
+
+/** @import { Resource } from "../../lib/resource.js" */
+/** @import { PageProps, Service } from "../../types.js" */
+/** @import { ServiceConfiguration, ServiceDetail } from "./types.js" */
+
+/** @param {PageProps} props */
+export default function ServicePage({ path: [name, tab] }) {
+  const service = findByName(useCluster().services, name);
+  if (service) return html`<${ExistingService} key=${service.ID} service=${service} tab=${tab} />`;
+  return html`
+    <${Page} title=${name} parents=${[["Services", href(["services"])]]}>
+      <${Card}>
+        <${EmptyState} title="There is no such service" icon="service">
+          It may have been removed, or your account may not see it. <a href=${href(["services"])}>Show all services</a>
+        <//>
+      <//>
+    <//>`;
+}
+
+/** @param {{ service: Service, tab?: string }} props */
+function ExistingService({ service, tab }) {
+  const mayDeploy = mayOnService(service, "deploy"), hasTasks = service.Mode !== "external";
+  /** @type {Resource<ServiceDetail>} */
+  const resource = useResource(apiPath`/x/v1/services/${service.ID}`, {}, { refreshOn: service });
+  const detail = resource.data;
+  /** @type {Resource<ServiceConfiguration>} */
+  const configuration = useResource(mayDeploy || tab === "configuration" ? apiPath`/x/v1/services/${service.ID}/configuration` : null, {},
+    { refreshOn: detail?.Version, intervalMs: 30000 });
+  const { tone, label } = stateOf(service, Boolean(detail?.Condition.Problem || detail?.Condition.Alarms.length));
+  const parents = [["Services", href(["services"])], ...(service.Stack ? [[service.Stack, href(["stacks", service.Stack])]] : [])];
+  const counts = taskCounts(service);
+  const subtitle = html`
+    ${kindOf(service)}${service.CanaryOf && html` of <${ServiceLink} name=${service.CanaryOf} />`}
+    ${counts && ` · ${counts}${service.Completed ? "" : hasTasks ? " running" : " healthy"}`}
+    ${hasTasks && html` · <code title=${service.Image}>${shortImage(service.Image)}</code>`}`;
+  const tabs = [
+    ["", "Overview"], (service.Schedule || detail?.Cron) && ["runs", "Runs"], hasTasks && ["logs", "Logs"], hasTasks && ["metrics", "Metrics"],
+    ["configuration", "Configuration"],
+  ];
+  const content = () => {
+    switch (tab) {
+      case "logs": return html`<${LogViewer} service=${service.ID} />`;
+      case "metrics": return html`<${ServiceCharts} service=${service.ID} />`;
+      case "configuration":
+        return html`<${Loaded} resource=${configuration}>${(/** @type {ServiceConfiguration} */ data) => html`<${Configuration} name=${service.Name} configuration=${data} />`}<//>`;
+      default:
+        return html`<${Loaded} resource=${resource}>${(/** @type {ServiceDetail} */ data) => html`<${tab === "runs" ? Runs : Overview} service=${service} detail=${data} />`}<//>`;
+    }
+  };
+  return html`
+    <${Page} title=${service.Name} parents=${parents} subtitle=${subtitle} status=${html`<${Badge} tone=${tone}>${label}<//>`}
+      actions=${mayDeploy && detail && html`<${ActionButtons} detail=${detail} configuration=${configuration.data} />`}>
+      <${Tabs} base=${["services", service.Name]} current=${tab} tabs=${tabs} />
+      ${content()}
+    <//>`;
+}

@@ -1,0 +1,71 @@
+// Turns an action of `POST /x/v1/services/{id}/apply` into a dialog that shows the manager's plan for it.
+
+import { Notice } from "../../components/layout.js";
+import { Difference, Message } from "../../components/text.js";
+import { apiPath, change } from "../../lib/api.js";
+import { capitalize } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+
+/** @import { Action } from "../../components/action.js" */
+/** @import { ActionKind, FieldChange, ServiceActionPlan, ServiceDetail } from "./types.js" */
+
+/**
+ * @template Values
+ * @typedef {object} ServiceActionOptions
+ * @property {(values: Values) => ({ Kind: ActionKind } & Record<string, unknown>) | null} request `null` while the form asks for no change.
+ * @property {string} done What is announced afterwards.
+ * @property {number} [version] The version of the service that the form was filled from; by default that of the plan.
+ * @property {() => void} [onDone]
+ */
+
+/** @param {{ changes: FieldChange[] }} props */
+export function FieldChanges({ changes }) {
+  const lines = changes.flatMap(({ Field: field, From: from, To: to }) =>
+    [...(from === null ? [] : [`- ${field}: ${from}`]), ...(to === null ? [] : [`+ ${field}: ${to}`])]);
+  return html`<${Difference} label="Changed fields" lines=${lines} />`;
+}
+
+/** @param {{ plan: ServiceActionPlan }} props */
+const Plan = ({ plan }) => html`
+  ${plan.Changes.length > 0 && html`<${FieldChanges} changes=${plan.Changes} />`}
+  ${plan.Effects.map((effect) => html`<p><${Message} text=${effect} /></p>`)}
+  ${plan.Warnings.map((warning) => html`<${Notice} tone="warning"><${Message} text=${warning} /><//>`)}`;
+
+/**
+ * Reads the text of a number input.
+ * @param {string} text
+ * @param {string} subject
+ */
+export function wholeNumber(text, subject) {
+  if (!/^\d{1,9}$/.test(text)) throw new Error(capitalize(`the ${subject} must be a whole number of at most nine digits.`));
+  return Number(text);
+}
+
+/**
+ * @template {object} Values
+ * @param {ServiceDetail} detail
+ * @param {Omit<Action<Values>, "plan" | "run"> & ServiceActionOptions<Values>} options
+ * @returns {Action<Values>}
+ */
+export function plannedAction(detail, { request, done, version, onDone, ...dialog }) {
+  /** @type {WeakMap<Values, number>} The version of the service from which the plan for each state of the form was made. */
+  const plannedVersions = new WeakMap();
+  return {
+    ...dialog,
+    async plan(values) {
+      const action = request(values);
+      if (!action) return html`<p class="muted">Nothing is changed yet.</p>`;
+      /** @type {ServiceActionPlan} */
+      const plan = await change("POST", apiPath`/x/v1/services/${detail.ID}/plan`, { Action: action, Version: version });
+      plannedVersions.set(values, plan.Version);
+      return html`<${Plan} plan=${plan} />`;
+    },
+    async run(values) {
+      const action = request(values);
+      if (!action) return "Nothing was changed.";
+      await change("POST", apiPath`/x/v1/services/${detail.ID}/apply`, { Action: action, Version: plannedVersions.get(values) });
+      onDone?.();
+      return done;
+    },
+  };
+}

@@ -1,0 +1,72 @@
+// What is wrong with a service: the cause, the last output of a failed task, and what to do.
+
+import { ActionButton } from "../../components/action.js";
+import { Card, Notice } from "../../components/layout.js";
+import { NodeLink, TaskLink } from "../../components/links.js";
+import { LastOutput } from "../../components/logs/last-output.js";
+import { Message, RelativeTime } from "../../components/text.js";
+import { capitalize, plural } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { href } from "../../lib/router.js";
+import { mayOnService } from "../../lib/session.js";
+import { rollbackAction } from "./actions.js";
+import { stateOf } from "./summary.js";
+
+/** @import { Service } from "../../types.js" */
+/** @import { ServiceDetail, ServiceTask } from "./types.js" */
+
+const LAST_OUTPUT_LINES = 12;
+
+/**
+ * How a task has ended, and what it wrote last.
+ * @param {{ task: ServiceTask }} props
+ */
+export function FailedTask({ task }) {
+  const outcome = task.State === "rejected" ? "could not start" : task.OutOfMemory ? "ran out of memory" : task.ExitCode === null ? "failed" : "exited";
+  return html`
+    <p>
+      <${TaskLink} name=${task.ID}>${task.Name}<//> ${outcome}${task.ExitCode !== null && html` with <strong>status ${task.ExitCode}</strong>`}
+      ${task.Node && html` on <${NodeLink} name=${task.Node} />`}, <${RelativeTime} time=${task.Since} />.
+      ${task.OutOfMemory && " Raise its memory limit, or find out why it needs more."}
+    </p>
+    ${task.State !== "rejected" && html`<${LastOutput} key=${task.ID} task=${task.ID} lines=${LAST_OUTPUT_LINES} />`}`;
+}
+
+/**
+ * @param {Service} service
+ * @param {ServiceDetail} detail
+ */
+function titleOf(service, detail) {
+  if (/paused/.test(detail.Rollout?.State ?? "")) return detail.Rollout?.State === "paused" ? "The update is paused" : "The rollback is paused";
+  if (service.Completed) return "The job has a problem";
+  const missing = service.Wanted - service.Running, noun = service.Mode === "external" ? "instance" : "task";
+  if (missing <= 0) return detail.Condition.FailedTasks.length > 0 ? "Tasks keep failing" : "The service needs attention";
+  const state = noun === "task" ? "running" : "healthy";
+  return service.Running === 0 ? `No ${noun} is ${state}` : `${missing} of ${plural(service.Wanted, noun)} ${missing === 1 ? "is" : "are"} not ${state}`;
+}
+
+/** @param {{ service: Service, detail: ServiceDetail }} props */
+export function Trouble({ service, detail }) {
+  const { Problem: problem, Alarms: alarms, FailedTasks: failedTasks } = detail.Condition;
+  const failed = detail.Tasks.find((task) => task.ID === failedTasks[0]);
+  // A rollback is a likely remedy only if the failure came with an update.
+  const offersRollback = mayOnService(service, "deploy") && detail.Actions.includes("rollback") && /^(updating|paused|completed)$/.test(detail.Rollout?.State ?? "");
+  const actions = html`
+    ${failed && html`<a class="button" href=${href(["services", service.Name, "logs"])}>All logs</a>`}
+    ${offersRollback && html`<${ActionButton} action=${() => rollbackAction(detail)} label="Roll back to the previous version">Roll back<//>`}`;
+  return html`
+    ${problem && html`
+      <${Notice} tone=${stateOf(service, true).tone} title=${titleOf(service, detail)} actions=${actions}>
+        <p><${Message} text=${capitalize(problem)} /></p>
+        ${failed && html`<${FailedTask} task=${failed} />`}
+      <//>`}
+    ${alarms.map((alarm) => html`
+      <${Notice} key=${alarm.Name + alarm.Subject} tone=${alarm.Severity === "warning" ? "warning" : "bad"} title=${`Alarm: ${alarm.Name}`}
+        actions=${html`<span class="muted"><${RelativeTime} time=${alarm.Since} /></span>`}>
+        <${Message} text=${alarm.Text} />
+      <//>`)}`;
+}
+
+/** @param {{ hints: string[] }} props */
+export const Hints = ({ hints }) => hints.length > 0 && html`
+  <${Card} title="Hints">${hints.map((hint) => html`<p><${Message} text=${hint} /></p>`)}<//>`;
