@@ -12,7 +12,7 @@ use http::{StatusCode, header};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::access::masked_snapshot;
+use super::access::redacted;
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::ApiRequest;
@@ -94,7 +94,7 @@ pub(super) async fn of_deploy(
         stack_history::deploys(&read.view, &stack)?.into_iter().map(summary).collect();
     let visible = |number| -> Result<StackSnapshot, Error> {
         let snapshot = stack_history::snapshot(&read.view, &stack, number)?;
-        if req.by.caller.deploys_stack(&stack) { Ok(snapshot) } else { masked_snapshot(&snapshot) }
+        if req.by.caller.deploys_stack(&stack) { Ok(snapshot) } else { redacted(&snapshot) }
     };
     let (to, earlier) = (visible(number)?, last_in_effect(&deploys, number));
     let from = earlier.map(visible).transpose()?.unwrap_or_default();

@@ -93,8 +93,8 @@ pub(crate) struct ServiceTaskRow {
     pub(crate) run: Option<u64>,
     pub(crate) error: String,
     pub(crate) exit_code: Option<i64>,
-    /// Whether the kernel killed the task's container for lack of memory.
-    pub(crate) out_of_memory: bool,
+    /// What the exit code means, such as `could not find a command`.
+    pub(crate) exit_description: Option<String>,
     /// When the task reached its state.
     pub(crate) since: String,
 }

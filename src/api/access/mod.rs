@@ -24,7 +24,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 
 pub(super) use connection::RemoteConnection;
-pub(super) use redaction::{masked_snapshot, redacted_spec};
+pub(super) use redaction::redacted;
 use relayed::ForwardedReadRequest;
 
 use super::account_exec::ExecSessionRequest;

@@ -4,6 +4,8 @@
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::header;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::super::error::Error;
@@ -11,8 +13,7 @@ use super::super::route_entry::RouteAccessRule;
 use crate::app::authorization::{self, PermissionScope, ResourceKind};
 use crate::domain::access::{Account, NO_LABELS, Permission};
 use crate::domain::secret::masking::{HIDDEN, masked_label, masked_variable};
-use crate::domain::stack::StackSnapshot;
-use crate::domain::{Labels, ServiceId, ServiceSpec};
+use crate::domain::{Labels, ServiceId};
 use crate::state::State;
 
 /// The fields of a cluster and of its spec that every account may see; the others may hold URLs with passwords.
@@ -63,9 +64,10 @@ pub(super) async fn redact_response(
     Response::from_parts(parts, Body::from(format!("{value}\n")))
 }
 
-/// Returns a snapshot of a stack as viewers see it.
-pub(in crate::api) fn masked_snapshot(snapshot: &StackSnapshot) -> Result<StackSnapshot, Error> {
-    let mut value = serde_json::json!(snapshot);
+/// Returns a service spec, or a value that contains specs, as viewers see it. Responses that flatten or compare specs
+/// start from this, because [`redact_response`] cannot recognize the values in them.
+pub(in crate::api) fn redacted<T: Serialize + DeserializeOwned>(specs: &T) -> Result<T, Error> {
+    let mut value = serde_json::json!(specs);
     hide(&mut value);
     serde_json::from_value(value).map_err(|_| Error::internal("failed to redact the response"))
 }
@@ -125,16 +127,6 @@ fn redact_value(
             }
         }
     }
-}
-
-/// Returns a service spec as an account that may not change the service sees it. Responses that flatten or compare
-/// specs start from this, because [`redact_response`] cannot recognize the values in them.
-pub(in crate::api) fn redacted_spec(spec: &ServiceSpec) -> Result<ServiceSpec, Error> {
-    let redacted = serde_json::to_value(spec).and_then(|mut value| {
-        hide(&mut value);
-        serde_json::from_value(value)
-    });
-    redacted.map_err(|_| Error::internal("failed to redact the response"))
 }
 
 /// Removes the lists of containers and services that use a network, secret or config which is shared by all stacks,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::{Path, State};
 use axum::response::Response;
 
-use super::access::redacted_spec;
+use super::access::redacted;
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
@@ -75,9 +75,8 @@ pub(super) async fn configuration(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let service = lookup::service(&read.view, &text)?;
-    let redacted = req.by.caller.authorize_deploy(&read.view, service.id).is_err();
-    let visible =
-        |spec: &ServiceSpec| if redacted { redacted_spec(spec) } else { Ok(spec.clone()) };
+    let is_redacted = req.by.caller.authorize_deploy(&read.view, service.id).is_err();
+    let visible = |spec: &ServiceSpec| if is_redacted { redacted(spec) } else { Ok(spec.clone()) };
     let current = visible(&current_version(&read, service)?.spec)?;
     let previous = service.previous.and_then(|number| read.view.spec(service.id, number));
     let previous = previous.map(|version| visible(&version.spec)).transpose()?;
@@ -87,7 +86,7 @@ pub(super) async fn configuration(
         version: service.meta.spec_revision.0,
         fields: spec_fields(&current, &networks),
         changes: previous.map(|previous| changes(&previous, &current, &networks)),
-        redacted,
+        redacted: is_redacted,
     }))
 }
 

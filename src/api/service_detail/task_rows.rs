@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::api_types::service_detail::{ServiceTaskRow, TaskRowRole};
 use crate::domain::task::Slot;
+use crate::domain::task::exit_status::ProcessExit;
 use crate::domain::{Service, Task};
 use crate::health::name_of;
 use crate::state::State;
@@ -32,6 +33,8 @@ fn row(state: &State, service: &Service, task: &Task) -> ServiceTaskRow {
         (slot, _) => slot.to_string(),
     };
     let container = task.status.container.as_ref().filter(|_| task.status.state.is_terminal());
+    let exit = container
+        .and_then(|it| Some(ProcessExit { code: it.exit_code?, oom_killed: it.oom_killed }));
     ServiceTaskRow {
         id: task.id.to_string(),
         name: format!("{}.{slot}", service.name),
@@ -42,8 +45,8 @@ fn row(state: &State, service: &Service, task: &Task) -> ServiceTaskRow {
         outdated: state.is_outdated(service, task),
         run: (task.run > 0).then_some(task.run),
         error: task.status.error.clone(),
-        exit_code: container.and_then(|it| it.exit_code),
-        out_of_memory: container.is_some_and(|it| it.oom_killed),
+        exit_code: exit.map(|it| it.code),
+        exit_description: exit.map(ProcessExit::describe),
         since: task.status.at.to_string(),
     }
 }

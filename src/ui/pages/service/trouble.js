@@ -22,12 +22,11 @@ const LAST_OUTPUT_LINES = 12;
  * @param {{ task: ServiceTask }} props
  */
 export function FailedTask({ task }) {
-  const outcome = task.State === "rejected" ? "could not start" : task.OutOfMemory ? "ran out of memory" : task.ExitCode === null ? "failed" : "exited";
+  const outcome = task.State === "rejected" ? "could not start" : task.ExitDescription ?? "failed";
   return html`
     <p>
-      <${TaskLink} name=${task.ID}>${task.Name}<//> ${outcome}${task.ExitCode !== null && html` with <strong>status ${task.ExitCode}</strong>`}
-      ${task.Node && html` on <${NodeLink} name=${task.Node} />`}, <${RelativeTime} time=${task.Since} />.
-      ${task.OutOfMemory && " Raise its memory limit, or find out why it needs more."}
+      <${TaskLink} name=${task.ID}>${task.Name}<//>${task.Node && html` on <${NodeLink} name=${task.Node} />`}${` ${outcome} `}
+      <${RelativeTime} time=${task.Since} />${task.ExitCode !== null && html`, with <strong>status ${task.ExitCode}</strong>`}.
     </p>
     ${task.State !== "rejected" && html`<${LastOutput} key=${task.ID} task=${task.ID} lines=${LAST_OUTPUT_LINES} />`}`;
 }

@@ -41,7 +41,7 @@ export interface ServiceTask {
   Run: number | null;
   Error: string;
   ExitCode: number | null;
-  OutOfMemory: boolean;
+  ExitDescription: string | null;
   Since: string;
 }
 
