@@ -19,6 +19,8 @@ const BOX_HEIGHT = 52;
 const BOX_WIDTHS = [140, 190], GAP_WIDTHS = [36, 150];
 /** The room around the drawing, for the focus ring. */
 const MARGIN = 4;
+/** A drawing that is too wide shrinks to this scale, and then scrolls. */
+const MIN_SCALE = 0.8;
 const ARROW_LENGTH = 6;
 const MAX_OTHER_SERVICES = 12;
 
@@ -47,6 +49,7 @@ function Drawing({ vertices, edges }) {
     () => layOut(vertices.map((vertex) => vertex.id), edges, { boxHeight: BOX_HEIGHT, pinned: CLIENTS }), [vertices, edges]);
   const boxWidth = clamp(room / (1.35 * columnCount - 0.35), BOX_WIDTHS), gap = clamp((room - columnCount * boxWidth) / (columnCount - 1), GAP_WIDTHS);
   const [svgWidth, svgHeight] = [columnCount * (boxWidth + gap) - gap + 2 * MARGIN, height + 2 * MARGIN];
+  const scale = Math.min(1, Math.max(MIN_SCALE, (room + 2 * MARGIN) / svgWidth));
   const byId = new Map(vertices.map((vertex) => [vertex.id, vertex]));
 
   /** @param {(typeof paths)[number]} path */
@@ -80,7 +83,8 @@ function Drawing({ vertices, edges }) {
   const columnOf = (vertex) => boxes.get(vertex.id)?.column ?? 0;
   return html`
     <div ref=${container} class="graph-drawing">
-      <svg role="group" aria-label="Connections" width=${svgWidth} height=${svgHeight} viewBox="${-MARGIN} ${-MARGIN} ${svgWidth} ${svgHeight}">
+      <svg role="group" aria-label="Connections" width=${Math.floor(scale * svgWidth)} height=${Math.ceil(scale * svgHeight)}
+        viewBox="${-MARGIN} ${-MARGIN} ${svgWidth} ${svgHeight}">
         ${[...paths].sort((a, b) => a.edge.traffic - b.edge.traffic).map(drawEdge)}
         ${[...vertices].sort((a, b) => columnOf(a) - columnOf(b)).map(drawVertex)}
       </svg>

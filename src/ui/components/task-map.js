@@ -35,10 +35,12 @@ const nameInStack = ({ Name: name, Stack: stack }) => (stack && name.startsWith(
  */
 const taskCells = (state, tasks, omitsStack) => tasks.flatMap((task) => {
   const service = state.services.get(task.Service);
+  // A task that waits for its restart has no error of its own.
+  const reason = task.Error || (service?.Failing && task.State !== "running" ? service.Reason : "");
   return !service ? [] : {
     key: task.ID, service: service.ID, href: `#/tasks/${task.ID}`, tone: taskTone(task, service), name: taskName(state, task),
     text: `${omitsStack ? nameInStack(service) : service.Name}${task.Slot === null ? "" : `.${task.Slot}`}`,
-    state: `${task.Paused ? "paused" : task.State}${task.Error && ` (${task.Error})`}`,
+    state: `${task.Paused ? "paused" : task.State}${reason && ` (${reason})`}`,
   };
 });
 

@@ -11,7 +11,7 @@
 
 /** @typedef {{ from: string, to: string }} DirectedEdge */
 
-const VERTICAL_GAP = 14;
+const VERTICAL_GAP = 22;
 const SWEEPS = 6;
 
 /**
@@ -81,6 +81,24 @@ function arrange(column, wantedY) {
 }
 
 /**
+ * Moves the drawing to the top, and closes the empty bands that unconnected parts leave between them.
+ * @param {Placement[]} members
+ */
+function removeEmptyBands(members) {
+  /** @param {Placement} member */
+  const top = (member) => member.y - member.height / 2;
+  const spans = members.map((member) => ({
+    member, start: top(member), end: Math.max(member.y + member.height / 2, ...[...member.left, ...member.right].map((it) => it.y)),
+  })).sort((a, b) => a.start - b.start);
+  let shift = spans[0]?.start ?? 0, covered = shift;
+  for (const { member, start, end } of spans) {
+    shift += Math.max(0, start - covered - VERTICAL_GAP);
+    covered = Math.max(covered, end);
+    member.y = Math.round(member.y - shift);
+  }
+}
+
+/**
  * @template {DirectedEdge} Edge
  * @param {string[]} vertices
  * @param {Edge[]} edges Without loops.
@@ -111,8 +129,8 @@ export function layOut(vertices, edges, { boxHeight, pinned }) {
     for (const column of columns) arrange(column, (member) => barycentre(member, member.left));
     for (const column of [...columns].reverse()) arrange(column, (member) => barycentre(member, member.right));
   }
-  for (const column of columns) arrange(column, (member) => barycentre(member, [...member.left, ...member.right]));
-  const all = columns.flat(), top = Math.min(...all.map((it) => it.y - it.height / 2));
-  for (const member of all) member.y = Math.round(member.y - top);
+  for (const column of [...columns].reverse()) arrange(column, (member) => barycentre(member, [...member.left, ...member.right]));
+  const all = columns.flat();
+  removeEmptyBands(all);
   return { boxes, paths, columnCount: columns.length, height: Math.max(0, ...all.map((it) => it.y + it.height / 2)) };
 }

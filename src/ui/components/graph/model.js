@@ -1,7 +1,7 @@
 // The vertices and edges of the connection graph, from the services, the routes and the observed connections.
 
 import { sortedByName } from "../../lib/cluster.js";
-import { compareNames, plural } from "../../lib/format.js";
+import { compareNames, formatNumber, plural } from "../../lib/format.js";
 import { serviceTone, toneRank } from "../../lib/health.js";
 import { href } from "../../lib/router.js";
 
@@ -43,7 +43,7 @@ const MAX_CONNECTED_SERVICES = 40;
  */
 function serviceVertex(service) {
   const unit = service.Mode === "external" ? "healthy" : "running", tone = serviceTone(service);
-  const note = service.Completed ? service.Progress ?? "job" : service.Wanted === 0 ? "stopped" : `${service.Running} of ${service.Wanted} ${unit}`;
+  const note = service.Wanted > 0 ? `${service.Running} of ${service.Wanted} ${unit}` : service.Completed ? "idle job" : "stopped";
   return { id: service.ID, icon: "service", name: service.Name, note, tone, href: href(["services", service.Name]) };
 }
 
@@ -56,7 +56,7 @@ function routeVertex(route, requests) {
   const name = (route.Addresses[0] ?? route.Name).replace(/^https?:\/\//, "");
   /** @type {[Tone, string]} */
   const [tone, note] = route.Services.every((backend) => backend.Tasks === 0) ? ["bad", "no backend"]
-    : route.Certificate?.Error ? ["warning", "certificate error"] : ["good", requests > 0 ? `${plural(requests, "request")}/min` : "no requests"];
+    : route.Certificate?.Error ? ["warning", "TLS problem"] : ["good", requests > 0 ? `${formatNumber(requests)} req/min` : "no requests"];
   return { id: `route ${name}`, icon: "route", name, note, tone, href: href(["routes"], { filter: name }) };
 }
 
@@ -112,7 +112,9 @@ export function connectionGraph(services, { routes, links, stack }) {
   for (const { from, to } of edges) {
     if ((chosen.has(from) || chosen.has(to)) && drawn.size < 2 * MAX_CONNECTED_SERVICES) drawn.add(from).add(to);
   }
-  const shownEdges = edges.filter((edge) => drawn.has(edge.from) && drawn.has(edge.to)).sort((a, b) => compareNames(a.from + a.to, b.from + b.to));
+  /** @param {Edge} edge */
+  const nameOf = (edge) => `${vertices.get(edge.from)?.name} ${vertices.get(edge.to)?.name}`;
+  const shownEdges = edges.filter((edge) => drawn.has(edge.from) && drawn.has(edge.to)).sort((a, b) => compareNames(nameOf(a), nameOf(b)));
   const shown = new Set(shownEdges.flatMap((edge) => [edge.from, edge.to]));
   return {
     connected: [...vertices.values()].filter((vertex) => shown.has(vertex.id)),
