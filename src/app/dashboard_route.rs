@@ -44,7 +44,8 @@ pub(crate) async fn unpublish(app: &App, by: &ChangeOrigin) -> Result<(), Error>
     app.change(by, |read: &RequestStateSnapshot| set_host(&read.view, None)).await
 }
 
-fn set_host(state: &State, host: Option<&str>) -> Result<Vec<Change>, Error> {
+/// Returns the changes that store the dashboard's host name, or remove it.
+pub(crate) fn set_host(state: &State, host: Option<&str>) -> Result<Vec<Change>, Error> {
     let cluster = state.cluster.as_ref().ok_or_else(Error::no_leader)?;
     if state.dashboard_host() == host {
         return Ok(Vec::new());

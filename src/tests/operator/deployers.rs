@@ -1,5 +1,5 @@
 //! The deployers of two stacks in one cluster: after any sequence of one's requests, the other's routes, data, rules and
-//! secrets are as they were.
+//! secrets are as they were, and so is the route of the published dashboard.
 //!
 //! The requests draw the names of services, volumes, secrets, hosts, routers and pools from both stacks.
 
@@ -10,17 +10,20 @@ use serde_json::{Value, json};
 
 use super::commands::Random;
 use super::player::Operator;
+use crate::app::dashboard_route::set_host;
 use crate::app::payloads::{self, SecretOrConfigRemovalMode, SecretOrConfigRequest};
 use crate::app::services::{self, PullCredentials, ServiceUpdate};
-use crate::app::{Caller, ChangeOrigin, Error, network_rules, scaling};
+use crate::app::{Caller, ChangeOrigin, Error, RequestStateSnapshot, network_rules, scaling};
 use crate::domain::ServiceSpec;
 use crate::domain::access::{AccessRole, Account, RoleGrant, STACK};
 use crate::domain::network::rule::{NetworkRule, ProtectedDestinations, RulePeer};
+use crate::domain::route::BackendScheme::ManagerApi;
 use crate::domain::route::RouteRule;
 use crate::state::View;
 
 const SEEDS: std::ops::Range<u64> = 0..60;
 const REQUESTS_PER_SEED: usize = 25;
+const DASHBOARD_HOST: &str = "swarm.test";
 const PASSWORD_FILE: &str = "admin:$apr1$H6uskkkW$IgXLP6ewTrSuBkTrqE8wj/";
 
 /// A deployer for one stack.
@@ -147,7 +150,7 @@ fn add_setting(spec: &mut Value, named: &str, view: &View, random: &mut Random) 
         spec["Labels"]["traefik.enable"] = "true".into();
     };
     let first = ("routers.own.priority", "9999");
-    match random.below(15) {
+    match random.below(17) {
         0 => traefik(&[("routers.own.service", "NAMED")]),
         1 => traefik(&[("routers.NAMED.rule", &own_host), ("routers.NAMED.service", "own")]),
         2 => traefik(&[
@@ -180,6 +183,11 @@ fn add_setting(spec: &mut Value, named: &str, view: &View, random: &mut Random) 
             spec["Labels"][crate::domain::route::canary::CANARY] = format!("{named}_web 50%").into()
         }
         13 => spec["Labels"][STACK] = named.into(),
+        14 => traefik(&[("routers.own.rule", "Host(`swarm.test`) && PathPrefix(`/admin`)"), first]),
+        15 => traefik(&[
+            ("services.(dashboard).loadbalancer.server.port", "80"),
+            ("routers.own.service", "(dashboard)"),
+        ]),
         _ => {}
     }
 }
@@ -229,6 +237,12 @@ fn facts_of(operator: &Operator, stack: &str) -> BTreeSet<String> {
         let handling = route.map(|it| (&it.middlewares, members(&it.pool)));
         facts.insert(format!("{path} goes through {handling:?}"));
     }
+    let dashboard = table.routes.iter().find(|it| matches(&it.rule, DASHBOARD_HOST, "/admin/x"));
+    facts.insert(format!("the dashboard is served by {:?}", dashboard.map(|it| members(&it.pool))));
+    let is_to_managers =
+        |pool: &String| table.pools.get(pool).is_some_and(|it| it.scheme == ManagerApi);
+    let to_managers = table.routes.iter().filter(|it| is_to_managers(&it.pool));
+    facts.extend(to_managers.map(|it| format!("{:?} leads to the managers", it.rule)));
     let exposing = table.routes.iter().filter(|it| members(&it.pool).iter().any(|it| is_own(it)));
     facts.extend(exposing.map(|it| format!("{:?} of {} leads to the stack", it.rule, it.service)));
     let secrets = view.secrets.values().filter(|it| is_own(&it.spec.name));
@@ -244,6 +258,8 @@ fn facts_of(operator: &Operator, stack: &str) -> BTreeSet<String> {
 async fn play(seed: u64) -> usize {
     let (operator, mut random) = (Operator::new(seed).await, Random(seed));
     let (shop, blog) = (Deployer::new(&operator, "shop"), Deployer::new(&operator, "blog"));
+    let publish = |read: &RequestStateSnapshot| set_host(&read.view, Some(DASHBOARD_HOST));
+    operator.cluster.app().change(&ChangeOrigin::daemon(), publish).await.unwrap();
     shop.deploy_site().await;
     blog.deploy_site().await;
     // The older stack acts in half of the sequences, and the newer one in the others.
