@@ -46,11 +46,12 @@ export default function OverviewPage() {
       <${Problems} />
       ${!hasServices && html`<${FirstSteps} />`}
       <${KeyFigures} />
-      ${hasServices && html`
-        <${Columns} hasAside>
-          <${Card} title="Services and their connections"><${ConnectionGraph} /><//>
-          <div class="stacked"><${Card} title="Recent deploys"><${RecentDeploys} /><//><${Hints} /></div>
-        <//>`}
-      <${Card} title="Tasks by node"><${TaskMap} /><//>
+      <${Columns} hasAside>
+        <div class="stacked">
+          ${hasServices && html`<${Card} title="Services and their connections"><${ConnectionGraph} /><//>`}
+          <${Card} title="Tasks by node"><${TaskMap} /><//>
+        </div>
+        <div class="stacked"><${Card} title="Recent deploys"><${RecentDeploys} /><//><${Hints} /></div>
+      <//>
     <//>`;
 }
