@@ -104,6 +104,6 @@ function extendedColour(codes) {
 function nearestColour(channels) {
   const [low, high] = [Math.min(...channels), Math.max(...channels)];
   if (high - low <= high / 4) return "";
-  const code = channels.reduce((sum, value, bit) => sum + (value >= (low + high) / 2 ? 1 << bit : 0), 0);
+  const code = channels.reduce((sum, value, bit) => sum + (value > low + (high - low) / 3 ? 1 << bit : 0), 0);
   return COLOURS[code] ?? "";
 }

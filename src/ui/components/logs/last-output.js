@@ -2,7 +2,6 @@
 
 import { messageOf, readStream } from "../../lib/api.js";
 import { useCluster } from "../../lib/cluster.js";
-import { capitalize } from "../../lib/format.js";
 import { html, useEffect, useState } from "../../lib/html.js";
 import { CodeBlock, Message } from "../text.js";
 import { parseAnsi } from "./ansi.js";
@@ -43,7 +42,7 @@ export function LastOutput({ task, lines = 5 }) {
   return html`
     <div class="last-output">
       ${output.length > 0 && html`<${CodeBlock} label="Last output">${output.map((line) => html`<${OutputLine} line=${line} />`)}<//>`}
-      ${problem && html`<p class="muted"><${Message} text=${capitalize(problem)} /></p>`}
+      ${problem && html`<p class="muted"><${Message} text=${problem} /></p>`}
       ${!problem && output.length === 0 && html`<p class="muted">The task has written no output.</p>`}
     </div>`;
 }

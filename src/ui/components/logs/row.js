@@ -74,12 +74,14 @@ function createLineText(line, search) {
 /**
  * Returns a function that creates the rows of one viewer. Tasks get their colours in the order in which they appear.
  * @param {LogQuery} query
+ * @param {HTMLElement} container The parent of the rows, on which the width of the column of task names is set.
  * @returns {(line: LogLine) => HTMLElement}
  */
-export function rowFactory({ search, stack }) {
+export function rowFactory({ search, stack }, container) {
   const pattern = search ? new RegExp(escapePattern(search), "giu") : null;
   /** @type {Map<string, number>} */
   const colours = new Map();
+  let sourceWidth = 0;
   return (line) => {
     const colour = colours.get(line.Task) ?? colours.size % SOURCE_COLOURS;
     colours.set(line.Task, colour);
@@ -87,6 +89,10 @@ export function rowFactory({ search, stack }) {
     time.title = line.Time;
     const name = sourceName(line);
     const shortName = stack && name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name;
+    if (shortName.length > sourceWidth) {
+      sourceWidth = shortName.length;
+      container.style.setProperty("--log-source-width", `${sourceWidth + 2}ch`);
+    }
     const source = element("a", `log-source log-source-${colour}`, `${shortName} `);
     // Thousands of links must not lie in the way of the Tab key. The task filter leads to the same tasks.
     const title = `${name} on ${line.Node}, task ${line.Task.slice(0, 12)}, ${line.Stream}`;

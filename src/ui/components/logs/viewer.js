@@ -39,17 +39,18 @@ function download({ buffer, query }) {
   URL.revokeObjectURL(url);
 }
 
-/** @param {OpenLog} props */
-function Problems({ session }) {
-  const { phase, reason, notices } = useStore(session.status);
+/**
+ * Why lines are missing. It comes after the lines, so that its appearance does not move them.
+ * @param {OpenLog} props
+ */
+function MissingLines({ session }) {
+  const { notices } = useStore(session.status);
   const more = notices.length - MAX_LISTED_NOTICES;
-  return html`
-    ${phase === "failed" && html`<${Notice} tone="warning" title="The logs cannot be read"><${Message} text=${reason} /><//>`}
-    ${notices.length > 0 && html`
-      <${Notice} tone="warning" title="Some lines are missing">
-        ${notices.slice(0, MAX_LISTED_NOTICES).map((notice) => html`<p><${Message} text=${capitalize(notice.Message)} /></p>`)}
-        ${more > 0 && html`<p>And ${plural(more, "other reason")}.</p>`}
-      <//>`}`;
+  return notices.length > 0 && html`
+    <${Notice} tone="warning" title="Some lines are missing">
+      ${notices.slice(0, MAX_LISTED_NOTICES).map((notice) => html`<p><${Message} text=${notice.Message} /></p>`)}
+      ${more > 0 && html`<p>And ${plural(more, "other reason")}.</p>`}
+    <//>`;
 }
 
 /**
@@ -57,12 +58,14 @@ function Problems({ session }) {
  * @param {OpenLog} props
  */
 function Beginning({ session, viewport }) {
-  const { phase, older, olderError, scanLimit } = useStore(session.status), { lines } = useStore(viewport.position);
+  const { phase, reason, older, olderError, scanLimit } = useStore(session.status), { lines } = useStore(viewport.position);
   const { search, stream, since, until } = session.query;
   const limit = scanLimit > 0 && `The nodes examine the last ${plural(scanLimit, "line")} of each container; the command below reads all.`;
   if (lines === 0) {
     if (phase === "loading") return html`<${Loading} />`;
-    if (phase === "failed" || phase === "reconnecting") return null;
+    if (phase === "failed" || phase === "reconnecting") {
+      return html`<${EmptyState} icon="warning" title="The logs cannot be read"><${Message} text=${reason} /><//>`;
+    }
     const title = search || stream || since || until ? "No lines match the filters" : "No output";
     return html`<${EmptyState} title=${title}>${phase === "live" && "New lines appear here as they are written. "}${limit}<//>`;
   }
@@ -88,11 +91,15 @@ function stateBadge(phase, { isFollowing }) {
 
 /** @param {OpenLog & { focusLines: () => void }} props */
 function StatusBar({ session, viewport, focusLines }) {
-  const { phase, reason } = useStore(session.status), position = useStore(viewport.position);
+  const { phase, reason, notices } = useStore(session.status), position = useStore(viewport.position);
   const jump = () => { viewport.follow(); focusLines(); };
   return html`
     <div class="log-status">
-      <span role="status">${stateBadge(phase, position)} <span class="muted">${phase !== "failed" && capitalize(reason)}</span></span>
+      <span class="row" role="status">
+        ${stateBadge(phase, position)}
+        ${notices.length > 0 && html`<${Badge} tone="warning">Incomplete<//>`}
+        <span class="muted">${phase === "ended" ? capitalize(reason) : position.lines > 0 && reason}</span>
+      </span>
       <span class="muted log-count">${plural(position.lines, "line")}</span>
       <button type="button" class="quiet" disabled=${phase !== "live"} onClick=${() => (position.isFollowing ? viewport.pause() : viewport.follow())}>
         ${position.isFollowing ? "Pause" : "Follow"}
@@ -150,7 +157,7 @@ export function LogViewer(target) {
         </div>
         ${log && html`<${StatusBar} ...${log} focusLines=${() => scroller.current?.focus()} />`}
       </div>
-      ${log && html`<${Problems} ...${log} />`}
+      ${log && html`<${MissingLines} ...${log} />`}
       <${CommandLine} command=${command} />
     </div>`;
 }

@@ -45,7 +45,7 @@ export class LogViewport {
     this.#session = session;
     this.#scroller = scroller;
     this.#rows = rows;
-    this.#createRow = rowFactory(session.query);
+    this.#createRow = rowFactory(session.query, rows);
     session.view = { isFollowing: () => this.#checkFollowing(), renderedEnd: () => this.#end, linesChanged: () => this.#linesChanged() };
     const options = { signal: this.#listeners.signal, passive: true };
     scroller.addEventListener("scroll", () => this.#scrolled(), options);
