@@ -43,11 +43,12 @@ function download({ buffer, query }) {
  * Why lines are missing. It comes after the lines, so that its appearance does not move them.
  * @param {OpenLog} props
  */
-function MissingLines({ session }) {
+function MissingLines({ session, viewport }) {
   const { notices } = useStore(session.status);
   const more = notices.length - MAX_LISTED_NOTICES;
+  const retry = html`<button type="button" onClick=${() => { session.start(); viewport.follow(); }}>Try again</button>`;
   return notices.length > 0 && html`
-    <${Notice} tone="warning" title="Some lines are missing">
+    <${Notice} tone="warning" title="Some lines are missing" actions=${retry}>
       ${notices.slice(0, MAX_LISTED_NOTICES).map((notice) => html`<p><${Message} text=${notice.Message} /></p>`)}
       ${more > 0 && html`<p>And ${plural(more, "other reason")}.</p>`}
     <//>`;
