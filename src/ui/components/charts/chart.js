@@ -3,7 +3,7 @@
 import { html, useEffect, useRef, useState } from "../../lib/html.js";
 import { useStore } from "../../lib/store.js";
 import { theme } from "../../lib/theme.js";
-import { measuredValues, summarize } from "./definitions.js";
+import { drawnLimit, measuredValues, summarize } from "./definitions.js";
 
 /** @import { Plot } from "./plot.js" */
 /** @import { ChartDefinition, UsageSeries } from "./types.js" */
@@ -30,7 +30,11 @@ export function Chart(props) {
         <ul class="row chart-legend">
           ${chart.lines.map(({ label, values, color }) => html`
             <li><span class="chart-swatch chart-color-${color}"></span>${label} <strong>${format(values[index])}</strong></li>`)}
-          ${chart.limit && html`<li><span class="chart-swatch dashed"></span>${chart.limit.label} <strong>${format(chart.limit.value)}</strong></li>`}
+          ${chart.limit && html`
+            <li>
+              <span class="chart-swatch dashed" hidden=${drawnLimit(chart) === null}></span>
+              ${chart.limit.label} <strong>${format(chart.limit.value)}</strong>
+            </li>`}
         </ul>
         <${Canvas} ...${props} />`
       : html`<p class="chart-empty muted">${chart.emptyText}</p>`}

@@ -4,11 +4,20 @@ import { formatBytes, formatNumber, plural } from "../../lib/format.js";
 
 /** @import { ChartDefinition, ChartLine, SeriesValues, SubjectKind, UsageSeries } from "./types.js" */
 
+/** A limit is drawn once the usage has reached this share of it. Below that, it would flatten the line. */
+const SHARE_THAT_SHOWS_LIMIT = 0.05;
+
 /** @param {SeriesValues} values */
 export const measuredValues = (values) => values.filter((value) => value !== null);
 
 /** @param {ChartLine[]} lines */
 export const peakOf = (lines) => Math.max(0, ...lines.flatMap((line) => measuredValues(line.values)));
+
+/**
+ * Returns the limit that a chart draws, or `null` if it has none or the usage is far below it.
+ * @param {ChartDefinition} chart
+ */
+export const drawnLimit = ({ lines, limit }) => (limit && peakOf(lines) >= limit.value * SHARE_THAT_SHOWS_LIMIT ? limit.value : null);
 
 /**
  * Formats a latency without rounding it to whole seconds.

@@ -1,15 +1,13 @@
 // Draws one chart with uPlot. This module and the library are loaded with the first chart.
 
 import uPlot from "../../vendor/uplot.js";
-import { peakOf } from "./definitions.js";
+import { drawnLimit, peakOf } from "./definitions.js";
 
 /** @import { ChartDefinition, UsageSeries } from "./types.js" */
 
 const HEIGHT = 170;
 const FONT = "11px Inter, system-ui, sans-serif";
 const POWERS_OF_TWO = Array.from({ length: 56 }, (_, power) => 2 ** power);
-/** A limit is drawn once the usage has reached this share of it. Below that, it would flatten the line. */
-const SHARE_THAT_SHOWS_LIMIT = 0.05;
 
 /** Resolves when uPlot's style sheet has been loaded, or has failed to. */
 export const stylesLoaded = new Promise((resolve) => {
@@ -29,10 +27,7 @@ function colorOf(name) {
 }
 
 /** @param {ChartDefinition} chart */
-function topOfValueAxis({ lines, limit, minimumTop }) {
-  const peak = peakOf(lines);
-  return 1.1 * Math.max(peak, minimumTop, limit && peak >= limit.value * SHARE_THAT_SHOWS_LIMIT ? limit.value : 0);
-}
+const topOfValueAxis = (chart) => 1.1 * Math.max(peakOf(chart.lines), chart.minimumTop, drawnLimit(chart) ?? 0);
 
 /**
  * Returns the indexes of the values that have a gap on both sides, and so are not part of any line.
@@ -135,15 +130,14 @@ export class Plot {
    * @param {uPlot} plot
    */
   #drawMarkers(plot) {
-    const { ctx, bbox: { left, top, width, height } } = plot, ratio = uPlot.pxRatio, { limit } = this.#chart;
+    const { ctx, bbox: { left, top, width, height } } = plot, ratio = uPlot.pxRatio, limit = drawnLimit(this.#chart);
     /** @type {(x1: number, y1: number, x2: number, y2: number) => void} */
     const line = (x1, y1, x2, y2) => ctx.stroke(new Path2D(`M${x1} ${y1}L${x2} ${y2}`));
     ctx.save();
     ctx.setLineDash([4 * ratio, 3 * ratio]);
     Object.assign(ctx, { strokeStyle: this.#markerColor, fillStyle: this.#markerColor, lineWidth: ratio, textAlign: "left", textBaseline: "bottom" });
     ctx.font = FONT.replace("11", String(11 * ratio));
-    const limitY = limit ? plot.valToPos(limit.value, "y", true) : -1;
-    if (limitY >= top) line(left, limitY, left + width, limitY);
+    if (limit !== null) line(left, plot.valToPos(limit, "y", true), left + width, plot.valToPos(limit, "y", true));
     let labelsStart = left + width + 14 * ratio;
     for (const change of [...this.#series.Changes].reverse()) {
       const x = Math.round(plot.valToPos(change.At, "x", true)), labelWidth = ctx.measureText(change.Text).width;

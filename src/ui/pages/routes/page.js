@@ -7,7 +7,7 @@ import { ServiceLink } from "../../components/links.js";
 import { Badge, StatusDot } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { ExternalLink, Message, RelativeTime } from "../../components/text.js";
-import { capitalize, command, formatNumber, plural } from "../../lib/format.js";
+import { command, formatNumber, plural } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
@@ -57,7 +57,7 @@ const BackendName = ({ name }) => (name === DASHBOARD_SERVICE ? "Dashboard" : ht
 const LabelProblem = ({ note }) => html`
   <${Notice} tone=${note.DropsRoute ? "bad" : "warning"}
     title=${html`<${BackendName} name=${note.Service} />: ${note.DropsRoute ? "a route is not served" : "a route needs attention"}`}>
-    <p><code>${note.Label}</code> <${Message} text=${`${capitalize(note.Text)}.`} /></p>
+    <p><code>${note.Label}</code>: <${Message} text=${note.Text} /></p>
   <//>`;
 
 /** @param {{ summaries: RouteSummary[] }} props */
@@ -114,10 +114,13 @@ function certificateCell({ Certificate: certificate, HTTPS }) {
     failed: Until ? ["warning", "Renewal failed"] : ["bad", "Failed"],
     "not ordered": Until ? ["warning", "Not renewed"] : ["idle", "None"],
   }[State];
+  const reason = error && html`<small class="muted"><${Message} text=${error} /></small>`;
+  // A name for which no certificate is ordered, such as one in a private domain, is often intended.
+  if (tone === "idle") return html`<details><summary class="muted">None</summary>${reason}</details>`;
   return html`
     <${Badge} tone=${tone}>${label}<//>
     ${Until && html` <span class="muted">expires <${RelativeTime} time=${Until} /></span>`}
-    ${error && html`<small class="muted"><${Message} text=${`${capitalize(error)}.`} /></small>`}
+    ${reason}
     ${NextTry && html`<small class="muted">Next attempt ${Date.parse(NextTry) > Date.now() ? html`<${RelativeTime} time=${NextTry} />` : "now"}.</small>`}`;
 }
 

@@ -29,12 +29,13 @@ function summarize(route) {
  * @param {number} errors
  * @returns {{ tone: Tone, problem: string }}
  */
-function worstProblem({ Services, Certificate }, requests, errors) {
+function worstProblem({ Service, Services, Certificate }, requests, errors) {
   const failed = `${errors * 200 < requests ? "Under 1 %" : formatPercent(errors, requests)} of the requests failed.`;
   if (Services.every((backend) => backend.Tasks === 0)) return { tone: "bad", problem: "No task is ready to respond." };
   if (Certificate?.State === "failed" && !Certificate.Until) return { tone: "bad", problem: "The certificate could not be issued." };
   if (errors > 0) return { tone: errors >= requests * FAILING_ERROR_SHARE ? "bad" : "warning", problem: failed };
   if (Certificate?.Error && Certificate.Until) return { tone: "warning", problem: "The certificate is not being renewed." };
+  if (Service === DASHBOARD_SERVICE && Certificate?.Error) return { tone: "warning", problem: "The nodes have no certificate for HTTPS." };
   return { tone: Certificate?.State === "ordering" && !Certificate.Until ? "busy" : "good", problem: "" };
 }
 
