@@ -12,6 +12,7 @@ use super::extract::ApiRequest;
 use crate::api_types::git_sources::{
     ApiGitSource, GitCheckResponse, GitPauseRequest, GitSourcesResponse, GitWebhookSecretResponse,
 };
+use crate::app::dashboard_route;
 use crate::app::git_sources::webhook::{self, GitWebhookProof};
 use crate::app::git_sources::{self, GitCheckKind};
 use crate::app::{Caller, ReadConsistency};
@@ -145,7 +146,7 @@ pub(super) async fn enable_webhook(
 ) -> Result<Response, Error> {
     let (secret, managers) = webhook::enable(&ctx.app, &req.by, &stack).await?;
     let status = ctx.remote_api_port_status().await;
-    let dashboard_host = ctx.app.store()?.view().dashboard_host().map(str::to_owned);
+    let dashboard_host = dashboard_route::published_host(&ctx.app);
     let response = GitWebhookSecretResponse { secret, managers, dashboard_host, status };
     Ok(json(StatusCode::OK, &response))
 }

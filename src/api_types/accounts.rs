@@ -109,6 +109,9 @@ pub(crate) struct RemoteApiAccessDetails {
     pub(crate) managers: Vec<String>,
     /// The port of the remote API; 0 if it is disabled.
     pub(crate) port: u16,
+    /// The host name at which the dashboard is published, if it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) dashboard_host: Option<String>,
     #[serde(flatten)]
     pub(crate) status: RemoteApiPortStatus,
 }

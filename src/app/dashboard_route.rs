@@ -44,6 +44,11 @@ pub(crate) async fn unpublish(app: &App, by: &ChangeOrigin) -> Result<(), Error>
     app.change(by, |read: &RequestStateSnapshot| set_host(&read.view, None)).await
 }
 
+/// Returns the host name at which the dashboard is published, according to this manager's copy of the state.
+pub(crate) fn published_host(app: &App) -> Option<String> {
+    app.store().ok()?.view().dashboard_host().map(str::to_owned)
+}
+
 /// Returns the changes that store the dashboard's host name, or remove it.
 pub(crate) fn set_host(state: &State, host: Option<&str>) -> Result<Vec<Change>, Error> {
     let cluster = state.cluster.as_ref().ok_or_else(Error::no_leader)?;
@@ -73,8 +78,8 @@ fn obstacle(state: &State, host: &str, now: Timestamp) -> Option<String> {
         ));
     }
     if !spec.access.as_ref().is_some_and(|access| access.is_used(now)) {
-        let text = "no account could log in to the dashboard: create one first (`swarm user create \
-                    --help`), or add an identity provider";
+        let text = "no account could log in to the dashboard: create one and grant it a role first \
+                    (`swarm user add --help`), or add an identity provider";
         return Some(text.to_owned());
     }
     // A trusted proxy in front of the nodes may terminate TLS with a certificate of its own.

@@ -21,6 +21,7 @@ use crate::app::accounts::{
     self, AccessKeySecret, AccountUpdate, CreateKeyRequest, RemoteApiConnectionInfo, access,
 };
 use crate::app::authorization;
+use crate::app::dashboard_route;
 use crate::domain::Timestamp;
 use crate::domain::access::{AccessKey, Account};
 
@@ -131,6 +132,7 @@ pub(super) async fn connection_details(
         root: port.root_pem().to_owned(),
         managers: port.managers.iter().map(ToString::to_string).collect(),
         port: ctx.deps.control.access_port(),
+        dashboard_host: dashboard_route::published_host(&ctx.app),
         status: ctx.remote_api_port_status().await,
     }
 }

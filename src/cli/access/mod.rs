@@ -183,8 +183,11 @@ fn parse_lifetime(text: &str) -> Result<u64, String> {
     seconds.filter(|seconds| *seconds > 0).ok_or_else(wrong)
 }
 
-/// Returns the dashboard's URL, or `None` if the remote API port is disabled.
+/// Returns the dashboard's URL: at its host name if it is published, or else at the remote API port, unless that is disabled.
 fn dashboard_url(connection: &RemoteApiAccessDetails, address: Option<&str>) -> Option<String> {
+    if let Some(host) = &connection.dashboard_host {
+        return Some(format!("https://{host}/"));
+    }
     let host = address.or_else(|| connection.managers.first().map(String::as_str))?;
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     (connection.port != 0).then(|| format!("https://{host}:{}/", connection.port))

@@ -74,7 +74,7 @@ fn check_session(lab: &Lab, token: &str) {
 #[test]
 fn published_dashboard_survives_lost_managers_a_rotation_and_a_restore() {
     let lab = Lab::cluster(WORKER, 3);
-    lab.swarm(1, &["user", "add", "ada"]);
+    lab.swarm(1, &["user", "add", "--program", "ada"]);
     lab.swarm(1, &["grant", "ada", "admin"]);
     let token = lab.swarm(1, &["token", "create", "ada"]);
     let refused = lab.try_swarm(1, &["dashboard", "publish", HOST]);
