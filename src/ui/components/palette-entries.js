@@ -101,7 +101,7 @@ export function usePaletteEntries() {
       namedEntries(volumes.data, "volume", "volume", (name) => href(["volumes", name])),
       namedEntries(secrets.data, "secret", "secret", (name) => href(["secrets", name])),
       namedEntries(configs.data, "config", "config", (name) => href(["configs", name])),
-      namedEntries(accounts.data, "account", "access", (name) => href(["access", name])),
+      namedEntries(accounts.data, "account", "access", (name) => href(["access", "accounts", name])),
       logEntries(state), taskEntries(state),
     ].flat();
   }, [state, routes.data, volumes.data, secrets.data, configs.data, accounts.data]);
