@@ -31,9 +31,9 @@ browserTest("secrets and configs show their consumers, and are created and remov
   await assert.rejects(swarm("config", "inspect", name));
 
   await visit(page, `#/activity?filter=${name}`);
-  await page.getByText(`Config ${name} was removed`).waitFor();
+  await page.getByText(`Config ${name} was removed`, { exact: true }).waitFor();
   await swarm("config", "create", name, "-", { input: "again" });
-  await page.getByText(`Config ${name} was created`).nth(1).waitFor();
+  await page.getByText(`Config ${name} was created`, { exact: true }).nth(1).waitFor();
 
   await visit(page, `#/activity/audit?what=config&name=${name}`);
   const sentences = await page.locator(".sentence").allInnerTexts();
