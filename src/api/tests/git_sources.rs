@@ -115,3 +115,17 @@ async fn only_an_admin_chooses_build_nodes_and_only_git_jobs_use_them() {
     let refused = api.remote_request(&operator, Method::POST, &build, &Value::Null).await;
     assert!(refused.message().contains("only deployments from git"), "{refused:?}");
 }
+
+#[tokio::test]
+async fn the_credentials_of_a_followed_repository_are_in_use() {
+    let api = TestApi::manager().await;
+    api.create_stack_secret("shop_token", "shop").await;
+    api.post(SOURCE, &json!({"Url": URL, "Credentials": "shop_token"})).await;
+    let shown = api.get("/x/v1/secrets/shop_token").await.json();
+    assert_eq!(shown["Consumers"][0]["Kind"], "git-source");
+    assert_eq!(shown["Removal"], "needs-force");
+    let refused = api.delete("/secrets/shop_token").await;
+    assert!(refused.message().contains("the git repository of stack shop"), "{refused:?}");
+    api.delete(SOURCE).await;
+    assert_eq!(api.delete("/secrets/shop_token").await.status, StatusCode::NO_CONTENT);
+}
