@@ -12,9 +12,9 @@ import { Message, RelativeTime } from "./text.js";
  */
 export const alarmTone = (alarm) => (alarm.Severity === "critical" ? "bad" : "warning");
 
-/** @param {{ alarm: Alarm, subject?: Children }} props `subject` names the alarm's object, unless the page is about that object. */
-export const AlarmNotice = ({ alarm, subject }) => html`
+/** @param {{ alarm: Alarm, subject?: Children, links?: Children }} props `subject` names the alarm's object, unless the page is about it. */
+export const AlarmNotice = ({ alarm, subject, links }) => html`
   <${Notice} tone=${alarmTone(alarm)} title=${html`${subject}${subject && ": "}${alarm.Name}`}
-    actions=${html`<span class="muted"><${RelativeTime} time=${alarm.Since} /></span>`}>
+    actions=${html`<span class="muted"><${RelativeTime} time=${alarm.Since} /></span>${links}`}>
     <${Message} text=${alarm.Text} />
   <//>`;

@@ -39,7 +39,8 @@ export const GRANT_COLUMNS = [
   { label: "Role", cell: ({ Role }) => html`<strong>${Role}</strong>` },
   {
     label: "Scope",
-    cell: ({ Stack, Label }) => (Stack ? html`stack <${StackLink} name=${Stack} />` : Label ? html`label <code>${Label}</code>` : "whole cluster"),
+    cell: ({ Stack, Label }) => html`
+      <div class="grant-scope">${Stack ? html`stack <${StackLink} name=${Stack} />` : Label ? html`label <code>${Label}</code>` : "whole cluster"}</div>`,
   },
   { label: "Allows", cell: ({ Role, Exec }) => html`<span class="muted">${ROLES[Role]}${Exec && " Opens terminals in containers."}</span>` },
 ];

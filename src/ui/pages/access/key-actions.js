@@ -74,7 +74,7 @@ export const removeKey = ({ Name, Keys }, key) => ({
   command: () => command("token", "rm", Name, key.ID),
   plan: async () => html`
     <p>${key.Ended ? `The ${key.Kind} has expired, so no client is affected.` : `Clients with this ${key.Kind} are refused, and their open connections close.`}</p>
-    <p>${Name} keeps ${plural(Keys.filter((other) => other !== key && !other.Ended).length, "valid key")}.</p>
+    <p>${Name} has ${Keys.some((other) => other !== key && !other.Ended) ? "another" : "no other"} valid key.</p>
     ${key.Current && html`<${LockoutWarning}>You are logged in with this ${key.Kind}.<//>`}`,
   run: async () => {
     await change("DELETE", apiPath`/x/v1/users/${Name}/keys/${key.ID}`);

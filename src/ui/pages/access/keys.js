@@ -64,7 +64,7 @@ export function KeyTable({ rows, showsAccount, empty }) {
     { label: "Expires", sortBy: ({ key }) => Date.parse(key.Until), cell: ({ key }) => html`<${Expiry} accountKey=${key} />` },
     lastUseColumn(useKeyUsage(), (/** @type {KeyRow} */ { key }) => [key]),
     {
-      label: "Actions", hidesLabel: true, isNumeric: true,
+      label: "Actions", hidesLabel: true, isNumeric: true, isSecondary: showsAccount,
       cell: ({ account, key }) => html`<${ActionButton} label="Remove the ${key.Kind} ${key.ID}" action=${() => removeKey(account, key)}>Remove<//>`,
     },
   ];

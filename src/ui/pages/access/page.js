@@ -23,7 +23,7 @@ function Administration({ tab }) {
     : html`<${ActionButton} kind="primary" action=${addAccount}>Add an account<//>`;
   return html`
     <${Page} title="Access" subtitle="Who may use the cluster from other machines. Root on a manager needs no account." actions=${add}>
-      <${Tabs} base=${["access"]} current=${segment} tabs=${[["", "Accounts"], ["keys", "Tokens and certificates"], ["providers", "Identity providers"]]} />
+      <${Tabs} base=${["access"]} current=${segment} tabs=${[["", "Accounts"], ["keys", "Keys"], ["providers", "Identity providers"]]} />
       <${Loaded} resource=${resource}>${(/** @type {StoredAccount[]} */ accounts) => html`<${view} accounts=${accounts} />`}<//>
     <//>`;
 }

@@ -23,7 +23,7 @@ function ProviderCard({ provider, accounts }) {
   /** @type {Column<ClaimGrant>[]} */
   const columns = [
     { label: "Logins with the claims", cell: (grant) => html`<div class="row">${claimsOf(grant).map((claim) => html`<${Badge}>${claim}<//>`)}</div>` },
-    { label: "Get", cell: ({ Role, Account }) => (Role ? grantText(Role) : html`the roles of <${AccountLink} name=${Account} />`) },
+    { label: "Get", cell: ({ Role, Account }) => (Role ? grantText(Role) : html`<span class="linked-text">the roles of <${AccountLink} name=${Account} /></span>`) },
     {
       label: "Actions", hidesLabel: true, isNumeric: true,
       cell: (grant) => html`<${ActionButton} label="Revoke ${claimGrantText(grant)}" action=${() => revokeFromLogins(target, grant)}>Revoke<//>`,

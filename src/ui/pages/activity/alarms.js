@@ -1,10 +1,9 @@
-// The active alarms and firing alerts. The text of each says what is wrong and what to do.
+// The active alarms and firing alerts. Each links to the pages on which it can be looked into.
 
-import { Card, Loading, Notice } from "../../components/layout.js";
+import { AlarmNotice } from "../../components/alarm.js";
+import { Card, Loading } from "../../components/layout.js";
 import { StatusDot } from "../../components/status.js";
-import { Message, RelativeTime } from "../../components/text.js";
 import { findByName, useCluster, useConnection } from "../../lib/cluster.js";
-import { capitalize } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 
@@ -39,12 +38,7 @@ export function Alarms() {
   return html`
     <section class="stacked" aria-label="Active alarms">
       ${status.Alarms.map((alarm) => html`
-        <${Notice} key="${alarm.Name}/${alarm.Subject}" tone=${alarm.Severity === "critical" ? "bad" : "warning"}
-          title="${capitalize(alarm.Name)}${alarm.Subject && `: ${alarm.Subject}`}"
-          actions=${html`
-            <span class="muted">${alarm.Severity}, raised <${RelativeTime} time=${alarm.Since} /></span>
-            ${relatedPages(alarm, state).map((page) => page && html`<a class="button" href=${href(page[1])}>${page[0]}</a>`)}`}>
-          <${Message} text=${alarm.Text} />
-        <//>`)}
+        <${AlarmNotice} key="${alarm.Name}/${alarm.Subject}" alarm=${alarm} subject=${alarm.Subject}
+          links=${relatedPages(alarm, state).map((page) => page && html`<a class="button" href=${href(page[1])}>${page[0]}</a>`)} />`)}
     </section>`;
 }

@@ -33,7 +33,7 @@ const COLUMNS = [
       return html`
         <div class="sentence">
           <${AuditSentence} record=${record} />
-          <div class="muted">${changes.slice(0, MAX_LISTED_CHANGES).join(", ")}${rest > 0 && ` and ${rest} more`}</div>
+          <div class="muted">${changes.slice(0, MAX_LISTED_CHANGES).join(", ").replace(/@sha256:\w+/g, "")}${rest > 0 && ` and ${rest} more`}</div>
         </div>`;
     },
   },

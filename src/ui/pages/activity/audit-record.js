@@ -13,7 +13,7 @@ import { AuditOutcome, AuditSentence, changesOf } from "./audit-sentence.js";
 
 /** @param {{ record: AuditRecord }} props */
 function RecordDetails({ record }) {
-  const { At, Who, Key, From, Manager, What, Name, Stack, Result, Values } = record, changes = changesOf(record);
+  const { At, Who, Key, From, Manager, What, Name, Stack, Result } = record, changes = changesOf(record);
   const facts = [
     ["Time", html`${formatTime(At)} <span class="muted">(<${RelativeTime} time=${At} />)</span>`],
     ["Outcome", html`<${AuditOutcome} record=${record} />${Result === "begun" && html`<span class="muted">; the log does not record how it ended</span>`}`],
@@ -21,7 +21,6 @@ function RecordDetails({ record }) {
     ["Key", Key && html`<code>${Key}</code>`],
     ["Manager", Manager && html`<${NodeLink} name=${Manager} />`],
     ["Stack", Stack && html`<${StackLink} name=${Stack} />`],
-    ["Image", Values?.Image?.includes("@") && html`<code>${Values.Image}</code>`],
     ["Changes", changes.length > 0 && html`<ul>${changes.map((text) => html`<li>${text}</li>`)}</ul>`],
   ];
   /** @type {(query: Record<string, string | number>, label: string) => import("../../types.js").Children} */

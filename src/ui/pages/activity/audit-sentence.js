@@ -1,7 +1,6 @@
 // An audit record as a sentence, such as "anna updated the service shop_web".
 
 import { Badge } from "../../components/status.js";
-import { shortImage } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { ObjectLink } from "./object-link.js";
 
@@ -49,14 +48,32 @@ export const NOUNS = { "audit": "audit log", "git-source": "git source", "provid
 /** @type {Record<string, string>} */
 export const OUTCOMES = { done: "done", begun: "started", refused: "refused", lost: "records lost" };
 
+/** @type {Record<string, (value: string) => string>} The verbs for the changes of an account or provider, by their first word. */
+const ACCESS_VERBS = {
+  "+Grant": (grant) => `granted “${grant}” to`, "-Grant": (grant) => `revoked “${grant}” from`,
+  "+Key": (id) => `created the key ${id} for`, "-Key": (id) => `removed the key ${id} of`,
+  "+Disabled": () => "disabled", "-Disabled": () => "enabled",
+};
+
+/**
+ * Returns the verb for a record whose only change is a role, a key or the state of an account.
+ * @param {AuditRecord} record
+ */
+function accessVerbOf({ What, Changed = [], Result }) {
+  if (!["user", "provider"].includes(What) || Changed.length !== 1 || Result !== "done") return undefined;
+  const [word = "", ...rest] = Changed.join("").split(" ");
+  return ACCESS_VERBS[word]?.(rest.join(" "));
+}
+
 /** @param {{ record: AuditRecord }} props */
-export function AuditSentence({ record: { Who, Action, What, Name, Result, Manager } }) {
+export function AuditSentence({ record }) {
+  const { Who, Action, What, Name, Result, Manager } = record;
   if (Result === "lost") return html`<span>The manager ${Manager} has lost audit records</span>`;
   const isRefused = Result === "refused", who = html`<bdi class="object-name">${Who || "An unknown client"}</bdi>`;
   if (Action === "login") return html`<span>${who} ${isRefused ? "failed to log in" : "logged in"}</span>`;
   const [infinitive, past] = VERBS[Action] ?? [`request “${Action}” for`, `requested “${Action}” for`];
   const name = Name && html` <${ObjectLink} kind=${What} name=${Name} isRemoved=${Action === "remove" && !isRefused} />`;
-  return html`<span>${who} ${isRefused ? `was not allowed to ${infinitive}` : past} the ${NOUNS[What] ?? What}${name}</span>`;
+  return html`<span>${who} ${isRefused ? `was not allowed to ${infinitive}` : accessVerbOf(record) ?? past} the ${NOUNS[What] ?? What}${name}</span>`;
 }
 
 /** @param {{ record: AuditRecord }} props */
@@ -64,13 +81,15 @@ export const AuditOutcome = ({ record: { Result } }) => (["refused", "lost"].inc
   ? html`<${Badge} tone="warning">${OUTCOMES[Result]}<//>` : html`<span class="muted">${OUTCOMES[Result] ?? Result}</span>`);
 
 /**
- * Returns the changes of a record, such as `Replicas: 3` or `added Grant viewer`.
+ * Returns the changes that a record's sentence does not name, such as `Replicas: 3` or `added Env.MODE`.
  * @param {AuditRecord} record
  */
-export function changesOf({ Changed = [], Values = {} }) {
+export function changesOf(record) {
+  const { Changed = [], Values = {} } = record;
+  if (accessVerbOf(record)) return [];
   const named = Changed.filter((field) => !Object.hasOwn(Values, field.replace(/^[+-]/, "")));
   return [
-    ...Object.entries(Values).map(([field, value]) => `${field}: ${field === "Image" ? shortImage(value) : value}`),
+    ...Object.entries(Values).map(([field, value]) => `${field}: ${value}`),
     ...named.map((field) => (/^[+-]/.test(field) ? `${field.startsWith("+") ? "added" : "removed"} ${field.slice(1)}` : `changed ${field}`)),
   ];
 }

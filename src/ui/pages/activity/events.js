@@ -6,6 +6,7 @@ import { StackLink } from "../../components/links.js";
 import { Table } from "../../components/table.js";
 import { Message, RelativeTime } from "../../components/text.js";
 import { loginRequired, messageOf, readStream, sleep } from "../../lib/api.js";
+import { cluster } from "../../lib/cluster.js";
 import { capitalize, shortImage } from "../../lib/format.js";
 import { html, useEffect, useState } from "../../lib/html.js";
 import { useQueryParameter } from "../../lib/router.js";
@@ -21,8 +22,8 @@ const KINDS = ["alarm", "config", "network", "node", "secret", "service"];
 
 /** @type {Record<string, string>} */
 const ACTIONS = { create: "was created", update: "was updated", remove: "was removed", evict: "had tasks evicted", raise: "was raised", clear: "has cleared" };
-/** @type {Record<string, string>} The attributes that have an old and a new value, with their names in a sentence. */
-const CHANGES = { image: "image", replicas: "replicas", state: "state", role: "role", availability: "availability", instances: "instances" };
+/** The attributes that have an old and a new value. */
+const CHANGES = ["image", "replicas", "state", "role", "availability", "instances"];
 /** @type {Record<string, string>} */
 const UPDATE_STATES = {
   updating: "began an update", completed: "completed its update", paused: "paused its update",
@@ -35,17 +36,19 @@ const UPDATE_STATES = {
  */
 function detailsOf({ Action, Attributes: attributes }) {
   if (Action === "evict") return `${attributes.tasks} left ${attributes.node} (${attributes.reason})`;
-  const changes = Object.entries(CHANGES).flatMap(([key, label]) => {
+  const changes = CHANGES.flatMap((key) => {
     const [before, after] = [attributes[`${key}.old`], attributes[`${key}.new`]].map((value) => (key === "image" && value ? shortImage(value) : value));
     if (after === undefined) return [];
-    return before && before !== after ? `${label}: ${before} → ${after}` : `${label}: ${after}`;
+    return before && before !== after ? `${key}: ${before} → ${after}` : `${key}: ${after}`;
   });
   return [...changes, attributes.autoscale, Action === "raise" && attributes.text].filter(Boolean).join("; ");
 }
 
 /** @param {{ event: ClusterEvent }} props */
 function EventSentence({ event }) {
-  const { Kind, Action, Attributes: { name = "", subject, "updatestate.new": updateState = "" } } = event, details = detailsOf(event);
+  const { Kind, Action, ID, Attributes: { subject, "updatestate.new": updateState = "" } } = event, details = detailsOf(event);
+  // A node that has just joined has no name yet.
+  const name = event.Attributes.name || cluster.value.nodes.get(ID)?.Name || ID;
   return html`
     <div class="sentence">
       ${capitalize(Kind)} <${ObjectLink} kind=${Kind} name=${name} isRemoved=${Action === "remove"} />${subject && ` for ${subject}`}
@@ -55,7 +58,7 @@ function EventSentence({ event }) {
 }
 
 /**
- * Returns the events with new ones in front. An update without details is left out right after another event of its object, because
+ * Returns the events with new ones in front. An update without details is left out soon after another event of its object, because
  * the manager writes a service several times for one change.
  * @param {NumberedEvent[]} known Newest first.
  * @param {ClusterEvent[]} added Oldest first.

@@ -14,27 +14,27 @@ export const CONSUMER_KINDS = {
     purpose: "Its containers get it as a file or a variable.", loss: "its tasks can no longer start",
   },
   "previous-version": {
-    name: (name) => html`<span>previous version of <${ServiceLink} name=${name} /></span>`,
+    name: (name) => html`<span class="linked-text">previous version of <${ServiceLink} name=${name} /></span>`,
     purpose: "A rollback of the service needs it.", loss: "the service can no longer be rolled back",
   },
   "stack-history": {
-    name: (name) => html`<span>history of <a href=${href(["stacks", name, "history"])}>${name}</a></span>`,
+    name: (name) => html`<span class="linked-text">history of <a href=${href(["stacks", name, "history"])}>${name}</a></span>`,
     purpose: "A rollback to a recorded deployment needs it.", loss: "the deployments that used it can no longer be restored",
   },
   "volume-backups": {
-    name: (name) => html`<span>backups of <${VolumeLink} name=${name} /></span>`,
+    name: (name) => html`<span class="linked-text">backups of <${VolumeLink} name=${name} /></span>`,
     purpose: "It has the keys of the backup location.", loss: "scheduled backups fail",
   },
   "error-page": {
-    name: (name) => html`<span>error page of <${ServiceLink} name=${name} /></span>`,
+    name: (name) => html`<span class="linked-text">error page of <${ServiceLink} name=${name} /></span>`,
     purpose: "The reverse proxy shows it when the service fails.", loss: "clients get another error page",
   },
   "default-error-page": {
-    name: () => html`<span>error page of all <a href="#/routes">routes</a></span>`,
+    name: () => html`<span class="linked-text">error page of all <a href="#/routes">routes</a></span>`,
     purpose: "The reverse proxy shows it when a service fails.", loss: "clients get the built-in error page",
   },
   "certificate": {
-    name: (name) => html`<span>route <a href=${href(["routes"], { filter: name })}>${name}</a></span>`,
+    name: (name) => html`<span class="linked-text">route <a href=${href(["routes"], { filter: name })}>${name}</a></span>`,
     purpose: "It has a TLS certificate for the host name.", loss: "the host name needs another certificate",
   },
   "acme": {
@@ -42,7 +42,7 @@ export const CONSUMER_KINDS = {
     purpose: "The cluster needs it to order certificates.", loss: "certificates may no longer be renewed",
   },
   "git-source": {
-    name: (name) => html`<span>git repository of <${StackLink} name=${name} /></span>`,
+    name: (name) => html`<span class="linked-text">git repository of <${StackLink} name=${name} /></span>`,
     purpose: "It has the credentials of the repository.", loss: "new commits are no longer deployed",
   },
 };
