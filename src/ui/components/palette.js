@@ -82,7 +82,7 @@ function PaletteDialog({ onClose }) {
           spellcheck=${false} aria-autocomplete="list" aria-controls=${listId} aria-expanded=${results.length > 0}
           aria-activedescendant=${results.length > 0 ? `${listId}-${index}` : undefined} value=${query} onKeyDown=${onKeyDown}
           onInput=${(/** @type {Event} */ event) => setInput({ query: valueOf(event), selected: "" })} />
-        <button type="button" class="quiet" aria-label="Close (Esc)" onClick=${() => dialog.current?.close()}><kbd>Esc</kbd></button>
+        <button type="button" class="quiet" onClick=${() => dialog.current?.close()}>Close</button>
       </div>
       <ul id=${listId} role="listbox" aria-label="Results" aria-busy=${isLoading} hidden=${results.length === 0}>
         ${results.map((entry, position) => html`
