@@ -1,9 +1,7 @@
 // The command palette.
 
 import assert from "node:assert/strict";
-import { test } from "node:test";
 
-import { search } from "../../src/ui/lib/search.js";
 import { accessibilityProblems, browserTest, createAccount, openDashboard, overflowsHorizontally, screenshot, swarm } from "./support.mjs";
 
 /** Opens the palette, types a query, and returns the results as "kind name". */
@@ -14,14 +12,6 @@ async function find(page, query) {
   return page.locator('.palette [role="option"]').evaluateAll((options) =>
     options.map((option) => [".palette-kind", ".palette-name"].map((part) => option.querySelector(part).textContent).join(" ")));
 }
-
-test("whole names and words rank before prefixes, substrings and abbreviations", () => {
-  const names = ["w_e_b", "cobweb", "shop_webhook", "webapp", "shop_web", "web", "db"];
-  const entries = names.map((name) => ({ kind: "service", name }));
-  assert.deepEqual(search(entries, "Web").map(({ name }) => name), ["web", "shop_web", "webapp", "shop_webhook", "cobweb", "w_e_b"]);
-  const ended = { kind: "task", name: "web.1", id: "abcdef", isFoundOnlyById: true };
-  assert.deepEqual([search([ended], "web"), search([ended], "abcd")], [[], [ended]]);
-});
 
 browserTest("the palette finds every kind of object and opens it by keyboard", async (t) => {
   await createAccount(t, "server-found", "viewer");
@@ -53,6 +43,16 @@ browserTest("the palette finds every kind of object and opens it by keyboard", a
   assert.deepEqual(await find(page, "<img src=x>"), []);
   await page.keyboard.press("Escape");
   assert.ok(await button.evaluate((element) => element === document.activeElement));
+});
+
+browserTest("whole names and words rank before prefixes, substrings and abbreviations", async (t) => {
+  const page = await openDashboard(t, "#/nodes");
+  const rank = (entries, query) => page.evaluate(async (input) =>
+    (await import("/ui/lib/search.js")).search(...input).map(({ name }) => name), [entries, query]);
+  const services = ["w_e_b", "cobweb", "shop_webhook", "webapp", "shop_web", "web", "db"].map((name) => ({ kind: "service", name }));
+  assert.deepEqual(await rank(services, "Web"), ["web", "shop_web", "webapp", "shop_webhook", "cobweb", "w_e_b"]);
+  const ended = [{ kind: "task", name: "web.1", id: "abcdef", isFoundOnlyById: true }];
+  assert.deepEqual([await rank(ended, "web"), await rank(ended, "abcd")], [[], ["web.1"]]);
 });
 
 browserTest("an account finds only what it may see, also on a narrow screen", async (t) => {

@@ -52,7 +52,8 @@ export async function deployStack(t, name, file, ...flags) {
 
 /** Creates an account with the arguments of `swarm grant`, removes it at the end of the test, and returns its token. */
 export async function createAccount(t, name, ...grant) {
-  await swarm("user", "add", name);
+  // A person's account would also get a file with a private key in the working directory.
+  await swarm("user", "add", "--program", name);
   t.after(() => swarm("user", "rm", name).catch(() => {}));
   await swarm("grant", name, ...grant);
   return swarm("token", "create", name);
