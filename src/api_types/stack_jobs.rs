@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::domain::service::changes::FieldChange;
 use crate::domain::stack::{DeployFile, DeployNumber, StackSnapshot};
 
 /// The maximum size of the body of a request that plans or applies a change of a stack, in bytes.
@@ -77,17 +78,8 @@ pub(crate) struct StackObjectChange {
     pub(crate) name: String,
     /// What happens to the object: `create`, `update`, `restart`, `remove` or `keep`.
     pub(crate) action: String,
-    pub(crate) changes: Vec<StackFieldChange>,
+    pub(crate) changes: Vec<FieldChange>,
     pub(crate) notes: Vec<String>,
-}
-
-/// A field of a service with its old and its new value. A value is `None` where the field is absent.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct StackFieldChange {
-    pub(crate) field: String,
-    pub(crate) from: Option<String>,
-    pub(crate) to: Option<String>,
 }
 
 /// Something that came from the folder of a stack, and that a deployment without the folder keeps.

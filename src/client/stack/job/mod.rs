@@ -18,8 +18,8 @@ use super::restore::plan_restore;
 use super::rollback::DeployRolledBack;
 use crate::api_types::stack_history::DeploySummary;
 use crate::api_types::stack_jobs::{
-    ApplyStackChangeRequest, StackChange, StackFieldChange, StackFileMessage, StackJob,
-    StackJobEvent, StackJobOperation, StackObjectChange, StackPlanResponse,
+    ApplyStackChangeRequest, StackChange, StackFileMessage, StackJob, StackJobEvent,
+    StackJobOperation, StackObjectChange, StackPlanResponse,
 };
 use crate::client::Client;
 use crate::client::observer::{ClientWithOutputObserver, Observer};
@@ -27,6 +27,7 @@ use crate::domain::ServiceSpec;
 use crate::domain::cluster_image::ContentDigest;
 use crate::domain::git_source::GitPauseReason;
 use crate::domain::service::Mode;
+use crate::domain::service::changes::FieldChange;
 use crate::domain::stack::StackSnapshot;
 
 /// The time after which a stack job stops waiting for services to converge.
@@ -196,11 +197,9 @@ async fn apply(
 fn object_changes(plan: &StackPlan) -> Vec<StackObjectChange> {
     let object = |step: &PlanStep| {
         let changes = step.changes.iter().cloned();
-        let changes =
-            changes.map(|it| StackFieldChange { field: it.field, from: it.from, to: it.to });
         let image = step.spec().filter(|_| step.action == PlanAction::Create).map(|spec| {
             let to = Some(spec.task_template.container_spec.image.clone());
-            StackFieldChange { field: "Image".to_owned(), from: None, to }
+            FieldChange { field: "Image".to_owned(), from: None, to }
         });
         StackObjectChange {
             kind: step.kind.as_str().to_owned(),
