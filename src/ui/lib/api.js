@@ -11,6 +11,8 @@ const PAGE_SECRET_KEY = "swarm-page";
 /** The time after which a read is given up, so that a manager that hangs does not look healthy. */
 const READ_TIMEOUT_MS = 15000;
 const NORMAL_CLOSURE = 1000;
+/** The beginning that some error messages have for the sake of Docker's clients. */
+const DOCKER_ERROR_PREFIX = /^rpc error: code = \w+ desc = /;
 
 /** A request that was refused or has failed. */
 export class ApiError extends Error {
@@ -64,7 +66,7 @@ export function withQuery(path, query) {
 async function errorOf(response) {
   const text = await response.text();
   try {
-    return new ApiError(JSON.parse(text).message ?? text, response.status);
+    return new ApiError(JSON.parse(text).message.replace(DOCKER_ERROR_PREFIX, ""), response.status);
   } catch {
     return new ApiError(text.trim() || response.statusText, response.status);
   }

@@ -1,12 +1,12 @@
 // The schedule and the past runs of a cron job.
 
 import { Card, EmptyState, Stat } from "../../components/layout.js";
-import { TaskLink } from "../../components/links.js";
 import { Badge } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { Message, RelativeTime } from "../../components/text.js";
 import { command, formatDuration, formatTime, plural } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { href } from "../../lib/router.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { CronJob, CronRun, ServiceDetail } from "./types.js" */
@@ -54,7 +54,7 @@ export function Runs({ detail }) {
       cell: (run) => {
         const tasks = detail.Tasks.filter((task) => task.Run === run.Number).slice(0, LINKED_TASKS);
         if (tasks.length === 0) return html`<span class="muted">${run.Ended && "no longer kept"}</span>`;
-        return html`<div class="row">${tasks.map((task) => html`<${TaskLink} name=${task.ID}>${tasks.length > 1 ? task.Name : `Logs of run ${run.Number}`}<//>`)}</div>`;
+        return html`<div class="row">${tasks.map((task) => html`<a href=${href(["tasks", task.ID, "logs"])}>${tasks.length > 1 ? task.Name : `Logs of run ${run.Number}`}</a>`)}</div>`;
       },
     },
   ];

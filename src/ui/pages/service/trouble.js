@@ -1,6 +1,7 @@
 // What is wrong with a service: the cause, the last output of a failed task, and what to do.
 
 import { ActionButton } from "../../components/action.js";
+import { AlarmNotice } from "../../components/alarm.js";
 import { Card, Notice } from "../../components/layout.js";
 import { NodeLink, TaskLink } from "../../components/links.js";
 import { LastOutput } from "../../components/logs/last-output.js";
@@ -59,11 +60,7 @@ export function Trouble({ service, detail }) {
         <p><${Message} text=${capitalize(problem)} /></p>
         ${failed && html`<${FailedTask} task=${failed} />`}
       <//>`}
-    ${alarms.map((alarm) => html`
-      <${Notice} key=${alarm.Name + alarm.Subject} tone=${alarm.Severity === "warning" ? "warning" : "bad"} title=${`Alarm: ${alarm.Name}`}
-        actions=${html`<span class="muted"><${RelativeTime} time=${alarm.Since} /></span>`}>
-        <${Message} text=${alarm.Text} />
-      <//>`)}`;
+    ${alarms.map((alarm) => html`<${AlarmNotice} key=${alarm.Name + alarm.Subject} alarm=${alarm} />`)}`;
 }
 
 /** @param {{ hints: string[] }} props */
