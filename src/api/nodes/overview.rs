@@ -38,9 +38,8 @@ pub(in crate::api) async fn details(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let (node, caller) = (lookup::node(&read.view, &text)?, &req.by.caller);
-    // A query that names a task goes only to the node of that task.
-    let tasks = read.view.tasks_on(node.id).take(1).map(|task| task.id).collect();
-    let query = UsageQuery { about: UsageReportKind::Nodes, tasks, ..UsageQuery::default() };
+    let query =
+        UsageQuery { about: UsageReportKind::Nodes, node: Some(node.id), ..UsageQuery::default() };
     let summary = NodeSummaryBuilder::new(&ctx, &read, caller, &query).await.of(node);
     let may_remove = |remove_labels: Vec<String>| {
         let patch = NodeSpecPatch { remove_labels, ..NodeSpecPatch::default() };
