@@ -31,7 +31,7 @@ const ResourceStat = ({ label, used, reserved, capacity, format }) => html`
       <span>Reserved</span>
       <${Meter} label=${`${label} reserved by tasks`} value=${reserved} capacity=${capacity} /><span>${reserved > 0 ? format(reserved) : "none"}</span>
     </span>
-    of ${format(capacity)}
+    The host has ${format(capacity)}
   <//>`;
 
 /** @param {{ disks: [NodeDisk, ...NodeDisk[]] }} props The directories on one file system. */

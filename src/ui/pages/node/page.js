@@ -47,7 +47,7 @@ function NodeFacts({ node }) {
     <${Card} title="Details">
       <${Facts} items=${[
         ["Address", node.Addr],
-        [capitalize(node.State), node.StateSince && html`since <${RelativeTime} time=${node.StateSince} />`],
+        [node.State === "ready" ? "Became ready" : "Lost contact", node.StateSince && html`<${RelativeTime} time=${node.StateSince} />`],
         ["Joined", html`<${RelativeTime} time=${node.Joined} />`],
         ["Release", node.Release],
         ["Engine", node.EngineVersion],
@@ -64,11 +64,11 @@ const NodeSections = ({ node }) => html`
   ${node.Availability === "drain" && html`<${Drain} node=${node} />`}
   ${node.Availability === "pause" && html`<${Notice} title="This node is paused">It keeps its tasks, and gets no new ones until it is activated.<//>`}
   <${ResourceStats} node=${node} />
+  <${NodeCharts} node=${node.ID} />
   <${Columns} hasAside>
     <div class="stacked"><${NodeTasks} node=${node} /><${NodeVolumes} node=${node} /></div>
     <div class="stacked"><${NodeFacts} node=${node} /><${NodeLabels} node=${node} /></div>
-  <//>
-  <${NodeCharts} node=${node.ID} />`;
+  <//>`;
 
 /** @param {PageProps} props */
 export default function NodePage({ path: [reference = ""] }) {

@@ -1,9 +1,10 @@
 // The alarms and the services that are not in their desired state, each with its cause and remedy.
 
+import { AlarmNotice } from "../../components/alarm.js";
 import { Notice } from "../../components/layout.js";
 import { ServiceLink } from "../../components/links.js";
 import { LastOutput } from "../../components/logs/last-output.js";
-import { Message, RelativeTime } from "../../components/text.js";
+import { Message } from "../../components/text.js";
 import { findByName, useCluster, useConnection } from "../../lib/cluster.js";
 import { capitalize, compareNames, plural } from "../../lib/format.js";
 import { serviceTone, toneRank } from "../../lib/health.js";
@@ -39,15 +40,11 @@ function serviceProblems({ services }, status) {
 }
 
 /** @param {{ alarm: Alarm, state: Cluster }} props */
-function AlarmNotice({ alarm, state }) {
+function LinkedAlarm({ alarm, state }) {
   const node = findByName(state.nodes, alarm.Subject);
   const target = alarm.Service ? href(["services", alarm.Service]) : node && href(["nodes", node.ID]);
   const subject = target ? html`<a href=${target}><bdi>${alarm.Subject}</bdi></a>` : html`<bdi>${alarm.Subject}</bdi>`;
-  return html`
-    <${Notice} tone=${alarm.Severity === "critical" ? "bad" : "warning"} title=${html`${subject}${alarm.Subject && ": "}${alarm.Name}`}
-      actions=${html`<span class="muted"><${RelativeTime} time=${alarm.Since} /></span>`}>
-      <${Message} text=${alarm.Text} />
-    <//>`;
+  return html`<${AlarmNotice} alarm=${alarm} subject=${alarm.Subject && subject} />`;
 }
 
 /** @param {{ problem: ServiceProblem, state: Cluster, showsOutput: boolean }} props */
@@ -72,7 +69,7 @@ export function Problems() {
   if (alarms.length + problems.length === 0) return null;
   return html`
     <section class="problems" aria-label="Problems">
-      ${alarms.slice(0, MAX_ALARMS).map((alarm) => html`<${AlarmNotice} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} state=${state} />`)}
+      ${alarms.slice(0, MAX_ALARMS).map((alarm) => html`<${LinkedAlarm} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} state=${state} />`)}
       ${alarms.length > MAX_ALARMS && html`<a href="#/activity">${plural(alarms.length - MAX_ALARMS, "more alarm")}</a>`}
       ${problems.slice(0, MAX_SERVICES).map((problem, index) =>
         html`<${ServiceNotice} key=${problem.service.ID} problem=${problem} state=${state} showsOutput=${index < MAX_OUTPUTS} />`)}

@@ -59,14 +59,15 @@ function VolumeFacts({ details, copy }) {
 function VolumeCommands({ details, copy, reference, location }) {
   const isAdmin = may("administer"), others = details.Copies.filter((it) => !isUsable(it));
   const standby = others.find((it) => it.Standing === "standby") ?? others.find((it) => it.Standing === "superseded");
-  const stale = others.find((it) => it.Standing !== "standby") ?? (details.MountedBy.length === 0 ? copy : undefined);
+  const stale = others.find((it) => it.Standing !== "standby");
   /** @type {[purpose: string, words: string[] | false | undefined][]} */
   const commands = [
     ["Restore the newest backup", ["restore", reference, "--from", location || "PLACE", ...(copy.BackupSchedule?.Kind === "dump" ? ["--exec", "COMMAND"] : [])]],
     ["Move it to another node", isAdmin && isUsable(copy) && ["move", reference, "NODE"]],
     ["Keep a standby on another node", isAdmin && isUsable(copy) && !copy.Copy && ["copy", "--every", "15m", reference, "NODE"]],
     [`Continue with the copy on ${standby?.Hostname}, without later writes`, isAdmin && standby && ["use", copyReference(standby)]],
-    [stale === copy ? "Remove it with its data" : `Remove the stale copy on ${stale?.Hostname}`, stale && ["rm", copyReference(stale)]],
+    [`Remove the stale copy on ${stale?.Hostname}`, stale && ["rm", copyReference(stale)]],
+    ["Remove it with its data, once no service needs it", stale !== copy && ["rm", reference]],
   ];
   return html`
     <${Card} title="In a terminal">
