@@ -1,4 +1,4 @@
-// The pages of nodes and volumes. outage/nodes.test.mjs has the tests that change a node.
+// The pages of nodes and volumes. full/nodes.test.mjs has the tests that change a node.
 
 import assert from "node:assert/strict";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";

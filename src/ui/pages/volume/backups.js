@@ -3,13 +3,13 @@
 import { FilterSelect } from "../../components/form.js";
 import { Card, Facts, Loaded } from "../../components/layout.js";
 import { Table } from "../../components/table.js";
-import { CodeBlock, CopyButton, RelativeTime } from "../../components/text.js";
+import { CodeBlock, CopyButton, Message, RelativeTime } from "../../components/text.js";
 import { apiPath } from "../../lib/api.js";
 import { command, formatBytes } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { backupLocations } from "./back-up.js";
-import { LastBackup } from "./copies.js";
+import { LastBackup, isOnLostNode } from "./copies.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { VolumeBackup, VolumeBackupList, VolumeCopy, VolumeDetails } from "./types.js" */
@@ -35,6 +35,7 @@ function BackupSchedule({ copy }) {
   return html`
     <${Facts} items=${[
       ["Last scheduled", html`<${LastBackup} copy=${copy} />`],
+      ["Last error", copy.Backup?.Error && html`<${Message} text=${copy.Backup.Error} />`],
       ["Next", schedule.Next && (copy.State === "in use" ? html`<${RelativeTime} time=${schedule.Next} />` : "not while no task uses the volume")],
       ["Schedule", html`<code>${schedule.Schedule}</code> ${schedule.TimeZone || "UTC"}`],
       ["Destination", html`<code>${schedule.Destination}</code>`],
@@ -62,7 +63,7 @@ const backupColumns = (volume) => [
 /** @param {{ details: VolumeDetails, copy: VolumeCopy, location: string, reference: string }} props */
 export function VolumeBackups({ details, copy, location, reference }) {
   // The manager itself lists the backups of a volume whose node is lost.
-  const query = { location, node: ["down", "removed"].includes(copy.State) ? null : copy.Node };
+  const query = { location, node: isOnLostNode(copy) ? null : copy.Node };
   const resource = useResource(location ? apiPath`/x/v1/volumes/${copy.Name}/backups` : null, query, { intervalMs: 0, refreshOn: copy.Backup?.Last });
   const known = backupLocations(details), locations = [...new Set([...known, location])].filter(Boolean);
   const choice = locations.length > 1

@@ -21,13 +21,16 @@ const MAX_LISTED_REPLICAS = 3;
  */
 export const isUsable = (copy) => copy.Standing === null || copy.Standing === "current";
 
+/** @param {VolumeCopy} copy */
+export const isOnLostNode = (copy) => copy.State === "down" || copy.State === "removed";
+
 /**
  * @param {VolumeCopy} copy
  * @returns {Tone}
  */
-function stateTone({ State: state, Standing: standing }) {
-  if (standing === "current" && ["down", "removed", "missing"].includes(state)) return "bad";
-  return state === "in use" ? "good" : "idle";
+function stateTone(copy) {
+  if (copy.Standing === "current" && (isOnLostNode(copy) || copy.State === "missing")) return "bad";
+  return copy.State === "in use" ? "good" : "idle";
 }
 
 /** @param {VolumeCopy} copy */
@@ -52,7 +55,7 @@ export function CopyStateBadge({ copy }) {
 
 /** @param {{ copy: VolumeCopy }} props */
 export const CopyKind = ({ copy }) => (copy.Standing
-  ? html`${copy.Standing}${copy.AsOf && html`<span class="muted">, of <${RelativeTime} time=${copy.AsOf} /></span>`}`
+  ? html`${copy.Standing}${copy.AsOf && html`<span class="muted">, data from <${RelativeTime} time=${copy.AsOf} /></span>`}`
   : html`<span class="muted">not tracked</span>`);
 
 /** @param {{ copy: VolumeCopy }} props */
@@ -96,5 +99,5 @@ export function Standby({ copy: { Copy: standby } }) {
   if (!standby) return null;
   return html`
     ${standby.Error && html`<${Badge} tone="warning">failing<//> `}<bdi>${standby.Node ?? "a removed node"}</bdi>
-    <span class="muted">, ${standby.Of ? html`of <${RelativeTime} time=${standby.Of} />` : "not synced yet"}</span>`;
+    <span class="muted">, ${standby.Of ? html`synced <${RelativeTime} time=${standby.Of} />` : "not synced yet"}</span>`;
 }

@@ -15,7 +15,7 @@ import { useQueryParameter } from "../../lib/router.js";
 import { account, may } from "../../lib/session.js";
 import { backUpAction, backupLocations } from "./back-up.js";
 import { VolumeBackups } from "./backups.js";
-import { CopyKind, CopyNode, CopySize, CopyStateBadge, Replicas, Standby, copyReference, isUsable, troubledFirst } from "./copies.js";
+import { CopyKind, CopyNode, CopySize, CopyStateBadge, Replicas, Standby, copyReference, isOnLostNode, isUsable, troubledFirst } from "./copies.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { PageProps } from "../../types.js" */
@@ -49,7 +49,7 @@ function VolumeFacts({ details, copy }) {
         ["Mounted by", services.length > 0 ? services : "no service"],
         ["Last used", copy.State !== "in use" && copy.LastUse && html`<${RelativeTime} time=${copy.LastUse} />`],
         ["Standby", copy.Copy ? html`<${Standby} copy=${copy} />` : "none is kept up to date"],
-        ["Synced", copy.Copy && `every ${formatDuration(copy.Copy.Every * 1000)}`],
+        ["Sync interval", copy.Copy && formatDuration(copy.Copy.Every * 1000)],
         ["Sync error", copy.Copy?.Error && html`<${Message} text=${copy.Copy.Error} />`],
       ]} />
     <//>`;
@@ -57,17 +57,18 @@ function VolumeFacts({ details, copy }) {
 
 /** @param {{ details: VolumeDetails, copy: VolumeCopy, reference: string, location: string }} props */
 function VolumeCommands({ details, copy, reference, location }) {
-  const isAdmin = may("administer"), others = details.Copies.filter((it) => !isUsable(it));
+  const isAdmin = may("administer"), mayTransfer = isAdmin && isUsable(copy) && !isOnLostNode(copy);
+  const others = details.Copies.filter((it) => !isUsable(it));
   const standby = others.find((it) => it.Standing === "standby") ?? others.find((it) => it.Standing === "superseded");
   const stale = others.find((it) => it.Standing !== "standby");
   /** @type {[purpose: string, words: string[] | false | undefined][]} */
   const commands = [
     ["Restore the newest backup", ["restore", reference, "--from", location || "PLACE", ...(copy.BackupSchedule?.Kind === "dump" ? ["--exec", "COMMAND"] : [])]],
-    ["Move it to another node", isAdmin && isUsable(copy) && ["move", reference, "NODE"]],
-    ["Keep a standby on another node", isAdmin && isUsable(copy) && !copy.Copy && ["copy", "--every", "15m", reference, "NODE"]],
+    ["Move it to another node", mayTransfer && ["move", reference, "NODE"]],
+    ["Keep a standby on another node", mayTransfer && !copy.Copy && ["copy", "--every", "15m", reference, "NODE"]],
     [`Continue with the copy on ${standby?.Hostname}, without later writes`, isAdmin && standby && ["use", copyReference(standby)]],
     [`Remove the stale copy on ${stale?.Hostname}`, stale && ["rm", copyReference(stale)]],
-    ["Remove it with its data, once no service needs it", stale !== copy && ["rm", reference]],
+    ["Remove it with its data, once no service needs it", stale !== copy && !isOnLostNode(copy) && ["rm", reference]],
   ];
   return html`
     <${Card} title="In a terminal">
@@ -89,12 +90,14 @@ export default function VolumePage({ path: [name = ""] }) {
   const parents = [["Volumes", "#/volumes"]];
   if (!details || !copy) return html`<${Page} title=${name} parents=${parents}><${Loaded} resource=${resource}>${() => null}<//><//>`;
 
-  const reference = copies.length > 1 ? copyReference(copy) : name;
+  // The data of a lost node is restored on another one.
+  const reference = isOnLostNode(copy) ? `NODE/${name}` : copies.length > 1 ? copyReference(copy) : name;
+  const canBackUp = !details.BackupRefusal && !isOnLostNode(copy) && copy.State !== "missing";
   const mayChange = may("deploy-all") || (account.value?.DeployableStacks?.length ?? 0) > 0 || !details.BackupRefusal;
   const actions = html`
     ${candidates.length > 1 && html`
       <${FilterSelect} label="Node of the copy" parameter="node" fallback=${candidates[0]?.Node} options=${candidates.map((it) => [it.Node, it.Hostname])} />`}
-    ${!details.BackupRefusal && html`<${ActionButton} kind="primary" action=${() => backUpAction(details, copy, location)}>Back up now<//>`}`;
+    ${canBackUp && html`<${ActionButton} kind="primary" action=${() => backUpAction(details, copy, location)}>Back up now<//>`}`;
   return html`
     <${Page} title=${name} parents=${parents} status=${html`<${CopyStateBadge} copy=${copy} />`} actions=${actions}>
       <${Loaded} resource=${resource}>${() => html`
