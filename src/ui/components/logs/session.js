@@ -37,7 +37,7 @@ const containerOf = (/** @type {LogLine} */ line) => `${line.Task}/${line.Contai
  * @param {LogNotice[]} notices
  * @param {LogNotice} notice
  */
-const withNotice = (notices, notice) => [...notices.filter(({ Message }) => Message !== notice.Message), notice].slice(-20);
+const withNotice = (notices, notice) => [...notices.filter((it) => JSON.stringify(it) !== JSON.stringify(notice)), notice].slice(-20);
 
 export class LogSession {
   buffer = new LogBuffer();

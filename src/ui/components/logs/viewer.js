@@ -1,10 +1,12 @@
 // The log viewer of the stack, service and task pages.
 
+import { taskName, useCluster } from "../../lib/cluster.js";
 import { capitalize, plural } from "../../lib/format.js";
 import { html, useLayoutEffect, useRef, useState } from "../../lib/html.js";
 import { useQueryParameter } from "../../lib/router.js";
 import { useStore } from "../../lib/store.js";
 import { EmptyState, Loading, Notice } from "../layout.js";
+import { TaskLink } from "../links.js";
 import { Badge } from "../status.js";
 import { CommandLine, Message } from "../text.js";
 import { plainText } from "./ansi.js";
@@ -39,6 +41,12 @@ function download({ buffer, query }) {
   URL.revokeObjectURL(url);
 }
 
+/** @param {{ id: string }} props */
+function NamedTaskLink({ id }) {
+  const state = useCluster(), task = state.tasks.get(id);
+  return html`<${TaskLink} name=${id}>${task && taskName(state, task)}<//>`;
+}
+
 /**
  * Why lines are missing. It comes after the lines, so that its appearance does not move them.
  * @param {OpenLog} props
@@ -49,7 +57,8 @@ function MissingLines({ session, viewport }) {
   const retry = html`<button type="button" onClick=${() => { session.start(); viewport.follow(); }}>Try again</button>`;
   return notices.length > 0 && html`
     <${Notice} tone="warning" title="Some lines are missing" actions=${retry}>
-      ${notices.slice(0, MAX_LISTED_NOTICES).map((notice) => html`<p><${Message} text=${notice.Message} /></p>`)}
+      ${notices.slice(0, MAX_LISTED_NOTICES).map((notice) => html`
+        <p>${"Task" in notice && html`<${NamedTaskLink} id=${notice.Task} />: `}<${Message} text=${notice.Message} /></p>`)}
       ${more > 0 && html`<p>And ${plural(more, "other reason")}.</p>`}
     <//>`;
 }
