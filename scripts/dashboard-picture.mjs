@@ -24,7 +24,7 @@ try {
   await page.goto(dashboard.url);
   await page.locator(".task-cell").first().waitFor();
   await visit(page, "#/");
-  await page.screenshot({ path: picture });
+  await page.screenshot({ path: picture, fullPage: true });
 } finally {
   clearInterval(requests);
   dashboard.child.kill();

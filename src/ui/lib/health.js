@@ -18,6 +18,12 @@ export const worstTone = (tones) => WORST_FIRST.find((tone) => tones.includes(to
 export const isTroubled = (tone) => tone === "bad" || tone === "warning";
 
 /**
+ * Whether all replicas of a service that is not a job have run to their end, as those of a migration do.
+ * @param {Service} service
+ */
+export const hasCompleted = (service) => service.Wanted === 0 && (service.Replicas ?? 0) > 0;
+
+/**
  * @param {Service} service
  * @returns {Tone}
  */

@@ -2,7 +2,7 @@
 
 import { sortedByName } from "../../lib/cluster.js";
 import { compareNames, formatNumber, plural } from "../../lib/format.js";
-import { serviceTone, toneRank } from "../../lib/health.js";
+import { hasCompleted, serviceTone, toneRank } from "../../lib/health.js";
 import { href } from "../../lib/router.js";
 
 /** @import { Link, Service, Tone } from "../../types.js" */
@@ -43,7 +43,8 @@ const MAX_CONNECTED_SERVICES = 40;
  */
 function serviceVertex(service) {
   const unit = service.Mode === "external" ? "healthy" : "running", tone = serviceTone(service);
-  const note = service.Wanted > 0 ? `${service.Running} of ${service.Wanted} ${unit}` : service.Completed ? "idle job" : "stopped";
+  const note = service.Wanted > 0 ? `${service.Running} of ${service.Wanted} ${unit}` : service.Completed ? "idle job"
+    : hasCompleted(service) ? "completed" : "stopped";
   return { id: service.ID, icon: "service", name: service.Name, note, tone, href: href(["services", service.Name]) };
 }
 

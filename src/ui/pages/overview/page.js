@@ -46,11 +46,9 @@ export default function OverviewPage() {
       <${Problems} />
       ${!hasServices && html`<${FirstSteps} />`}
       <${KeyFigures} />
+      ${hasServices && html`<${Card} title="Services and their connections"><${ConnectionGraph} /><//>`}
       <${Columns} hasAside>
-        <div class="stacked">
-          ${hasServices && html`<${Card} title="Services and their connections"><${ConnectionGraph} /><//>`}
-          <${Card} title="Tasks by node"><${TaskMap} /><//>
-        </div>
+        <${Card} title="Tasks by node"><${TaskMap} /><//>
         <div class="stacked"><${Card} title="Recent deploys"><${RecentDeploys} /><//><${Hints} /></div>
       <//>
     <//>`;

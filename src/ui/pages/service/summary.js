@@ -1,6 +1,6 @@
 // The kind and the state of a service in a few words, for the list and for the heading of its page.
 
-import { serviceTone } from "../../lib/health.js";
+import { hasCompleted, serviceTone } from "../../lib/health.js";
 
 /** @import { Service, Tone } from "../../types.js" */
 
@@ -29,7 +29,7 @@ export function stateOf(service, hasProblem) {
   if (/updating|started/.test(service.Update ?? "")) return { tone, label: UPDATE_NAMES[service.Update ?? ""] };
   if (tone === "busy") return { tone, label: service.Completed && service.Running > 0 ? "running" : "starting" };
   if (service.Completed) return { tone, label: service.Schedule ? "scheduled" : "complete" };
-  return { tone, label: tone === "good" ? "healthy" : service.Replicas === 0 ? "stopped" : "no tasks" };
+  return { tone, label: tone === "good" ? "healthy" : service.Replicas === 0 ? "stopped" : hasCompleted(service) ? "completed" : "no tasks" };
 }
 
 /**
