@@ -11,7 +11,6 @@ import { taskName, useCluster } from "../../lib/cluster.js";
 import { compareNames, formatBytes, formatCores, formatPercent } from "../../lib/format.js";
 import { taskTone, toneRank } from "../../lib/health.js";
 import { html, useMemo } from "../../lib/html.js";
-import { useResource } from "../../lib/resource.js";
 import { useQueryParameter } from "../../lib/router.js";
 import { CopyKind, CopyStateBadge, Replicas, copyTone, troubledFirst } from "../volume/copies.js";
 import { addLabelAction, removeLabelAction } from "./actions.js";
@@ -61,15 +60,15 @@ export function ResourceStats({ node: { Used: used, Reserved: reserved, Capacity
     </div>`;
 }
 
-/** @typedef {{ task: Task, name: string, tone: Tone }} TaskRow */
+/** @typedef {{ task: Task, name: string, tone: Tone, state: string }} TaskRow */
 
 /** @type {Column<TaskRow>[]} */
 const TASK_COLUMNS = [
   { label: "Task", cell: ({ task, name, tone }) => html`<${StatusDot} tone=${tone} /><${TaskLink} name=${task.ID}>${name}<//>`, sortBy: (row) => row.name },
   {
     label: "State",
-    cell: ({ task }) => html`${task.Paused ? "paused" : task.State}${task.Error && html`<div class="muted"><${Message} text=${task.Error} /></div>`}`,
-    sortBy: (row) => row.task.State,
+    cell: ({ task, state }) => html`${state}${task.Error && html`<div class="muted"><${Message} text=${task.Error} /></div>`}`,
+    sortBy: (row) => row.state,
   },
   { label: "Since", cell: ({ task }) => task.At > 0 && html`<${RelativeTime} time=${task.At} />`, sortBy: (row) => -row.task.At, isSecondary: true },
 ];
@@ -79,8 +78,13 @@ export function NodeTasks({ node }) {
   const state = useCluster(), [showsEnded] = useQueryParameter("ended");
   const rows = useMemo(() => [...state.tasks.values()]
     .filter((task) => task.Node === node.ID && (task.Live || showsEnded) && state.services.has(task.Service))
-    .map((task) => ({ task, name: taskName(state, task), tone: taskTone(task, state.services.get(task.Service)) }))
-    .sort((a, b) => toneRank(a.tone) - toneRank(b.tone) || compareNames(a.name, b.name)), [state, node.ID, showsEnded]);
+    .map((task) => ({
+      task,
+      name: taskName(state, task),
+      tone: node.State === "down" && task.Live ? /** @type {Tone} */ ("bad") : taskTone(task, state.services.get(task.Service)),
+      state: `${node.State === "down" && task.Live ? "last seen " : ""}${task.Paused ? "paused" : task.State}`,
+    }))
+    .sort((a, b) => toneRank(a.tone) - toneRank(b.tone) || compareNames(a.name, b.name)), [state, node.ID, node.State, showsEnded]);
   return html`
     <${Card} title="Tasks" actions=${html`<${FilterCheckbox} label="Show ended tasks" parameter="ended" />`}>
       <${Table} label="Tasks" columns=${TASK_COLUMNS} rows=${rows} rowKey=${(/** @type {TaskRow} */ row) => row.task.ID}
@@ -96,9 +100,8 @@ const VOLUME_COLUMNS = [
   { label: "Data of", cell: (copy) => html`<${Replicas} names=${copy.Services} />`, isSecondary: true },
 ];
 
-/** @param {{ node: NodeDetails }} props */
-export function NodeVolumes({ node }) {
-  const resource = useResource("/x/v1/volumes", { filters: JSON.stringify({ node: [node.ID] }) }, { refreshOn: node.Availability });
+/** @param {{ resource: import("../../lib/resource.js").Resource<VolumeCopy[]> }} props */
+export function NodeVolumes({ resource }) {
   return html`
     <${Card} title="Volumes">
       <${Loaded} resource=${resource}>${(/** @type {VolumeCopy[]} */ copies) => html`

@@ -14,6 +14,7 @@ import { capitalize } from "../../lib/format.js";
 import { nodeTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
+import { VolumeAlarms } from "../volume/copies.js";
 import { activateAction, drainAction, pauseAction } from "./actions.js";
 import { NodeLabels, NodeTasks, NodeVolumes, ResourceStats } from "./cards.js";
 import { Drain } from "./drain.js";
@@ -59,16 +60,22 @@ function NodeFacts({ node }) {
 }
 
 /** @param {{ node: NodeDetails }} props */
-const NodeSections = ({ node }) => html`
-  ${node.Alarms.map((alarm) => html`<${AlarmNotice} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} />`)}
-  ${node.Availability === "drain" && html`<${Drain} node=${node} />`}
-  ${node.Availability === "pause" && html`<${Notice} title="This node is paused">It keeps its tasks, and gets no new ones until it is activated.<//>`}
-  <${ResourceStats} node=${node} />
-  <${NodeCharts} node=${node.ID} />
-  <${Columns} hasAside>
-    <div class="stacked"><${NodeTasks} node=${node} /><${NodeVolumes} node=${node} /></div>
-    <div class="stacked"><${NodeFacts} node=${node} /><${NodeLabels} node=${node} /></div>
-  <//>`;
+function NodeSections({ node }) {
+  const volumes = useResource("/x/v1/volumes", { filters: JSON.stringify({ node: [node.ID] }) }, { refreshOn: node.RunningTasks });
+  // The progress of a drain already names the services that wait for their volumes.
+  const waitsForNode = node.Availability !== "drain" && (node.State === "down" || node.Availability === "pause");
+  return html`
+    ${node.Alarms.map((alarm) => html`<${AlarmNotice} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} />`)}
+    ${node.Availability === "drain" && html`<${Drain} node=${node} />`}
+    ${node.Availability === "pause" && html`<${Notice} title="This node is paused">It keeps its tasks, and gets no new ones until it is activated.<//>`}
+    ${waitsForNode && html`<${VolumeAlarms} copies=${volumes.data ?? []} />`}
+    <${ResourceStats} node=${node} />
+    <${NodeCharts} node=${node.ID} />
+    <${Columns} hasAside>
+      <div class="stacked"><${NodeTasks} node=${node} /><${NodeVolumes} resource=${volumes} /></div>
+      <div class="stacked"><${NodeFacts} node=${node} /><${NodeLabels} node=${node} /></div>
+    <//>`;
+}
 
 /** @param {PageProps} props */
 export default function NodePage({ path: [reference = ""] }) {

@@ -35,7 +35,7 @@ function BackupSchedule({ copy }) {
   return html`
     <${Facts} items=${[
       ["Last scheduled", html`<${LastBackup} copy=${copy} />`],
-      ["Last error", copy.Backup?.Error && html`<${Message} text=${copy.Backup.Error} />`],
+      ["Last error", !copy.Alarms?.some((alarm) => alarm.Name === "volume-backup") && copy.Backup?.Error && html`<${Message} text=${copy.Backup.Error} />`],
       ["Next", schedule.Next && (copy.State === "in use" ? html`<${RelativeTime} time=${schedule.Next} />` : "not while no task uses the volume")],
       ["Schedule", html`<code>${schedule.Schedule}</code> ${schedule.TimeZone || "UTC"}`],
       ["Destination", html`<code>${schedule.Destination}</code>`],

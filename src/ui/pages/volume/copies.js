@@ -1,6 +1,6 @@
 // How the copies of volumes are shown in tables.
 
-import { alarmTone } from "../../components/alarm.js";
+import { AlarmNotice, alarmTone } from "../../components/alarm.js";
 import { NodeLink, ServiceLink } from "../../components/links.js";
 import { Badge } from "../../components/status.js";
 import { RelativeTime } from "../../components/text.js";
@@ -46,6 +46,17 @@ export const troubledFirst = (copies) => copies.map((copy) => ({ copy, rank: ton
  * @param {VolumeCopy} copy
  */
 export const copyReference = (copy) => `${nodeReference(copy.Node)}/${copy.Name}`;
+
+/**
+ * The alarms about copies. The alarm of a service with several volumes is shown once.
+ * @param {{ copies: VolumeCopy[] }} props
+ */
+export function VolumeAlarms({ copies }) {
+  const alarms = new Map(copies.flatMap((copy) => copy.Alarms ?? []).map((alarm) => [`${alarm.Name} ${alarm.Subject}`, alarm]));
+  return [...alarms].map(([key, alarm]) => html`
+    <${AlarmNotice} key=${key} alarm=${alarm}
+      subject=${alarm.Service === alarm.Subject ? html`<${ServiceLink} name=${alarm.Subject} />` : html`<bdi>${alarm.Subject}</bdi>`} />`);
+}
 
 /** @param {{ copy: VolumeCopy }} props */
 export function CopyStateBadge({ copy }) {

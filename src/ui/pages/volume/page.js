@@ -1,7 +1,6 @@
 // The page of one volume: its copies on all nodes, its services and its backups.
 
 import { ActionButton } from "../../components/action.js";
-import { AlarmNotice } from "../../components/alarm.js";
 import { FilterSelect } from "../../components/form.js";
 import { Card, Columns, Facts, Loaded, Page } from "../../components/layout.js";
 import { ServiceLink } from "../../components/links.js";
@@ -15,7 +14,7 @@ import { useQueryParameter } from "../../lib/router.js";
 import { account, may } from "../../lib/session.js";
 import { backUpAction, backupLocations } from "./back-up.js";
 import { VolumeBackups } from "./backups.js";
-import { CopyKind, CopyNode, CopySize, CopyStateBadge, Replicas, Standby, copyReference, isOnLostNode, isUsable, troubledFirst } from "./copies.js";
+import { CopyKind, CopyNode, CopySize, CopyStateBadge, Replicas, Standby, VolumeAlarms, copyReference, isOnLostNode, isUsable, troubledFirst } from "./copies.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { PageProps } from "../../types.js" */
@@ -101,8 +100,7 @@ export default function VolumePage({ path: [name = ""] }) {
   return html`
     <${Page} title=${name} parents=${parents} status=${html`<${CopyStateBadge} copy=${copy} />`} actions=${actions}>
       <${Loaded} resource=${resource}>${() => html`
-        ${copies.flatMap((it) => it.Alarms ?? []).map((alarm) =>
-          html`<${AlarmNotice} alarm=${alarm} subject=${html`<bdi>${alarm.Subject}</bdi>`} />`)}
+        <${VolumeAlarms} copies=${copies} />
         <${Columns} hasAside>
           <div class="stacked">
             <${Copies} name=${name} copies=${copies} />
