@@ -1,6 +1,7 @@
 //! The routes that plan, apply and compare changes of a stack on the manager. Each runs a stack job with the caller's rights.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -37,7 +38,7 @@ const EVENT_QUEUE_LENGTH: usize = 1_024;
 struct AdmittedStackJob {
     job: StackJob,
     caller: StackJobCaller,
-    permit: StackJobPermit,
+    permit: Arc<StackJobPermit>,
 }
 
 /// `POST /x/v1/stacks/{name}/plan`: returns what a change would do to a stack.
@@ -80,6 +81,20 @@ pub(super) async fn apply(
     let lines = ReceiverStream::new(progress_events).chain(last_event);
     let lines = lines.map(|event| Ok::<_, Infallible>(format!("{}\n", serde_json::json!(event))));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+}
+
+/// `POST /x/v1/stacks/{name}/cancel`: stops the changes of a stack that this manager is applying, as Ctrl-C stops a command.
+pub(super) async fn cancel(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+) -> Result<StatusCode, Error> {
+    if ctx.stack_jobs.cancel(&stack) {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    let text = format!(
+        "this manager is not changing stack {stack}: the deployment has ended, or runs in a terminal or on another manager"
+    );
+    Err(Error::new(StatusCode::CONFLICT, text))
 }
 
 /// `GET /x/v1/stacks/{name}/history/{number}/changes`: compares a deployment with the one that was in effect before it.
@@ -135,7 +150,8 @@ impl AdmittedStackJob {
     ) -> Result<Self, Error> {
         let Extension(caller) = caller
             .ok_or_else(|| Error::forbidden("a stack job may not start another stack job"))?;
-        Ok(Self { job, caller, permit: ctx.stack_jobs.reserve(req.by.caller.name())? })
+        let permit = ctx.stack_jobs.reserve(&job, req.by.caller.name())?;
+        Ok(Self { job, caller, permit })
     }
 
     /// Runs the job, and returns its last event.
@@ -147,10 +163,14 @@ impl AdmittedStackJob {
     ) -> StackJobEvent {
         let Self { job, caller, permit } = self;
         let stack = job.stack.clone();
-        let running = permit.runner.run(job, &caller, report);
+        let running =
+            permit.cancellation.run_until_cancelled(permit.runner.run(job, &caller, report));
         let error = match ctx.deps.env.clock.timeout(timeout, running).await {
-            Ok(Ok(event)) => return event,
-            Ok(Err(error)) => format!(
+            Ok(Some(Ok(event))) => return event,
+            Ok(None) => format!(
+                "a user has stopped the change of stack {stack}, and nothing was rolled back: deploy again, or roll back"
+            ),
+            Ok(Some(Err(error))) => format!(
                 "the job for stack {stack} has failed, perhaps at its limit of memory or CPU time ({error}): try `swarm stack` on the command line"
             ),
             Err(_) => format!(

@@ -1,14 +1,14 @@
 //! Starts stack jobs for the callers of the API, within the limits on their number.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use futures::future::BoxFuture;
 use http::StatusCode;
+use tokio_util::sync::CancellationToken;
 
 use super::error::Error;
-use crate::api_types::stack_jobs::{StackJob, StackJobEvent};
+use crate::api_types::stack_jobs::{StackJob, StackJobEvent, StackJobOperation};
 use crate::app::audit::AuditActor;
 use crate::domain::access::{AccessRole, Credential};
 
@@ -40,19 +40,23 @@ pub(crate) enum StackJobCaller {
     Remote { credential: Arc<Credential>, actor: AuditActor },
 }
 
-/// The runner of stack jobs, and the number of jobs that each caller has running. Cheap to clone.
+/// The runner of stack jobs, and the jobs that run on this manager. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StackJobs {
     /// The reference is weak, because the runner holds the API.
     runner: Arc<OnceLock<Weak<dyn StackJobRunner>>>,
-    running: Arc<Mutex<BTreeMap<String, usize>>>,
+    /// The jobs that have been started. A job counts as running until its permit is dropped.
+    started: Arc<Mutex<Vec<Weak<StackJobPermit>>>>,
 }
 
 /// The permission to run one stack job, which counts against the limits until it is dropped.
 pub(super) struct StackJobPermit {
     pub(super) runner: Arc<dyn StackJobRunner>,
-    jobs: StackJobs,
+    /// The token that is cancelled when a user stops the job.
+    pub(super) cancellation: CancellationToken,
     caller: String,
+    /// The stack that the job changes; `None` if the job changes nothing.
+    changed_stack: Option<String>,
 }
 
 impl StackJobs {
@@ -60,31 +64,47 @@ impl StackJobs {
         self.runner.get_or_init(|| runner);
     }
 
-    /// Reserves a job for the caller with this name.
+    fn started(&self) -> MutexGuard<'_, Vec<Weak<StackJobPermit>>> {
+        self.started.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Admits a job for the caller with this name.
     ///
     /// # Errors
     /// Fails with 429 if the caller or the manager runs too many jobs.
-    pub(super) fn reserve(&self, caller: &str) -> Result<StackJobPermit, Error> {
+    pub(super) fn reserve(
+        &self,
+        job: &StackJob,
+        caller: &str,
+    ) -> Result<Arc<StackJobPermit>, Error> {
         let runner = self.runner.get().and_then(Weak::upgrade).ok_or_else(|| {
             Error::unavailable("the daemon is starting or stopping: try again in a moment")
         })?;
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = running.get(caller).copied().unwrap_or_default();
-        if own >= MAX_JOBS_PER_CALLER || running.values().sum::<usize>() >= MAX_JOBS {
+        let mut started = self.started();
+        started.retain(|it| it.strong_count() > 0);
+        let own = started.iter().filter_map(Weak::upgrade).filter(|it| it.caller == caller).count();
+        if own >= MAX_JOBS_PER_CALLER || started.len() >= MAX_JOBS {
             let text = format!(
                 "this manager runs at most {MAX_JOBS} plans and deployments at a time, and {MAX_JOBS_PER_CALLER} for one account: try again when one has finished"
             );
             return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, text));
         }
-        running.insert(caller.to_owned(), own + 1);
-        Ok(StackJobPermit { runner, jobs: self.clone(), caller: caller.to_owned() })
+        let is_change = matches!(job.operation, StackJobOperation::Apply(_));
+        let permit = Arc::new(StackJobPermit {
+            runner,
+            cancellation: CancellationToken::new(),
+            caller: caller.to_owned(),
+            changed_stack: is_change.then(|| job.stack.clone()),
+        });
+        started.push(Arc::downgrade(&permit));
+        Ok(permit)
     }
-}
 
-impl Drop for StackJobPermit {
-    fn drop(&mut self) {
-        let mut running = self.jobs.running.lock().unwrap_or_else(PoisonError::into_inner);
-        running.entry(self.caller.clone()).and_modify(|count| *count -= 1);
-        running.retain(|_, count| *count > 0);
+    /// Stops the jobs that change a stack, and returns whether there were any.
+    pub(super) fn cancel(&self, stack: &str) -> bool {
+        let mut jobs: Vec<_> = self.started().iter().filter_map(Weak::upgrade).collect();
+        jobs.retain(|it| it.changed_stack.as_deref() == Some(stack));
+        jobs.iter().for_each(|it| it.cancellation.cancel());
+        !jobs.is_empty()
     }
 }

@@ -210,6 +210,7 @@ const ROUTES: &[ApiRoute] = &[
         .body_limit(MAX_STACK_CHANGE_BYTES),
     route!(POST, "/x/v1/stacks/{name}/apply", stack_changes::apply, Deploy, Stack)
         .body_limit(MAX_STACK_CHANGE_BYTES),
+    route!(POST, "/x/v1/stacks/{name}/cancel", stack_changes::cancel, Deploy, Stack),
     route!(GET, "/x/v1/stacks/{name}/current", stack_history::current, See, Stack),
     route!(GET, "/x/v1/stacks/{name}/history", stack_history::list, See, Stack),
     route!(GET, "/x/v1/stacks/{name}/history/{number}", stack_history::inspect, See, Stack),

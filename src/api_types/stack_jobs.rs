@@ -24,6 +24,9 @@ pub(crate) enum StackChange {
         /// Whether to remove the services that are not in the files.
         #[serde(default)]
         prune: bool,
+        /// Whether to use the tags of changed images as they are, without asking their registries for digests.
+        #[serde(default)]
+        keep_image_tags: bool,
     },
     /// Returns the stack's services to a recorded deployment.
     Rollback { to: DeployNumber },

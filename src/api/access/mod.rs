@@ -114,8 +114,19 @@ pub(super) async fn auth_middleware(
         Some(RequestSource::Remote(connection)) => Arc::clone(connection),
         None => return unauthorized(&AuthenticationError::Nobody),
     };
+    handle_remote_request(&ctx, (path, rule), &connection, request, next).await
+}
+
+/// Authenticates, authorizes and handles a request from another machine.
+async fn handle_remote_request(
+    ctx: &HandlerContext,
+    (path, rule): (&'static str, RouteAccessRule),
+    connection: &RemoteConnection,
+    request: Request<Body>,
+    next: Next,
+) -> Response {
     let (mut parts, body) = request.into_parts();
-    let admitted = authenticate_and_authorize(&ctx, path, rule, &connection, &mut parts).await;
+    let admitted = authenticate_and_authorize(ctx, path, rule, connection, &mut parts).await;
     let AuthorizedRequest { account, actor, view, id } = match admitted {
         Ok(Some(found)) => found,
         Ok(None) => {
@@ -139,7 +150,7 @@ pub(super) async fn auth_middleware(
     };
     set_caller(&mut parts, &account);
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
-    let response = run_audited(&ctx, path, actor, Request::from_parts(parts, body), next).await;
+    let response = run_audited(ctx, path, actor, Request::from_parts(parts, body), next).await;
     if let Some(owner) = response.extensions().get::<ExecAccountAndTask>() {
         connection.limit_request_to_task(owner.task);
     }

@@ -83,7 +83,7 @@ struct StackEditor {
 }
 
 fn deploy(text: &str, variables: &Value) -> Value {
-    json!({"Kind": "deploy", "Files": [{"Name": "compose.yml", "Text": text}], "Variables": variables})
+    json!({"Kind": "deploy", "Files": [{"Name": "compose.yml", "Text": text}], "Variables": variables, "KeepImageTags": true})
 }
 
 /// Returns the changed fields and the other actions of a plan, one per line.
@@ -287,4 +287,19 @@ async fn a_job_has_only_the_rights_of_its_caller() {
     assert!(masked.contains("Objects") && !masked.contains("-value"), "{masked}");
     assert!(get(&viewer, "/x/v1/deploys?limit=1").await.contains(r#""Number":2"#));
     assert_eq!(get(&other, "/x/v1/deploys").await, r#"{"Deploys":[]}"#);
+}
+
+#[tokio::test]
+async fn a_deployment_that_waits_for_its_services_can_be_stopped() {
+    let editor = StackEditor::new().await;
+    let (api, change) = (&editor.api, deploy("services: {web: {image: 'web:1'}}", &json!({})));
+    let body = json!({"Change": change, "Fingerprint": editor.plan(&change).await["Fingerprint"]});
+    let request = Request::post("/x/v1/stacks/site/apply").header("host", "docker");
+    let response = api.send(request.body(Body::from(body.to_string())).unwrap()).await;
+    let stopped = api.post("/x/v1/stacks/site/cancel", &Value::Null).await;
+    assert_eq!(stopped.status, StatusCode::NO_CONTENT);
+    let events = axum::body::to_bytes(Body::new(response.into_body()), usize::MAX).await.unwrap();
+    assert!(String::from_utf8_lossy(&events).contains("a user has stopped the change"));
+    let again = api.post("/x/v1/stacks/site/cancel", &Value::Null).await;
+    assert_eq!(again.status, StatusCode::CONFLICT);
 }

@@ -104,7 +104,7 @@ pub(crate) fn convert(
     let [errors, warnings] = log.located().map(|all| all.into_iter().map(located).collect());
     let variables = variables.finish().into_iter().map(|(name, (value, position))| {
         let text = format!(
-            "the value of the variable {name} is not stored and cannot be read from the running services: enter it, or leave it unset on purpose"
+            "the value of the variable {name} is not known: enter it, or leave it unset on purpose"
         );
         (name, (value, located(log.locate(position, text))))
     });

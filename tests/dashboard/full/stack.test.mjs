@@ -11,7 +11,7 @@ const file = (greeting) => `services:
 browserTest("a pasted file becomes a stack, an outdated plan is refused, and the stack is removed", async (t) => {
   const stack = "stacks-new";
   t.after(() => swarm("stack", "rm", stack).catch(() => {}));
-  const page = await openDashboard(t, `#/new-stack?name=${stack}`);
+  const page = await openDashboard(t, `#/new-stack?name=${stack}&keep-tags=true`);
   const editor = page.locator("textarea"), dialog = page.getByRole("dialog");
   const press = (name, scope = page) => scope.getByRole("button", { name, exact: true }).click();
 
@@ -40,8 +40,34 @@ browserTest("a pasted file becomes a stack, an outdated plan is refused, and the
   await dialog.getByText(`${stack}_data`).waitFor();
   await screenshot(page, "stack-remove");
   await press("Remove", dialog);
-  await page.getByRole("heading", { name: "Stacks" }).waitFor();
+  await page.getByRole("heading", { name: "Stacks", exact: true }).waitFor();
   await swarm("volume", "rm", `${stack}_data`).catch(() => {});
+});
+
+browserTest("a deploy that waits in vain is stopped, and the corrected file is deployed", async (t) => {
+  const stack = "stacks-stop";
+  t.after(() => swarm("stack", "rm", stack));
+  const unplaceable = ", deploy: {placement: {constraints: [node.labels.missing==true]}}";
+  const waiting = `services:
+  db: {image: ${IMAGE}, command: sleep 1000, stop_signal: SIGKILL${unplaceable}}
+  web: {image: ${IMAGE}, command: sleep 1000, stop_signal: SIGKILL, depends_on: {db: {condition: service_healthy}}}
+`;
+  const page = await openDashboard(t, `#/new-stack?name=${stack}&keep-tags=true`), dialog = page.getByRole("dialog");
+  const press = (name, scope = page) => scope.getByRole("button", { name, exact: true }).click();
+  await page.locator("textarea").fill(waiting);
+  await press("Plan");
+  await press("Deploy", dialog);
+  await dialog.getByText(`${stack}_db: 0 out of 1`).waitFor();
+  await screenshot(page, "stack-progress");
+  await press("Close", dialog);
+  await visit(page, `#/stacks/${stack}/file?keep-tags=true`);
+  await press("Stop");
+  await press("Stop", dialog);
+  await page.getByText("was interrupted").waitFor();
+  await page.locator("textarea").fill(waiting.replace(unplaceable, ""));
+  await press("Plan");
+  await press("Deploy", dialog);
+  await dialog.getByText("is deployed").waitFor();
 });
 
 browserTest("a viewer sees the history of a stack, but no file, value or action", async (t) => {

@@ -171,6 +171,8 @@ fn a_stack_stores_its_deployments_and_their_contents_as_json() {
     let deploys = format!(
         r#"[{{"Number":2,"Author":"ci","StartedAt":3,"FinishedAt":4,"Source":{{"Kind":"git","Url":"https://a/b","Commit":"c"}},"Files":"TooLarge","Snapshot":{{"Stored":"{content}"}},"Changes":{{"Created":["a"],"Updated":[],"Removed":[],"Omitted":0}},"Outcome":"rolled-back","Reason":"r","LeaseExpiresAt":null}}]"#
     );
+    let from_browser = serde_json::from_str(r#"{"Kind":"dashboard"}"#).ok();
+    assert_eq!(from_browser, Some(swarm::domain::stack::DeploySource::Dashboard));
     let stack = Stack { deploys: serde_json::from_str(&deploys).unwrap(), ..Stack::new("shop") };
     assert_eq!(stack.id.to_bytes()[..4], [0x8d, 0x90, 0x01, 0xd3]);
     assert_ends_with(Object::Stack(Arc::new(stack.clone())), deploys.as_bytes());

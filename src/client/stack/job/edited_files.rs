@@ -29,7 +29,8 @@ pub(super) struct StackFileEdit<'a> {
     pub(super) files_of: Option<DeployNumber>,
     pub(super) files: &'a [DeployFile],
     pub(super) variables: &'a BTreeMap<String, Option<String>>,
-    pub(super) prune: bool,
+    pub(super) orphans: OrphanedServicePolicy,
+    pub(super) images: ImageResolution,
 }
 
 impl StackFileEdit<'_> {
@@ -78,10 +79,9 @@ impl StackFileEdit<'_> {
             edited.stack.services.values().map(|it| &it.spec.name).collect();
         let orphans = self.current.services.keys().filter(|name| !in_files.contains(name));
         response.orphans = orphans.cloned().collect();
-        let policy =
-            if self.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
         let (mut planned, kept) =
-            Box::pin(plan_stack(session, (self.stack, edited.stack), policy)).await?;
+            Box::pin(plan_stack(session, (self.stack, edited.stack), self.orphans, self.images))
+                .await?;
         let env_files = edited.kept_env_files.into_iter();
         response.kept = kept;
         response.kept.extend(
@@ -102,6 +102,7 @@ async fn plan_stack(
     session: &mut ClientWithOutputObserver<'_>,
     (name, mut stack): (&str, Stack),
     orphans: OrphanedServicePolicy,
+    images: ImageResolution,
 ) -> anyhow::Result<(PlannedDeploy, Vec<KeptStackInput>)> {
     label_forward_auth_services(&mut stack);
     let secrets: Vec<_> = stack.kept_secrets.iter().cloned().collect();
@@ -117,8 +118,7 @@ async fn plan_stack(
         .flat_map(|(kind, names)| names.into_iter().map(move |name| KeptStackInput { kind, name }));
     let paths = RelativePathOptions::for_client(session.client, None);
     let stack = (name.to_owned(), stack);
-    let planned =
-        PlannedDeploy::new(session, stack, ImageResolution::Changed, orphans, &paths).await?;
+    let planned = PlannedDeploy::new(session, stack, images, orphans, &paths).await?;
     Ok((planned, kept.collect()))
 }
 
@@ -142,8 +142,13 @@ async fn reproduced_services(
         return BTreeSet::new();
     }
     let mut session = ClientWithOutputObserver { client, out: &mut PlanNotes::default() };
-    let planned =
-        plan_stack(&mut session, (deployed.name, stored.stack), OrphanedServicePolicy::Kept).await;
+    let planned = plan_stack(
+        &mut session,
+        (deployed.name, stored.stack),
+        OrphanedServicePolicy::Kept,
+        ImageResolution::Never,
+    )
+    .await;
     let steps = planned.into_iter().flat_map(|(planned, _)| planned.plan.steps);
     let same = steps.filter(|it| {
         it.kind == ObjectKind::Service && it.present.is_some() && it.changes.is_empty()

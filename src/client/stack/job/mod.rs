@@ -10,9 +10,9 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use serde_json::json;
 
-use super::deploy::{DeployOptions, PlannedDeploy};
+use super::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use super::diff;
-use super::plan::{PlanAction, PlanStep, StackPlan};
+use super::plan::{OrphanedServicePolicy, PlanAction, PlanStep, StackPlan};
 use super::remove::{self, ServiceRemovalOrder};
 use super::restore::plan_restore;
 use super::rollback::DeployRolledBack;
@@ -45,8 +45,8 @@ struct PlanNotes(Vec<StackFileMessage>);
 
 /// A change of a stack that can be applied.
 enum PlannedStackChange {
-    Deploy(PlannedDeploy),
-    Rollback(PlannedDeploy),
+    Deploy(Box<PlannedDeploy>),
+    Rollback(Box<PlannedDeploy>),
     Remove(StackPlan),
 }
 
@@ -106,23 +106,32 @@ async fn try_plan(
     let history = client.stack_history_with_files(stack).await?;
     let current = client.current_snapshot(stack).await?;
     let planned = match change {
-        StackChange::Deploy { files, variables, prune } => {
+        StackChange::Deploy { files, variables, prune, keep_image_tags } => {
             let edit = edited_files::StackFileEdit {
                 stack,
                 current: &current,
                 files_of: history.files_of,
                 files,
                 variables,
-                prune: *prune,
+                orphans: if *prune {
+                    OrphanedServicePolicy::Pruned
+                } else {
+                    OrphanedServicePolicy::Kept
+                },
+                images: if *keep_image_tags {
+                    ImageResolution::Never
+                } else {
+                    ImageResolution::Changed
+                },
             };
             let Some(planned) = Box::pin(edit.plan(session, response)).await? else {
                 return Ok(None);
             };
-            PlannedStackChange::Deploy(planned)
+            PlannedStackChange::Deploy(Box::new(planned))
         }
-        StackChange::Rollback { to } => {
-            PlannedStackChange::Rollback(Box::pin(plan_restore(session, stack, *to)).await?)
-        }
+        StackChange::Rollback { to } => PlannedStackChange::Rollback(Box::new(
+            Box::pin(plan_restore(session, stack, *to)).await?,
+        )),
         StackChange::Remove => {
             PlannedStackChange::Remove(remove::plan_removal(client, stack).await?)
         }

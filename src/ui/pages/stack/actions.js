@@ -1,7 +1,7 @@
 // The actions on a stack: deploy, roll back and remove. The manager plans each one, and applies it only if that plan still holds.
 
-import { Facts, Notice } from "../../components/layout.js";
-import { CodeBlock } from "../../components/text.js";
+import { Notice } from "../../components/layout.js";
+import { CodeBlock, Message } from "../../components/text.js";
 import { ApiError, apiPath, change, postWithProgress } from "../../lib/api.js";
 import { command } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
@@ -10,7 +10,7 @@ import { PlanView } from "./plan.js";
 
 /** @import { Action } from "../../components/action.js" */
 /** @import { Children } from "../../types.js" */
-/** @import { Deploy, StackChange, StackFile, StackJobEvent, StackPlan } from "./types.js" */
+/** @import { Deploy, FileChange, StackChange, StackJobEvent, StackPlan } from "./types.js" */
 
 /**
  * @param {string} stack
@@ -31,7 +31,7 @@ async function apply(stack, request, showProgress) {
   const output = () => job.lines.length > 0 && html`<${CodeBlock} label="Output">${job.lines.join("\n")}<//>`;
   const show = () => showProgress(html`
     ${output()}
-    ${job.services.length > 0 && html`<${Facts} items=${job.services} />`}
+    ${job.services.map(([name, status]) => html`<p key=${name}><${Message} text=${status} /></p>`)}
     <p class="muted">The manager goes on if you close this dialog or the page.</p>`);
   show();
   await postWithProgress(apiPath`/x/v1/stacks/${stack}/apply`, request, (/** @type {StackJobEvent} */ event) => {
@@ -83,11 +83,12 @@ const success = (title, output) => html`${output}<${Notice} tone="good" title=${
 
 /**
  * @param {string} stack
- * @param {{ files: StackFile[], variables: Record<string, string | null>, plan: StackPlan }} edit The files with their plan.
+ * @param {FileChange} edit
+ * @param {StackPlan} plan The plan of the edit.
  * @param {() => void} onDeployed
  * @returns {Action<{ prunes: boolean, isAtomic: boolean }>}
  */
-export const deployAction = (stack, { files, variables, plan }, onDeployed) => ({
+export const deployAction = (stack, edit, plan, onDeployed) => ({
   title: `Deploy ${stack}`,
   confirmLabel: "Deploy",
   isWide: true,
@@ -102,9 +103,10 @@ export const deployAction = (stack, { files, variables, plan }, onDeployed) => (
         Remove the services that are not in the file: ${plan.Orphans.join(", ")}
       </label>`}`,
   command: ({ prunes, isAtomic }) => command(
-    "stack", "deploy", ...files.flatMap(({ Name: name }) => ["-c", name === "standard input" ? "-" : name]), "--resolve-image", "changed",
+    "stack", "deploy", ...edit.Files.flatMap(({ Name: name }) => ["-c", name === "standard input" ? "-" : name]),
+    "--resolve-image", edit.KeepImageTags ? "never" : "changed",
     plan.Kept.some((kept) => kept.Kind === "build") && "--no-build", prunes && "--prune", isAtomic && "--atomic", stack),
-  ...plannedChange(stack, (/** @type {{ prunes: boolean, isAtomic: boolean }} */ { prunes }) => ({ Kind: "deploy", Files: files, Variables: variables, Prune: prunes }), (output) => {
+  ...plannedChange(stack, (/** @type {{ prunes: boolean, isAtomic: boolean }} */ { prunes }) => ({ ...edit, Prune: prunes }), (output) => {
     onDeployed();
     return success(`The stack ${stack} is deployed.`, output);
   }, plan),
@@ -141,4 +143,21 @@ export const removeAction = (stack) => ({
     navigate("#/stacks");
     return `The stack ${stack} is removed.`;
   }),
+});
+
+/**
+ * @param {string} stack
+ * @param {Deploy} deploy
+ * @returns {Action<{}>}
+ */
+export const stopAction = (stack, { Number: number }) => ({
+  title: `Stop deploy #${number} of ${stack}`,
+  confirmLabel: "Stop",
+  isDestructive: true,
+  form: () => html`<p>The deploy makes no further changes. Those that it has made stay, and their rolling updates go on. You can then deploy again or roll back.</p>`,
+  command: () => `# Ctrl-C in ${command("stack", "deploy", stack)}`,
+  run: async () => {
+    await change("POST", apiPath`/x/v1/stacks/${stack}/cancel`);
+    return `Deploy #${number} of ${stack} is stopped. The history shows its outcome shortly.`;
+  },
 });

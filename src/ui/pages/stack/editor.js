@@ -1,21 +1,24 @@
 // The editor of a stack's files. Errors appear at their lines, and a plan without errors opens the dialog that deploys it.
 
 import { openAction } from "../../components/action.js";
+import { FilterCheckbox } from "../../components/form.js";
 import { Card, Notice } from "../../components/layout.js";
 import { Message } from "../../components/text.js";
 import { messageOf } from "../../lib/api.js";
 import { useConnection } from "../../lib/cluster.js";
 import { html, useState } from "../../lib/html.js";
+import { useQueryParameter } from "../../lib/router.js";
 import { deployAction, requestPlan } from "./actions.js";
 import { KeptInputs, hasChanges } from "./plan.js";
 import { FileTextArea, selectLine } from "./text-area.js";
 import { Variables } from "./variables.js";
 
 /** @import { Children } from "../../types.js" */
-/** @import { FileMessage, StackFile, StackPlan } from "./types.js" */
+/** @import { FileChange, FileMessage, StackFile, StackPlan } from "./types.js" */
 /** @import { VariableValues } from "./variables.js" */
 
 const MAX_SHOWN_ERRORS = 20;
+const KEEP_TAGS = "keep-tags";
 
 /** @param {{ errors: FileMessage[], namesFiles: boolean }} props */
 const Errors = ({ errors, namesFiles }) => html`
@@ -41,7 +44,7 @@ const Errors = ({ errors, namesFiles }) => html`
  * @param {Children} [props.children] Fields above the files.
  */
 export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, children }) {
-  const { isStale } = useConnection();
+  const { isStale } = useConnection(), [keepsTags] = useQueryParameter(KEEP_TAGS);
   const [variables, setVariables] = useState(/** @type {VariableValues} */ ({}));
   const [result, setResult] = useState(/** @type {{ plan?: StackPlan, errors: FileMessage[], isUpToDate?: boolean }} */ ({ errors: [] }));
   const [isPlanning, setPlanning] = useState(false);
@@ -52,10 +55,12 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
     if (isPlanning) return;
     setPlanning(true);
     try {
-      const plan = await requestPlan(stack, { Kind: "deploy", Files: files, Variables: variables, Prune: false });
+      /** @type {FileChange} */
+      const change = { Kind: "deploy", Files: files, Variables: variables, Prune: false, KeepImageTags: keepsTags !== "" };
+      const plan = await requestPlan(stack, change);
       const isValid = plan.Errors.length === 0, isUpToDate = isValid && !hasChanges(plan) && !plan.StoresFiles;
       setResult({ plan, errors: plan.Errors, isUpToDate });
-      if (isValid && !isUpToDate) openAction(deployAction(stack, { files, variables, plan }, onDeployed));
+      if (isValid && !isUpToDate) openAction(deployAction(stack, change, plan, onDeployed));
     } catch (error) {
       setResult({ errors: [{ Text: messageOf(error), File: null, Line: null }] });
     }
@@ -83,6 +88,7 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
           ${files.length > 1 && html`<h3 class="mono">${file.Name}</h3>`}
           <${FileTextArea} key=${file.Name} file=${file} onInput=${(/** @type {string} */ text) => edit(file, text)}
             errorLines=${result.errors.filter((error) => error.File === file.Name).map((error) => error.Line)} />`)}
+        <${FilterCheckbox} label="Use new image tags as written, without asking a registry" parameter=${KEEP_TAGS} />
       <//>
     </form>`;
 }

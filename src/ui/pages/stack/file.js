@@ -2,7 +2,7 @@
 
 import { Card, EmptyState, Loaded, Notice } from "../../components/layout.js";
 import { Badge } from "../../components/status.js";
-import { html } from "../../lib/html.js";
+import { html, useRef } from "../../lib/html.js";
 import { mayDeployStack } from "../../lib/session.js";
 import { deployAddress } from "./deploy-summary.js";
 import { FileDifferences, useDeployFiles } from "./deploy.js";
@@ -11,13 +11,13 @@ import { StackEditor } from "./editor.js";
 import { GitCard } from "./git.js";
 import { FileTextArea } from "./text-area.js";
 
-/** @import { GitSource, StackFile, StackHistory } from "./types.js" */
+/** @import { Deploy, GitSource, StackFile, StackHistory } from "./types.js" */
 
 /** @type {StackFile[]} */
 export const EMPTY_FILES = [{ Name: "compose.yml", Text: "" }];
 
-/** @param {{ stack: string, history: StackHistory, stored: StackFile[] }} props */
-function EditableFiles({ stack, history: { FilesOf: base, Deploys: deploys }, stored }) {
+/** @param {{ stack: string, deploys: Deploy[], base: number | null, stored: StackFile[] }} props */
+function EditableFiles({ stack, deploys, base, stored }) {
   const [draft, setDraft] = useDraft(stack);
   const edited = draft && JSON.stringify(draft.files) !== JSON.stringify(stored) ? draft : null, files = edited?.files ?? stored;
   const drift = deploys.filter((deploy) => deploy.Source.Kind === "external" && deploy.Number > (base ?? Infinity)).at(-1);
@@ -43,14 +43,20 @@ function EditableFiles({ stack, history: { FilesOf: base, Deploys: deploys }, st
 
 /** @param {{ stack: string, history: StackHistory, source?: GitSource }} props */
 export function FileTab({ stack, history, source }) {
-  const mayDeploy = mayDeployStack(stack), files = useDeployFiles(stack, mayDeploy ? history.FilesOf : null);
+  const mayDeploy = mayDeployStack(stack), { Deploys: deploys } = history;
+  // While no deploy has taken effect, the files of the latest attempt are the ones to correct.
+  const attempt = deploys.every((deploy) => deploy.HasFiles && (deploy.IsApplying || deploy.Outcome === "rolled-back")) ? deploys.at(-1) : undefined;
+  const number = history.FilesOf ?? attempt?.Number ?? null, files = useDeployFiles(stack, mayDeploy ? number : null);
+  // The last files stay while those of a new deploy are read, so that the editor keeps its focus and its variables.
+  const shown = useRef(/** @type {{ base: number | null, stored: StackFile[] } | undefined} */ (undefined));
+  if (number === null || files.data) shown.current = { base: number, stored: files.data?.Files ?? EMPTY_FILES };
   if (!mayDeploy) {
     return html`<${Card}><${EmptyState} icon="secret" title="Only deployers of this stack see its files">The files hold values that viewers may not see.<//><//>`;
   }
-  /** @param {{ Files: StackFile[] }} data */
-  const content = ({ Files: stored }) => (!source ? html`<${EditableFiles} stack=${stack} history=${history} stored=${stored} />` : html`
+  /** @param {{ base: number | null, stored: StackFile[] }} data */
+  const content = ({ base, stored }) => (!source ? html`<${EditableFiles} stack=${stack} deploys=${deploys} base=${base} stored=${stored} />` : html`
     <${GitCard} source=${source} />
-    ${history.FilesOf !== null && stored.map((file) => html`
+    ${base !== null && stored.map((file) => html`
       <${Card} title=${file.Name} actions=${html`<span class="muted">Read-only: push a commit to change it.</span>`}><${FileTextArea} file=${file} /><//>`)}`);
-  return html`<${Loaded} resource=${history.FilesOf === null ? { data: { Files: EMPTY_FILES } } : files}>${content}<//>`;
+  return html`<${Loaded} resource=${{ data: shown.current, error: files.error }}>${content}<//>`;
 }

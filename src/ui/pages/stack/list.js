@@ -14,7 +14,7 @@ import { mayDeployAnyStack } from "../../lib/session.js";
 import { Outcome, deployAddress } from "./deploy-summary.js";
 import { GitState } from "./git.js";
 import { StackHealth, stackTone } from "./health.js";
-import { Sites, useRoutes } from "./sites.js";
+import { Sites, sitesOf, useRoutes } from "./sites.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Service } from "../../types.js" */
@@ -63,7 +63,7 @@ export default function StackListPage() {
     { label: "Stack", cell: (row) => html`<${StackLink} name=${row.name} />`, sortBy: (row) => row.name },
     { label: "Health", cell: (row) => html`<${StackHealth} services=${row.services} />`, sortBy: (row) => toneRank(stackTone(row.services)) },
     { label: "Services", cell: (row) => row.services.length, sortBy: (row) => row.services.length, isNumeric: true, isSecondary: true },
-    { label: "Sites", cell: (row) => html`<${Sites} routes=${routes} services=${row.services} limit=${MAX_SITES} />`, isSecondary: true },
+    { label: "Sites", cell: (row) => html`<${Sites} sites=${sitesOf(routes, row.services)} limit=${MAX_SITES} />`, isSecondary: true },
     { label: "Last deploy", cell: lastDeploy, sortBy: (row) => Date.parse(row.deploy?.StartedAt ?? "") || 0 },
     rows.some((row) => row.source) && { label: "Git", cell: (row) => row.source && html`<${GitState} source=${row.source} />`, isSecondary: true },
   ];

@@ -10,14 +10,14 @@ import { html, useMemo } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
 import { mayDeployStack } from "../../lib/session.js";
-import { removeAction } from "./actions.js";
+import { removeAction, stopAction } from "./actions.js";
 import { deployAddress } from "./deploy-summary.js";
 import { DeployDetails } from "./deploy.js";
 import { FileTab } from "./file.js";
 import { StackHealth } from "./health.js";
 import { HistoryTable } from "./history.js";
 import { ServicesTab } from "./services.js";
-import { Sites, useRoutes } from "./sites.js";
+import { Sites, sitesOf, useRoutes } from "./sites.js";
 
 /** @import { PageProps } from "../../types.js" */
 /** @import { Deploy, GitSource, StackHistory } from "./types.js" */
@@ -32,8 +32,10 @@ const PARENTS = [["Stacks", "#/stacks"]];
 function LatestDeployNotice({ stack, deploy }) {
   const link = html`<a href=${deployAddress(stack, deploy.Number)}>Show the deploy</a>`;
   if (deploy.Outcome === "running") {
+    const stop = mayDeployStack(stack) && ["dashboard", "rollback"].includes(deploy.Source.Kind)
+      && html`<${ActionButton} action=${() => stopAction(stack, deploy)}>Stop<//>`;
     return html`
-      <${Notice} tone="busy" title=${`Deploy #${deploy.Number} is running`} actions=${link}>
+      <${Notice} tone="busy" title=${`Deploy #${deploy.Number} is running`} actions=${html`${link}${stop}`}>
         ${deploy.Author} started it <${RelativeTime} time=${deploy.StartedAt} />.
       <//>`;
   }
@@ -56,7 +58,7 @@ export default function StackPage({ path: [stack = "", tab = "", number] }) {
   const source = sources.data?.Sources.find((/** @type {GitSource} */ candidate) => candidate.Stack === stack);
   /** @type {Deploy | undefined} */
   const latest = history.data?.Deploys.at(-1);
-  const mayDeploy = mayDeployStack(stack);
+  const mayDeploy = mayDeployStack(stack), sites = sitesOf(routes, services);
   if (services.length === 0 && !latest && !source) {
     const missing = () => (!sources.data && !sources.error ? html`<${Loading} />` : html`
       <${Card}>
@@ -74,7 +76,7 @@ export default function StackPage({ path: [stack = "", tab = "", number] }) {
   };
   return html`
     <${Page} title=${stack} parents=${PARENTS} status=${html`<${StackHealth} services=${services} />`}
-      subtitle=${html`<${Sites} routes=${routes} services=${services} />`}
+      subtitle=${sites.length > 0 && html`<${Sites} sites=${sites} />`}
       actions=${mayDeploy && html`<${ActionButton} kind="danger" action=${() => removeAction(stack)}>Remove stack<//>`}>
       <${Tabs} base=${["stacks", stack]} current=${tab} tabs=${[["", "Services"], ["logs", "Logs"], mayDeploy && ["file", "File"], ["history", "History"]]} />
       ${latest && !["logs", "history"].includes(tab) && html`<${LatestDeployNotice} stack=${stack} deploy=${latest} />`}

@@ -13,16 +13,20 @@ const ROUTES_INTERVAL_MS = 15000;
 export const useRoutes = () => useResource("/x/v1/routes", {}, { intervalMs: ROUTES_INTERVAL_MS }).data?.Routes ?? [];
 
 /**
- * The sites of some services. An address without a single host name, such as a wildcard, is not a link.
- * @param {{ routes: SiteRoute[], services: Service[], limit?: number }} props
+ * Returns the sites of some services. An address without a single host name, such as a wildcard, has no URL.
+ * @param {SiteRoute[]} routes
+ * @param {Service[]} services
+ * @returns {[address: string, url: string][]}
  */
-export function Sites({ routes, services, limit = Infinity }) {
+export function sitesOf(routes, services) {
   const names = new Set(services.map((service) => service.Name));
-  const sites = [...new Map(routes.filter((route) => names.has(route.Service)).flatMap((route) =>
+  return [...new Map(routes.filter((route) => names.has(route.Service)).flatMap((route) =>
     route.Addresses.map((address) => [address, /^[\w.-]+(\/\S*)?$/.test(address) ? `${route.HTTPS ? "https" : "http"}://${address}` : ""])))].sort();
-  return html`
-    <span class="stack-sites">
-      ${sites.slice(0, limit).map(([address, url]) => html`<${ExternalLink} key=${address} url=${url}>${address}<//>`)}
-      ${sites.length > limit && html`<span class="muted">and ${sites.length - limit} more</span>`}
-    </span>`;
 }
+
+/** @param {{ sites: [address: string, url: string][], limit?: number }} props */
+export const Sites = ({ sites, limit = Infinity }) => html`
+  <span class="stack-sites">
+    ${sites.slice(0, limit).map(([address, url]) => html`<${ExternalLink} key=${address} url=${url}>${address}<//>`)}
+    ${sites.length > limit && html`<span class="muted">and ${sites.length - limit} more</span>`}
+  </span>`;

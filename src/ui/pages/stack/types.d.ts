@@ -32,11 +32,17 @@ export interface StackFile {
   Text: string;
 }
 
-/** The body of `POST /x/v1/stacks/{name}/plan`. A variable that is `null` is left unset on purpose. */
-export type StackChange =
-  | { Kind: "deploy"; Files: StackFile[]; Variables: Record<string, string | null>; Prune: boolean }
-  | { Kind: "rollback"; To: number }
-  | { Kind: "remove" };
+/** A deploy of files. A variable that is `null` is left unset on purpose. */
+export interface FileChange {
+  Kind: "deploy";
+  Files: StackFile[];
+  Variables: Record<string, string | null>;
+  Prune: boolean;
+  KeepImageTags: boolean;
+}
+
+/** The body of `POST /x/v1/stacks/{name}/plan`. */
+export type StackChange = FileChange | { Kind: "rollback"; To: number } | { Kind: "remove" };
 
 export interface ObjectChange {
   Kind: string;
