@@ -8,7 +8,7 @@ fn expiring_token_is_reported_and_the_api_port_closes_with_the_last_account() {
     lab.web(1, "shop_web", 1, &["--label", "com.docker.stack.namespace=shop"]);
     lab.swarm(1, &["user", "add", "anna", "--program"]);
     lab.swarm(1, &["grant", "anna", "viewer", "--stack", "shop"]);
-    let token = lab.swarm(1, &["token", "create", "anna", "--expires", "2d"]);
+    lab.swarm(1, &["token", "create", "anna", "--expires", "2d"]);
     let listed = lab.try_swarm(1, &["token", "ls"]);
     assert!(listed.ok && listed.err.contains("WARNING: anna: the token "), "{listed:?}");
     let status = lab.try_swarm(1, &["status"]).out;

@@ -145,7 +145,7 @@ async fn map_says_what_the_caller_may_do_with_each_service_and_follows_its_label
     let (mut socket, _) =
         api.open_websocket("/x/v1/map", &[("authorization", &token)]).await.unwrap();
     assert_eq!(next_line(&mut socket).await["Services"][id]["Allowed"], json!([]));
-    let host_mount = json!([{"Type": "bind", "Source": "/", "Target": "/host"}]);
+    let host_mount = json!([{"Type": "bind", "Source": "/srv/web", "Target": "/host"}]);
     for (mounts, allowed) in [(json!([]), json!(["deploy", "exec"])), (host_mount, json!([]))] {
         let version = &api.get("/services/shop_web").await.json()["Version"]["Index"];
         let path = format!("/services/shop_web/update?version={version}");
