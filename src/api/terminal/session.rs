@@ -121,8 +121,12 @@ impl TerminalSession {
     async fn exit_event(&mut self, exec: &ShellExecSession) -> TerminalEvent {
         let code =
             self.clock.timeout(ENGINE_REQUEST_TIMEOUT, exec.exit_code()).await.ok().flatten();
-        // The kernel kills a container's shells when the container stops, and the node reports that a moment later.
+        // The kernel kills a container's shells when the container stops, and the node reports that later.
         if code.is_none_or(|code| code == SIGKILL_EXIT_CODE) {
+            let is_stopping = self.views.borrow().task(self.task).is_none_or(|it| !it.is_live());
+            if is_stopping && code.is_some() {
+                return task_stopped();
+            }
             let report = wait_for_interruption(&mut self.views, self.task);
             if let Ok(event) = self.clock.timeout(TASK_REPORT_TIMEOUT, report).await {
                 return event;
@@ -203,11 +207,13 @@ fn interruption(views: &mut watch::Receiver<View>, task: TaskId) -> Option<Termi
     let view = views.borrow_and_update();
     match view.task(task).filter(|task| task.may_run()) {
         Some(task) => view.is_on_unreachable_node(task).then(node_lost),
-        None => Some(ended(
-            TerminalEndReason::TaskStopped,
-            "the task has stopped: open a terminal in a running task",
-        )),
+        None => Some(task_stopped()),
     }
+}
+
+fn task_stopped() -> TerminalEvent {
+    let message = "the task has stopped: open a terminal in a running task";
+    ended(TerminalEndReason::TaskStopped, message)
 }
 
 fn node_lost() -> TerminalEvent {
