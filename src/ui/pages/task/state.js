@@ -17,7 +17,12 @@ export const hasEnded = (task) => hasFailed(task) || ["complete", "shutdown", "o
 export const describeExit = (exit) => `${exit.Description}, exit code ${exit.Code}`;
 
 /** @param {TaskSummary} task */
-export const stateLabel = (task) => (hasEnded(task) ? task.State : !task.Live ? "stopping" : task.Paused ? "paused" : task.State);
+export function stateLabel(task) {
+  if (hasEnded(task)) return task.State;
+  if (!task.Live) return "stopping";
+  // Docker's state `ready` is easily mistaken for the verdict of a readiness probe.
+  return task.Paused ? "paused" : task.State === "ready" ? "waiting to start" : task.State;
+}
 
 /** @param {{ task: TaskSummary, service: Service | undefined }} props */
 export const StateBadge = ({ task, service }) => html`<${Badge} tone=${taskTone(task, service)}>${stateLabel(task)}<//>`;

@@ -83,9 +83,9 @@ export function TaskSummaryTab({ task, service }) {
     <${TaskTrouble} task=${task} service=${service} />
     <${Columns} hasAside>
       <div class="stacked">
-        ${hasRun && html`<${TaskCharts} task=${task.ID} />`}
         <${Containers} task=${task} states=${states} />
         <${Checks} task=${task} states=${states.data ?? []} />
+        ${hasRun && html`<${TaskCharts} task=${task.ID} />`}
         <${Mounts} task=${task} />
         <${History} task=${task} service=${service} />
       </div>
