@@ -53,8 +53,8 @@ pub fn different_images(state: &State, service: &Service) -> Option<String> {
         nodes.iter().map(|(id, on)| format!("{} on {}", short(id), on.join(", "))).collect();
     let image = &state.current_spec(service)?.task_template.container_spec.image;
     Some(format!(
-        "nodes have different images named {image}, and each runs its own ({}): push the image to a registry, or copy it by \
-         `docker save` and `docker load`",
+        "nodes have different images named {image}, and each runs its own ({}): push the image to a registry, or store it in the \
+         cluster with `swarm image push`",
         all.join("; ")
     ))
 }
