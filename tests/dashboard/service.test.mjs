@@ -16,7 +16,7 @@ browserTest("a troubled service is listed first, and its page shows the cause wi
   await visit(page, "#/services");
   const names = await page.locator("tbody td:first-child a").allTextContents();
   assert.ok(names.indexOf("broken_trainer") < names.indexOf("shop_web"), names.join());
-  await page.getByLabel("Troubled only").check();
+  await page.getByLabel("Only troubled").check();
   await page.getByRole("link", { name: "shop_web" }).waitFor({ state: "detached" });
 
   await visit(page, "#/services/shop_db");

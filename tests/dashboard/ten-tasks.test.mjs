@@ -32,7 +32,7 @@ const TASKS = {
   "what uses the disk?": [[link("host-1")], text(/Disk/)],
   "open a shell": [[link("shop_web.1"), tab("Terminal"), button("Connect")], text("connected to sh")],
   "what changed, and who did it?": [[menu("Activity"), tab("Audit log")], text("root")],
-  "drain a node": [[link("host-3"), button("Drain")], dialog("--availability drain")],
+  "drain a node": [[link("host-3"), button("Drain")], dialog("swarm node drain host-3")],
   "check certificates": [[menu("Routes")], text("shop.test")],
   "check backups": [[menu("Volumes"), link("shop_data")], text(/backup/i)],
 };

@@ -3,17 +3,11 @@
 import { sortedByName } from "../../lib/cluster.js";
 import { compareNames, formatNumber, plural } from "../../lib/format.js";
 import { hasCompleted, serviceTone, toneRank } from "../../lib/health.js";
+import { summarizeRoute } from "../../lib/route-summary.js";
 import { href } from "../../lib/router.js";
 
+/** @import { Route } from "../../lib/route-types.js" */
 /** @import { Link, Service, Tone } from "../../types.js" */
-
-/**
- * @typedef {object} GraphRoute A route in `GET /x/v1/routes`.
- * @property {string} Name
- * @property {string[]} Addresses
- * @property {{ Name: string, Tasks: number, LastMinute: { Requests: number } }[]} Services
- * @property {{ Error: string } | null} Certificate
- */
 
 /**
  * @typedef {object} Vertex
@@ -49,22 +43,21 @@ function serviceVertex(service) {
 }
 
 /**
- * @param {GraphRoute} route
+ * @param {Route} route
  * @param {number} requests
  * @returns {Vertex}
  */
 function routeVertex(route, requests) {
   const name = (route.Addresses[0] ?? route.Name).replace(/^https?:\/\//, "");
-  /** @type {[Tone, string]} */
-  const [tone, note] = route.Services.every((backend) => backend.Tasks === 0) ? ["bad", "no backend"]
-    : route.Certificate?.Error ? ["warning", "TLS problem"] : ["good", requests > 0 ? `${formatNumber(requests)} req/min` : "no requests"];
+  const { tone, label } = summarizeRoute(route);
+  const note = label || (requests > 0 ? `${formatNumber(requests)} req/min` : "no requests");
   return { id: `route ${name}`, icon: "route", name, note, tone, href: href(["routes"], { filter: name }) };
 }
 
 /**
  * Returns every vertex and edge. Of two edges between the same vertices, the one with traffic is kept.
  * @param {Service[]} services
- * @param {GraphRoute[]} routes
+ * @param {Route[]} routes
  * @param {Link[]} links
  */
 function wholeGraph(services, routes, links) {
@@ -101,7 +94,7 @@ function wholeGraph(services, routes, links) {
 /**
  * Returns the graph of all services, or of a stack's services with their direct neighbours.
  * @param {Map<string, Service>} services
- * @param {{ routes: GraphRoute[], links: Link[], stack?: string }} inputs
+ * @param {{ routes: Route[], links: Link[], stack?: string }} inputs
  * @returns {{ connected: Vertex[], edges: Edge[], others: Vertex[] }} `others` are the services that are not drawn with edges.
  */
 export function connectionGraph(services, { routes, links, stack }) {

@@ -1,6 +1,6 @@
 // The alarms and the services that are not in their desired state, each with its cause and remedy.
 
-import { AlarmNotice } from "../../components/alarm.js";
+import { AlarmNotice, alarmTone } from "../../components/alarm.js";
 import { Notice } from "../../components/layout.js";
 import { ServiceLink } from "../../components/links.js";
 import { LastOutput } from "../../components/logs/last-output.js";
@@ -67,12 +67,20 @@ export function Problems() {
   const alarms = [...status?.Alarms ?? []].sort((a, b) => Number(b.Severity === "critical") - Number(a.Severity === "critical"));
   const problems = serviceProblems(state, status);
   if (alarms.length + problems.length === 0) return null;
+  const notices = [
+    ...alarms.slice(0, MAX_ALARMS).map((alarm) => ({
+      tone: alarmTone(alarm),
+      view: html`<${LinkedAlarm} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} state=${state} />`,
+    })),
+    ...problems.slice(0, MAX_SERVICES).map((problem, index) => ({
+      tone: problem.tone,
+      view: html`<${ServiceNotice} key=${problem.service.ID} problem=${problem} state=${state} showsOutput=${index < MAX_OUTPUTS} />`,
+    })),
+  ];
   return html`
     <section class="problems" aria-label="Problems">
-      ${alarms.slice(0, MAX_ALARMS).map((alarm) => html`<${LinkedAlarm} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} state=${state} />`)}
+      ${notices.sort((a, b) => toneRank(a.tone) - toneRank(b.tone)).map((notice) => notice.view)}
       ${alarms.length > MAX_ALARMS && html`<a href="#/activity">${plural(alarms.length - MAX_ALARMS, "more alarm")}</a>`}
-      ${problems.slice(0, MAX_SERVICES).map((problem, index) =>
-        html`<${ServiceNotice} key=${problem.service.ID} problem=${problem} state=${state} showsOutput=${index < MAX_OUTPUTS} />`)}
       ${problems.length > MAX_SERVICES && html`<a href="#/services">${plural(problems.length - MAX_SERVICES, "more service")}</a>`}
     </section>`;
 }

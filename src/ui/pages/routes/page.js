@@ -11,11 +11,11 @@ import { command, formatNumber, plural } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
-import { DASHBOARD_SERVICE, shareOf, summarizeRoutes, urlOf } from "./summary.js";
+import { DASHBOARD_SERVICE, shareOf, summarizeRoutes, urlOf } from "../../lib/route-summary.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { RouteSummary } from "./summary.js" */
-/** @import { Route, RouteLabelProblem, RouteList } from "./types.js" */
+/** @import { RouteSummary } from "../../lib/route-summary.js" */
+/** @import { Route, RouteLabelProblem, RouteList } from "../../lib/route-types.js" */
 
 const MAX_SHOWN_PROBLEMS = 20;
 

@@ -11,7 +11,7 @@ import { command, formatDuration, formatPercent, shortImage } from "../../lib/fo
 import { html } from "../../lib/html.js";
 import { mayOnService } from "../../lib/session.js";
 import { plannedAction, wholeNumber } from "./planned-action.js";
-import { stateOf, taskCounts } from "./summary.js";
+import { stateOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Service } from "../../types.js" */

@@ -11,7 +11,7 @@ import { compareNames, plural, shortImage } from "../../lib/format.js";
 import { isTroubled, toneRank } from "../../lib/health.js";
 import { html, useMemo } from "../../lib/html.js";
 import { useQueryParameter } from "../../lib/router.js";
-import { kindOf, stateOf, taskCounts } from "./summary.js";
+import { kindOf, stateOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { ClusterStatus, Service, Tone } from "../../types.js" */
@@ -77,7 +77,7 @@ export default function ServiceList() {
       <div class="row">
         <${FilterInput} label="Filter by name or image" />
         ${stacks.length > 0 && html`<${FilterSelect} label="Stack" parameter="stack" options=${[["", "All stacks"], ...stacks.map((name) => [name, name])]} />`}
-        <${FilterCheckbox} label="Troubled only" parameter="troubled" />
+        <${FilterCheckbox} label="Only troubled" parameter="troubled" />
       </div>
       <${Card}>
         <${Table} label="Services" columns=${COLUMNS} rowKey=${(/** @type {ServiceRow} */ row) => row.service.ID} empty=${empty}

@@ -16,7 +16,7 @@ import { ActionButtons } from "./actions.js";
 import { Configuration } from "./configuration.js";
 import { Overview } from "./overview.js";
 import { Runs } from "./runs.js";
-import { kindOf, stateOf, taskCounts } from "./summary.js";
+import { kindOf, stateOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Resource } from "../../lib/resource.js" */
 /** @import { PageProps, Service } from "../../types.js" */

@@ -6,7 +6,7 @@ import { Message, RelativeTime } from "../../components/text.js";
 import { capitalize, shortImage } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
-import { UPDATE_NAMES } from "./summary.js";
+import { UPDATE_NAMES } from "../../lib/service-summary.js";
 import { FailedTask } from "./trouble.js";
 
 /** @import { Service, Tone } from "../../types.js" */

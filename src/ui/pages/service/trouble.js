@@ -11,7 +11,7 @@ import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 import { mayOnService } from "../../lib/session.js";
 import { rollbackAction } from "./actions.js";
-import { stateOf } from "./summary.js";
+import { stateOf } from "../../lib/service-summary.js";
 
 /** @import { Service } from "../../types.js" */
 /** @import { ServiceDetail, ServiceTask } from "./types.js" */

@@ -3,13 +3,14 @@
 import { ConnectionGraph } from "../../components/connection-graph.js";
 import { Card, EmptyState } from "../../components/layout.js";
 import { ServiceLink } from "../../components/links.js";
-import { StatusDot } from "../../components/status.js";
+import { Badge, StatusDot } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { Message } from "../../components/text.js";
 import { shortImage } from "../../lib/format.js";
 import { isTroubled, serviceTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
+import { kindOf, taskCounts } from "../../lib/service-summary.js";
 import { GitCard } from "./git.js";
 
 /** @import { Column } from "../../components/table.js" */
@@ -22,7 +23,7 @@ const COLUMNS = [
   {
     label: "Tasks",
     cell: (service) => html`
-      ${service.Progress ?? `${service.Running}/${service.Wanted}`}
+      ${taskCounts(service)} ${kindOf(service) !== "replicated" && html`<${Badge}>${kindOf(service)}<//>`}
       ${service.Reason && html`<div class="toned ${serviceTone(service)}"><${Message} text=${service.Reason} /></div>`}`,
   },
   { label: "Image", isSecondary: true, cell: (service) => html`<code>${shortImage(service.Image)}</code>` },

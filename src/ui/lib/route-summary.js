@@ -1,21 +1,20 @@
-// What the routes page shows of a route: its figures, its links and its worst problem.
+// What the pages show of a route: its figures, its links and its worst problem.
 
-import { compareNames, formatPercent } from "../../lib/format.js";
+import { compareNames, formatPercent, plural } from "./format.js";
+import { toneRank } from "./health.js";
 
-/** @import { Tone } from "../../types.js" */
-/** @import { Route } from "./types.js" */
+/** @import { Tone } from "../types.js" */
+/** @import { Route } from "./route-types.js" */
 
 /** The name that stands for the published dashboard in place of a service. */
 export const DASHBOARD_SERVICE = "(dashboard)";
 /** The share of failed requests from which a route counts as failing. */
 const FAILING_ERROR_SHARE = 0.05;
-/** @type {Tone[]} */
-const TONE_ORDER = ["bad", "warning", "busy", "good"];
 
-/** @typedef {ReturnType<typeof summarize>} RouteSummary */
+/** @typedef {ReturnType<typeof summarizeRoute>} RouteSummary */
 
 /** @param {Route} route */
-function summarize(route) {
+export function summarizeRoute(route) {
   const traffic = [route.Unanswered, ...route.Services.map((backend) => backend.LastMinute)];
   const requests = traffic.reduce((sum, { Requests }) => sum + Requests, 0);
   const errors = traffic.reduce((sum, { Statuses }) => sum + Statuses[4], 0);
@@ -27,24 +26,26 @@ function summarize(route) {
  * @param {Route} route
  * @param {number} requests
  * @param {number} errors
- * @returns {{ tone: Tone, problem: string }}
+ * @returns {{ tone: Tone, label: string, problem: string }} The problem in a few words, and as a sentence.
  */
 function worstProblem({ Service, Services, Certificate }, requests, errors) {
   const failed = `${errors * 200 < requests ? "Under 1 %" : formatPercent(errors, requests)} of the requests failed.`;
-  if (Services.every((backend) => backend.Tasks === 0)) return { tone: "bad", problem: "No task is ready to respond." };
-  if (Certificate?.State === "failed" && !Certificate.Until) return { tone: "bad", problem: "The certificate could not be issued." };
-  if (errors > 0) return { tone: errors >= requests * FAILING_ERROR_SHARE ? "bad" : "warning", problem: failed };
-  if (Certificate?.Error && Certificate.Until) return { tone: "warning", problem: "The certificate is not being renewed." };
-  if (Service === DASHBOARD_SERVICE && Certificate?.Error) return { tone: "warning", problem: "The nodes have no certificate for HTTPS." };
-  return { tone: Certificate?.State === "ordering" && !Certificate.Until ? "busy" : "good", problem: "" };
+  if (Services.every((backend) => backend.Tasks === 0)) return { tone: "bad", label: "no backend", problem: "No task is ready to respond." };
+  if (Certificate?.State === "failed" && !Certificate.Until) return { tone: "bad", label: "no certificate", problem: "The certificate could not be issued." };
+  if (errors > 0) return { tone: errors >= requests * FAILING_ERROR_SHARE ? "bad" : "warning", label: plural(errors, "error"), problem: failed };
+  if (Certificate?.Error && Certificate.Until) return { tone: "warning", label: "renewal fails", problem: "The certificate is not being renewed." };
+  if (Service === DASHBOARD_SERVICE && Certificate?.Error) {
+    return { tone: "warning", label: "no certificate", problem: "The nodes have no certificate for HTTPS." };
+  }
+  return { tone: Certificate?.State === "ordering" && !Certificate.Until ? "busy" : "good", label: "", problem: "" };
 }
 
 /**
  * Summarizes routes, the troubled ones first.
  * @param {Route[]} routes
  */
-export const summarizeRoutes = (routes) => routes.map(summarize).sort((a, b) =>
-  TONE_ORDER.indexOf(a.tone) - TONE_ORDER.indexOf(b.tone) || compareNames(a.route.Addresses.join(), b.route.Addresses.join()));
+export const summarizeRoutes = (routes) => routes.map(summarizeRoute).sort((a, b) =>
+  toneRank(a.tone) - toneRank(b.tone) || compareNames(a.route.Addresses.join(), b.route.Addresses.join()));
 
 /**
  * Returns the URL of one of a route's addresses, or `null` for a wildcard or a rule. Without a certificate, a route is served over HTTP.

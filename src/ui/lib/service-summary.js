@@ -1,8 +1,8 @@
-// The kind and the state of a service in a few words, for the list and for the heading of its page.
+// The kind and the state of a service in a few words.
 
-import { hasCompleted, serviceTone } from "../../lib/health.js";
+import { hasCompleted, serviceTone } from "./health.js";
 
-/** @import { Service, Tone } from "../../types.js" */
+/** @import { Service, Tone } from "../types.js" */
 
 /** @type {Record<string, string>} */
 const MODE_NAMES = { "replicated-job": "job", "global-job": "global job" };
