@@ -22,8 +22,9 @@ browserTest("the Tab key reaches every control of every page, and leaves the pag
     await visit(page, address);
     await page.evaluate(() => {
       const content = document.getElementById("content");
-      // Radio buttons and the cells of the task map are groups, within which the arrow keys move.
-      const isTabStop = (it) => it.checkVisibility() && !it.disabled && !it.matches('[type="radio"]:not(:checked), .task-cell');
+      // Radio buttons and the cells of the task map are groups, within which the arrow keys move. A log repeats the links
+      // to its tasks on every line; the task filter and the palette lead to them.
+      const isTabStop = (it) => it.checkVisibility() && !it.disabled && !it.matches('[type="radio"]:not(:checked), .task-cell, .log-source');
       window.unreached = new Set([...content.querySelectorAll("a[href], button, input, select, textarea, summary")].filter(isTabStop));
       content.addEventListener("focusin", (event) => window.unreached.delete(event.target));
       content.focus();
