@@ -440,6 +440,9 @@ fn a_managed_canary_stays_or_goes_with_its_service() {
         kept.contains("t_web-canary keeps running") && kept.ends_with("nothing to do"),
         "{kept}"
     );
+    let updated = pruned(&SHOP.replace("LOG: info", "LOG: debug"));
+    assert!(updated.contains("promoting the canary undoes"), "{updated}");
+    assert!(!kept.contains("undoes"), "{kept}");
     let removed = pruned(&SHOP.replace("  web:", "  www:"));
     assert!(
         removed.contains("- service t_web\n    its canary t_web-canary is removed"),
