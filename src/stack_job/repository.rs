@@ -176,6 +176,12 @@ fn explain(output: &str, credentials: Option<&str>) -> String {
     if output.contains("Host key verification failed") {
         return "the server's SSH host key is not among the pinned keys: verify the server's key, and name a file with it with --known-hosts".to_owned();
     }
+    // GnuTLS and OpenSSL word this differently.
+    if output.contains("certificate verification failed")
+        || output.contains("SSL certificate problem")
+    {
+        return "the server's TLS certificate is not trusted or has expired: if it comes from a private CA, name that CA's certificate with --ca-file".to_owned();
+    }
     if output.contains("returned error: 30") {
         return "the server responds with a redirect, which is not followed: use the repository's current URL, which may end in .git".to_owned();
     }
@@ -200,6 +206,12 @@ fn write_private(name: &str, content: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_untrusted_certificate_names_the_flag_for_a_private_ca() {
+        let output = "fatal: unable to access 'https://git/': server certificate verification failed. CAfile: none";
+        assert!(explain(output, None).ends_with("--ca-file"));
+    }
 
     #[test]
     fn credentials_that_a_server_repeats_are_removed() {
