@@ -140,6 +140,7 @@ async fn following_repeats_no_line_includes_new_tasks_and_ends_with_the_task() {
     let mut body = follow(&api, "service=shop_web").await;
     assert_next(&mut body, &["before", "(all)"]).await;
     let mut second = Task { id: TaskId::from_bytes(id(110)), ..web.clone() };
+    second.addresses.clear();
     write(&api, &second, 2, "new task\n");
     put(&api.store(), vec![Object::Task(Arc::new(second.clone()))]).await;
     assert_next(&mut body, &["new task"]).await;
@@ -159,7 +160,8 @@ async fn a_lost_node_is_reported_and_its_logs_continue_when_it_returns() {
     let (api, [web, db, _]) = three_services().await;
     let mut lost = node(2, Role::Worker);
     lost.status.reachability = Reachability::Unreachable;
-    let db = Task { node: Some(lost.id), ..db };
+    let mut db = Task { id: TaskId::from_bytes(id(110)), node: Some(lost.id), ..db };
+    db.addresses.clear();
     put(&api.store(), vec![Object::Node(Arc::new(lost)), Object::Task(Arc::new(db.clone()))]).await;
     write(&api, &web, 1, "web\n");
     write(&api, &db, 2, "db\n");

@@ -122,7 +122,10 @@ async fn a_stopped_service_offers_start_and_a_cron_job_offers_run() {
 
 #[tokio::test]
 async fn viewers_get_redacted_values_and_no_plan() {
-    let api = with_services(&[web()]).await;
+    // Only an admin may change a service that has an unknown field.
+    let mut spec = web();
+    spec.extra.clear();
+    let api = with_services(&[spec]).await;
     apply(&api, json!({"Kind": "update", "SetEnv": ["MODE=green", "NEW=yellow"]})).await;
     let path = format!("{WEB}/configuration");
     for (role, value) in [("viewer", "(hidden)"), ("deployer", "green")] {
