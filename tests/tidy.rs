@@ -94,6 +94,7 @@ const HOMES: &[(&str, &[&str])] = &[
     (
         "rustls",
         &[
+            "api/tests",
             "env/crypto/site_key.rs",
             "env/crypto/task_tls.rs",
             "identity",
@@ -102,7 +103,10 @@ const HOMES: &[(&str, &[&str])] = &[
             "client/tls.rs",
         ],
     ),
-    ("tokio_rustls", &["identity", "transport", "reverse_proxy/server", "client/tls.rs"]),
+    (
+        "tokio_rustls",
+        &["api/tests", "identity", "transport", "reverse_proxy/server", "client/tls.rs"],
+    ),
     ("bollard", &["runtime"]),
     ("hickory_server", &["dns"]),
     ("bcrypt", &["reverse_proxy/server"]),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::admission_client::HttpAdmissionClient;
 use super::alarms::{self, NodeAlarms};
 use super::engine::LocalEngineClient;
 use super::engines::AllNodesEngineClient;
@@ -13,7 +14,7 @@ use super::oidc_client::HttpOidcClient;
 use super::rate_limit::RateLimiters;
 use super::stack_job_runner::StackJobs;
 use super::view_history::RecentStateSnapshots;
-use super::{ApiDependencies, NodeControlWithOidcHttp};
+use super::{ApiDependencies, NodeControlWithHttp};
 use crate::api_types::accounts::RemoteApiPortStatus;
 use crate::app::App;
 use crate::app::accounts::wait_for_remote_api;
@@ -58,7 +59,7 @@ impl HandlerContext {
             Arc::new(AllNodesEngineClient { own: engine.clone(), deps: Arc::clone(&deps) });
         let app = App {
             env: deps.env.clone(),
-            control: Arc::<dyn NodeControlWithOidcHttp>::clone(&deps.control),
+            control: Arc::<dyn NodeControlWithHttp>::clone(&deps.control),
             store: deps.store.clone(),
             dispatcher: deps.dispatcher.clone(),
             engine: Arc::new(engine.clone()),
@@ -66,6 +67,10 @@ impl HandlerContext {
             volumes: Arc::<AllNodesEngineClient>::clone(&engines),
             failed_image_lookups: FailedImageLookups::default(),
             oidc_client: Arc::new(HttpOidcClient(Arc::clone(&deps.control))),
+            admission_client: Arc::new(HttpAdmissionClient {
+                env: deps.env.clone(),
+                control: Arc::clone(&deps.control),
+            }),
             issuers: IssuerCache::default(),
             recent_audit_events: AuditDeduplicationCache::default(),
             volume_locks: VolumeLocks::default(),

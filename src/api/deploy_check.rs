@@ -14,6 +14,7 @@ use super::json_response::json;
 use super::{lookup, network_spec, payloads, schemas, service_spec};
 use crate::api_types::stacks::{
     DeployChange, DeployCheckRequest, DeployCheckResponse, DeployStep, DeployStepRejection,
+    DeployStepWarning,
 };
 use crate::app::payloads::{
     create_config, create_secret, update_config_labels, update_secret_labels,
@@ -37,18 +38,22 @@ pub(super) async fn check(
     // With an idempotency key, all objects of a kind would get the same ID.
     let by = ChangeOrigin { key: None, ..req.by };
     let mut rejections: Vec<DeployStepRejection> = Vec::new();
+    let mut warnings = Vec::new();
     for step in &request.steps {
         if rejections.last().is_some_and(|last| last.name == step.name) {
             continue;
         }
-        let Err(error) = Box::pin(try_step(&app, &by, step)).await else { continue };
+        let result = Box::pin(try_step(&app, &by, step)).await;
+        let warning = |message| DeployStepWarning { name: step.name.clone(), message };
+        warnings.extend(app.take_webhook_warnings().into_iter().map(warning));
+        let Err(error) = result else { continue };
         rejections.push(DeployStepRejection { name: step.name.clone(), message: error.message });
         // Later steps may need a network, secret or config, but never another service.
         if !matches!(step.change, DeployChange::CreateService(_) | DeployChange::UpdateService(_)) {
             break;
         }
     }
-    Ok(json(StatusCode::OK, &DeployCheckResponse { rejections }))
+    Ok(json(StatusCode::OK, &DeployCheckResponse { rejections, warnings }))
 }
 
 async fn try_step(app: &App, by: &ChangeOrigin, step: &DeployStep) -> Result<(), Error> {

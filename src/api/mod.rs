@@ -14,6 +14,8 @@
 
 mod access;
 mod account_exec;
+mod admission_client;
+mod admission_webhooks;
 mod alarms;
 mod attachments;
 mod audit;
@@ -107,7 +109,7 @@ pub use node_control::{
     LeaveMode, LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl, NodeControlError,
     NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
 };
-pub use oidc_client::NodeControlWithOidcHttp;
+pub use oidc_client::NodeControlWithHttp;
 pub use server::{ApiListenError, ApiServerHandle, LocalApi, RemoteApi, serve};
 pub(crate) use stack_job_runner::{StackJobCaller, StackJobRunner};
 
@@ -139,7 +141,7 @@ pub struct ApiDependencies {
     /// The runtime environment: the clock, the source of randomness and the metrics.
     pub env: Env,
     /// The interface that controls this node's cluster membership, such as init, join and leave.
-    pub control: Arc<dyn NodeControlWithOidcHttp>,
+    pub control: Arc<dyn NodeControlWithHttp>,
     /// The store of the replicated state; present while this node is a manager and the store is
     /// open.
     pub store: watch::Receiver<Option<Store>>,

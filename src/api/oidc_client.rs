@@ -10,20 +10,29 @@ use serde::Deserialize;
 use crate::app::logins::issuers::{OidcClient, TokenResponse};
 use crate::app::node_control::NodeControl;
 use crate::domain::access::{DiscoveryDocument, IdentityProvider, JwtClaims, PendingLogin};
+use crate::domain::cluster::admission_webhook::AdmissionWebhook;
 use crate::domain::text::{base64, url};
 
-/// The node services that the API needs: [`NodeControl`] plus HTTP requests to identity providers.
-pub trait NodeControlWithOidcHttp: NodeControl {
+/// The node services that the API needs: [`NodeControl`] plus HTTP requests to identity providers and admission webhooks.
+pub trait NodeControlWithHttp: NodeControl {
     /// Sends an HTTP request to an identity provider. The error is a message for users.
     fn request_provider(
         &self,
         request: Request<Bytes>,
     ) -> BoxFuture<'_, Result<Response<Bytes>, String>>;
+
+    /// Sends an HTTP request to an admission webhook, with the webhook's CA bundle and timeout. The error is a message for
+    /// users.
+    fn request_admission_webhook<'a>(
+        &'a self,
+        webhook: &'a AdmissionWebhook,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, Result<Response<Bytes>, String>>;
 }
 
-/// An OIDC client that sends its requests through this node's [`NodeControlWithOidcHttp`].
+/// An OIDC client that sends its requests through this node's [`NodeControlWithHttp`].
 #[derive(Debug)]
-pub(super) struct HttpOidcClient(pub(super) Arc<dyn NodeControlWithOidcHttp>);
+pub(super) struct HttpOidcClient(pub(super) Arc<dyn NodeControlWithHttp>);
 
 impl OidcClient for HttpOidcClient {
     fn discover<'a>(&'a self, issuer: &'a str) -> BoxFuture<'a, Result<DiscoveryDocument, String>> {

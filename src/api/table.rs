@@ -12,11 +12,12 @@ use super::rest::{self, containers, document, example, policies};
 use super::route_entry::{ApiRoute, RouteAccessRule, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
-    attachments, autoscale, backups, capacity, cluster_images, dashboard, deploy_check, events,
-    explain, git_builds, git_sources, images, instances, log_stream, map, metrics, network_rules,
-    networks, nodes, one_off, payload_reports, payloads, ports, rebalance, recent_events, recovery,
-    registry_auth, remote, routes, service_actions, service_detail, service_logs, services,
-    stack_changes, stack_history, status, swarm, system, task_details, tasks, terminal, usage,
+    admission_webhooks, attachments, autoscale, backups, capacity, cluster_images, dashboard,
+    deploy_check, events, explain, git_builds, git_sources, images, instances, log_stream, map,
+    metrics, network_rules, networks, nodes, one_off, payload_reports, payloads, ports, rebalance,
+    recent_events, recovery, registry_auth, remote, routes, service_actions, service_detail,
+    service_logs, services, stack_changes, stack_history, status, swarm, system, task_details,
+    tasks, terminal, usage,
 };
 use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
 use crate::api_types::stack_jobs::MAX_STACK_CHANGE_BYTES;
@@ -363,6 +364,11 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/users/{name}/keys", users::create_key, Admin, Swarm),
     route!(DELETE, "/x/v1/users/{name}/keys/{key}", users::remove_key, Admin, Swarm),
     route!(GET, "/x/v1/users/{name}/may", users::check_access, Know, Swarm),
+    route!(GET, "/x/v1/admission/webhooks", admission_webhooks::list, See, Filtered),
+    route!(POST, "/x/v1/admission/webhooks", admission_webhooks::set, Admin, Swarm),
+    route!(DELETE, "/x/v1/admission/webhooks/{name}", admission_webhooks::remove, Admin, Swarm),
+    route!(POST, "/x/v1/admission/preview", admission_webhooks::preview, Deploy, Each(Service))
+        .body_limit(MAX_CHECK_BYTES),
     route!(GET, "/x/v1/providers", providers::list, Admin, Swarm),
     route!(POST, "/x/v1/providers", providers::create, Admin, Swarm),
     route!(DELETE, "/x/v1/providers/{name}", providers::remove, Admin, Swarm),

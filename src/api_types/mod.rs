@@ -4,6 +4,7 @@
 //! an older daemon does not send needs `#[serde(default)]`; any other missing field is an error.
 
 pub(crate) mod accounts;
+pub(crate) mod admission_webhooks;
 pub(crate) mod audit;
 pub(crate) mod browser;
 pub(crate) mod cluster_backups;

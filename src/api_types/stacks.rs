@@ -44,11 +44,22 @@ pub(crate) enum DeployChange {
     RemoveService,
 }
 
-/// The steps of a deployment that the daemon would reject.
+/// The steps of a deployment that the daemon would reject, and the warnings of admission webhooks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct DeployCheckResponse {
     pub(crate) rejections: Vec<DeployStepRejection>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<DeployStepWarning>,
+}
+
+/// A warning of an admission webhook about a step of a deployment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct DeployStepWarning {
+    /// The name of the service that the step would create or update.
+    pub(crate) name: String,
+    pub(crate) message: String,
 }
 
 /// The error that a step of a deployment would get.

@@ -133,10 +133,20 @@ impl App {
             return Vec::new();
         }
         actor.mark_recorded();
+        self.records_of_events(view, actor, view.audit_events(changes))
+    }
+
+    /// Returns the audit records of events that take effect with the proposal that contains the records.
+    pub(super) fn records_of_events(
+        &self,
+        view: &View,
+        actor: &AuditActor,
+        events: Vec<AuditEvent>,
+    ) -> Vec<Change> {
         let record = |event| Change::Note {
             text: self.complete_event(view, actor, event, "done").to_text(),
         };
-        view.audit_events(changes).into_iter().map(record).collect()
+        events.into_iter().map(record).collect()
     }
 
     /// Completes an audit event with who made the request, which manager handled it, and its result.
@@ -243,6 +253,17 @@ impl App {
             who => format!("refused {who} {} {} {}", event.action, event.what, event.name),
         };
         if self.recent_audit_events.should_record_denial(what, self.env.clock.instant()) {
+            self.write_audit_record_in_background(actor, event, "refused");
+        }
+    }
+
+    /// Records that an admission webhook has refused a spec, or that its failure has. Only a repetition with the same
+    /// reason is suppressed.
+    pub(super) fn audit_webhook_refusal(&self, actor: &AuditActor, event: AuditEvent) {
+        actor.mark_recorded();
+        let what = format!("webhook {} {} {:?}", actor.who, event.name, event.values);
+        let now = self.env.clock.instant();
+        if self.recent_audit_events.should_record_access(what, now, DENIAL_DEDUP_INTERVAL) {
             self.write_audit_record_in_background(actor, event, "refused");
         }
     }

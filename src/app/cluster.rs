@@ -22,6 +22,7 @@ pub(crate) async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, 
     check_name(&request.spec)?;
     request.spec.access = None;
     request.spec.dashboard_host = None;
+    request.spec.admission_webhooks.clear();
     check_data_path(request.data_path_port)?;
     let availability = request.availability;
     let overrides = request.force_new_cluster.then(|| (request.spec.clone(), availability));
@@ -217,6 +218,7 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.worker_reads = spec.worker_reads.or(known.worker_reads);
     spec.former_managers.clone_from(&known.former_managers);
     spec.access.clone_from(&known.access);
+    spec.admission_webhooks.clone_from(&known.admission_webhooks);
     spec.dashboard_host.clone_from(&known.dashboard_host);
 }
 

@@ -1,8 +1,9 @@
 //! Dry runs: the use cases run unchanged, with all their checks, but on a private copy of the cluster state.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::admission_webhooks::DryRunWebhookResults;
 use super::services::{REMOVAL_TIMEOUT, wait_for_name};
 use super::{App, Error};
 use crate::domain::cluster_image::{ClusterImage, ClusterImageReference, ImageContent};
@@ -11,11 +12,19 @@ use crate::state::{Change, Command, Object, Precondition, State, View, apply};
 
 /// The copy of the cluster state that a dry run reads and changes.
 #[derive(Clone, Debug)]
-pub(crate) struct DryRunState(Arc<Mutex<View>>);
+pub(crate) struct DryRunState {
+    view: Arc<Mutex<View>>,
+    webhook_results: Arc<Mutex<DryRunWebhookResults>>,
+}
 
 impl DryRunState {
     pub(super) fn view(&self) -> View {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns what the admission webhooks have answered during the dry run.
+    pub(super) fn webhook_results(&self) -> MutexGuard<'_, DryRunWebhookResults> {
+        self.webhook_results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies changes as the Raft state machine would.
@@ -32,7 +41,7 @@ impl DryRunState {
         });
         let freed = freed.collect();
         commit(&mut state, freed)?;
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = View::new(state);
+        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = View::new(state);
         Ok(revision)
     }
 }
@@ -86,6 +95,15 @@ impl App {
         });
         drop(self.env.clock.timeout(REMOVAL_TIMEOUT, gone).await);
         let view = self.read_to_change().await?.view;
-        Ok(Self { dry_run: Some(DryRunState(Arc::new(Mutex::new(view)))), ..self.clone() })
+        let state =
+            DryRunState { view: Arc::new(Mutex::new(view)), webhook_results: Arc::default() };
+        Ok(Self { dry_run: Some(state), ..self.clone() })
+    }
+
+    /// Returns the warnings that the admission webhooks have given in this dry run since the last call.
+    pub(crate) fn take_webhook_warnings(&self) -> Vec<String> {
+        let taken =
+            self.dry_run.as_ref().map(|it| std::mem::take(&mut it.webhook_results().warnings));
+        taken.unwrap_or_default()
     }
 }

@@ -2,10 +2,12 @@
 //!
 //! A use case takes a [`ChangeOrigin`] and `domain` types, and returns such types or an [`Error`]. It decides based on a
 //! snapshot of the cluster state that includes every earlier change ([`RequestStateSnapshot`]), and proposes its changes
-//! ([`App::propose`]). The proposal is where the changes are authorized against the caller's permissions and recorded in
-//! the audit log. `api` decodes requests, calls the use cases and encodes the results.
+//! ([`App::propose`]). The proposal is where the changes are authorized against the caller's permissions, reviewed by
+//! the admission webhooks and recorded in the audit log. `api` decodes requests, calls the use cases and encodes the
+//! results.
 
 pub(crate) mod accounts;
+pub(crate) mod admission_webhooks;
 pub(crate) mod admit;
 pub(crate) mod attachments;
 pub(crate) mod audit;
@@ -57,6 +59,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
+use self::admission_webhooks::{AdmissionWebhookClient, SpecAdmission};
 use self::audit::AuditDeduplicationCache;
 pub(crate) use self::caller::{Caller, ChangeOrigin};
 use self::dry_run::DryRunState;
@@ -120,6 +123,7 @@ pub(crate) struct App {
     pub(crate) volumes: Arc<dyn volumes::creation::NodeVolumeCreator>,
     pub(crate) failed_image_lookups: FailedImageLookups,
     pub(crate) oidc_client: Arc<dyn OidcClient>,
+    pub(crate) admission_client: Arc<dyn AdmissionWebhookClient>,
     pub(crate) issuers: IssuerCache,
     /// Recent audit events, for deduplication.
     pub(crate) recent_audit_events: AuditDeduplicationCache,
@@ -225,25 +229,35 @@ impl App {
         self.read(ReadConsistency::Linearizable).await
     }
 
-    /// Authorizes changes to the cluster state, checks them against the quotas, and proposes them through Raft. The
-    /// changes are applied atomically.
+    /// Authorizes changes to the cluster state, has the admission webhooks review their service specs, checks them against
+    /// the quotas, and proposes them through Raft. The changes are applied atomically.
     pub(crate) async fn propose(
         &self,
         store: &Store,
         by: &ChangeOrigin,
         changes: Vec<Change>,
     ) -> Result<Revision, Error> {
+        self.propose_with_admission(store, by, changes, &mut SpecAdmission::new(by)).await
+    }
+
+    /// Proposes changes like [`Self::propose`], and continues a review by the admission webhooks that the use case has begun.
+    async fn propose_with_admission(
+        &self,
+        store: &Store,
+        by: &ChangeOrigin,
+        mut changes: Vec<Change>,
+        admission: &mut SpecAdmission<'_>,
+    ) -> Result<Revision, Error> {
+        // The webhooks are called before the quota lock is taken, so that a slow one does not delay other requests.
+        if SpecAdmission::is_needed(&self.proposal_view(store), &changes) {
+            let view = self.proposal_view(store);
+            self.authorize_proposal(&view, by, &changes)?;
+            Box::pin(admission.validate(self, &view, &changes)).await?;
+        }
         let has_quota = self.dry_run.is_none() && store.view().changes_stack_with_quota(&changes);
         let _quota_lock = if has_quota { Some(self.quota_lock.lock().await) } else { None };
-        let view = self.dry_run.as_ref().map_or_else(|| store.view(), DryRunState::view);
-        let mut changes = changes;
-        if let Err(refusal) = by.caller.authorize_changes(&view, &changes) {
-            let event = view.audit_events(&changes).into_iter().next();
-            if let (Some(actor), Some(event)) = (&by.actor, event) {
-                self.audit_denied(actor, event);
-            }
-            return Err(refusal);
-        }
+        let view = self.proposal_view(store);
+        self.authorize_proposal(&view, by, &changes)?;
         view.record_authorship(by.caller.author(), &mut changes).map_err(Error::conflict)?;
         view.record_route_claims(&mut changes, |spec| by.caller.route_author(spec));
         time_zones::check_time_zones(&view, &changes, &self.env.time_zones.database())?;
@@ -256,6 +270,10 @@ impl App {
         if let Some(actor) = &by.actor {
             changes.extend(self.audit_records(&view, actor, &changes));
         }
+        if let Some(actor) = &admission.by.actor {
+            let events = std::mem::take(&mut admission.audit_events);
+            changes.extend(self.records_of_events(&view, actor, events));
+        }
         let request = RequestId::from_bytes(self.generate_id("request", by, store));
         match store.propose(Some(request), changes, PROPOSE_TIMEOUT).await {
             Err(ProposeError::NoLeader | ProposeError::NotLeader) if self.is_demoted(store) => {
@@ -266,6 +284,26 @@ impl App {
             }
             outcome => Ok(outcome?),
         }
+    }
+
+    /// Returns the state against which a proposal is checked: the copy of a dry run, or else this manager's own.
+    fn proposal_view(&self, store: &Store) -> View {
+        self.dry_run.as_ref().map_or_else(|| store.view(), DryRunState::view)
+    }
+
+    /// Checks that the caller may make some changes, and records a denial in the audit log.
+    fn authorize_proposal(
+        &self,
+        view: &View,
+        by: &ChangeOrigin,
+        changes: &[Change],
+    ) -> Result<(), Error> {
+        by.caller.authorize_changes(view, changes).inspect_err(|_| {
+            let event = view.audit_events(changes).into_iter().next();
+            if let (Some(actor), Some(event)) = (&by.actor, event) {
+                self.audit_denied(actor, event);
+            }
+        })
     }
 
     /// Whether this node has just been demoted from manager to worker, so that the other managers no longer respond to
@@ -312,5 +350,21 @@ impl App {
         let mut id = [0; 16];
         id.copy_from_slice(&digest[..16]);
         id
+    }
+}
+
+/// Runs a use case that reads the state and proposes a change, and runs it again after a write conflict. Unlike with
+/// [`App::change`], the use case may wait between the two, for example for an admission webhook.
+async fn retry_write_conflicts<F>(use_case: impl Fn() -> F + Send) -> Result<(), Error>
+where
+    F: Future<Output = Result<(), Error>> + Send,
+{
+    let mut attempt = 1;
+    loop {
+        let running = Box::pin(use_case());
+        match running.await {
+            Err(error) if attempt < MAX_ATTEMPTS && error.is_write_conflict() => attempt += 1,
+            outcome => return outcome,
+        }
     }
 }

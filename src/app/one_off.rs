@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup, services};
 use crate::domain::admission::VolumeHostPathLimit;
@@ -76,7 +77,8 @@ pub(crate) async fn create(
     let changes = [Object::Service(Arc::new(service)), Object::SpecVersion(Arc::new(version))];
     let changes = changes.map(|object| Change::Put { object, expect: Precondition::Absent });
     // The caller is authorized for the template. The spec has labels that only the cluster may set.
-    app.propose(&read.store, &ChangeOrigin::daemon(), changes.into()).await?;
+    let (daemon, mut admission) = (ChangeOrigin::daemon(), SpecAdmission::new(by));
+    app.propose_with_admission(&read.store, &daemon, changes.into(), &mut admission).await?;
     session.wait_until_created().await?;
     Ok(session)
 }

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::slots::{self, ReplicaActionTargetKind, ReplicaSlotAction};
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit, instances, lookup, services};
+use super::{App, ChangeOrigin, admit, instances, lookup, retry_write_conflicts, services};
 use crate::domain::service::autoscale::Autoscale;
 use crate::domain::{Format, Nanos, Service, ServiceSpec, SpecVersion};
 use crate::state::{Change, Object, Precondition};
@@ -93,19 +94,33 @@ type SpecEdit<'a> = &'a (dyn Fn(&Service, &mut ServiceSpec) -> Result<(), Error>
 
 /// Changes the spec of a service. `text` is the name or ID of the service, or of one of its containers.
 async fn edit(app: &App, by: &ChangeOrigin, text: &str, edit: SpecEdit<'_>) -> Result<(), Error> {
-    let changes = |read: &RequestStateSnapshot| {
-        let service = slots::find(&read.view, text)?.service;
-        let known = &services::current_version(read, service)?.spec;
-        let mut spec = ServiceSpec::clone(known);
-        edit(service, &mut spec)?;
-        if spec == **known {
-            return Ok(Vec::new());
-        }
-        spec.validate().map_err(|error| Error::invalid(error.to_string()))?;
-        let changes = services::with_new_spec(read, service, spec)?;
-        Ok(services::with_precondition(changes, service.meta.spec_revision))
-    };
-    app.change(by, changes).await
+    retry_write_conflicts(|| async move {
+        let mut admission = SpecAdmission::new(by);
+        let result = admit_and_edit(app, &mut admission, text, edit).await;
+        admission.finish(result.map(|()| Vec::new())).map(drop)
+    })
+    .await
+}
+
+async fn admit_and_edit(
+    app: &App,
+    admission: &mut SpecAdmission<'_>,
+    text: &str,
+    edit: SpecEdit<'_>,
+) -> Result<(), Error> {
+    let read = app.read_to_change().await?;
+    let service = slots::find(&read.view, text)?.service;
+    let known = &services::current_version(&read, service)?.spec;
+    let mut spec = ServiceSpec::clone(known);
+    edit(service, &mut spec)?;
+    if spec == **known {
+        return Ok(());
+    }
+    spec.validate().map_err(|error| Error::invalid(error.to_string()))?;
+    admission.mutate_stored(app, &read.view, &mut spec, known).await?;
+    let changes = services::with_new_spec(&read, service, spec)?;
+    let changes = services::with_precondition(changes, service.meta.spec_revision);
+    app.propose_with_admission(&read.store, admission.by, changes, admission).await.map(drop)
 }
 
 fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::{
     App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, image_volumes, instances,
-    lookup, names, network_rules, one_off, volumes,
+    lookup, names, network_rules, one_off, retry_write_conflicts, volumes,
 };
 use crate::domain::admission::AllowedMountPaths;
 use crate::domain::container::RegistryAuth;
@@ -57,13 +58,26 @@ pub(crate) async fn create(
     app: &App,
     by: &ChangeOrigin,
     draft: &ServiceSpecInput,
-    mut spec: ServiceSpec,
+    spec: ServiceSpec,
 ) -> Result<CreatedService, Error> {
-    let ServiceSpecInput { read: RequestStateSnapshot { store, view, .. }, id } = draft;
-    let id = *id;
-    if view.service(id).is_some() {
+    let id = draft.id;
+    if draft.read.view.service(id).is_some() {
         return Ok(CreatedService { id, warnings: Vec::new() });
     }
+    let mut admission = SpecAdmission::new(by);
+    let result = Box::pin(admit_and_create(app, &mut admission, draft, spec)).await;
+    Ok(CreatedService { id, warnings: admission.finish(result)? })
+}
+
+async fn admit_and_create(
+    app: &App,
+    admission: &mut SpecAdmission<'_>,
+    draft: &ServiceSpecInput,
+    mut spec: ServiceSpec,
+) -> Result<Vec<String>, Error> {
+    let ServiceSpecInput { read: RequestStateSnapshot { store, view, .. }, id } = draft;
+    let (id, by) = (*id, admission.by);
+    admission.mutate(app, view, &mut spec, None).await?;
     admit::resolve_engine_network_names(app, view, &mut spec).await?;
     admit::resolve(view, &mut spec)?;
     admit::check_routes(&spec, None)?;
@@ -73,12 +87,12 @@ pub(crate) async fn create(
     warnings.extend(ServiceCapacity::capacity_warning(view, id, &spec));
     let made = Service::create(id, spec, view.format());
     let spec = Arc::clone(&made.1.spec);
-    app.propose(store, by, creation(made, leads)).await?;
+    app.propose_with_admission(store, by, creation(made, leads), admission).await?;
     warnings.extend(image_volumes::warnings(app, view, &spec).await);
     warnings.extend(crate::health::web_port_conflicts(&store.view(), &spec));
     warnings.extend(RouteConflictWarnings::new(&store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&store.view(), &spec));
-    Ok(CreatedService { id, warnings })
+    Ok(warnings)
 }
 
 fn creation(
@@ -172,12 +186,25 @@ pub(crate) async fn update(
     target: &ServiceBeforeUpdate,
     update: ServiceUpdate,
 ) -> Result<Vec<String>, Error> {
+    let mut admission = SpecAdmission::new(by);
+    let result = Box::pin(admit_and_update(app, &mut admission, target, update)).await;
+    admission.finish(result)
+}
+
+async fn admit_and_update(
+    app: &App,
+    admission: &mut SpecAdmission<'_>,
+    target: &ServiceBeforeUpdate,
+    update: ServiceUpdate,
+) -> Result<Vec<String>, Error> {
+    let by = admission.by;
     let ServiceBeforeUpdate { read: RequestStateSnapshot { view, .. }, service, current } = target;
     let ServiceUpdate { mut spec, credentials, use_latest_build } = update;
     let mut warnings = Vec::from_iter(keep_admin_labels(&by.caller, &mut spec, &current.spec));
     if !by.caller.is_admin() {
         warnings.extend(spec.keep_admin_rules(&current.spec, &view.admin_rules_of(service)));
     }
+    admission.mutate(app, view, &mut spec, Some(&*current.spec)).await?;
     admit::resolve_engine_network_names(app, view, &mut spec).await?;
     admit::resolve(view, &mut spec)?;
     admit::check_routes(&spec, Some(&current.spec))?;
@@ -197,7 +224,7 @@ pub(crate) async fn update(
     }
     let of_canary = canaries::privilege_changes(&target.read, &current.spec, &spec)?;
     let changes = with_new_spec(&target.read, service, spec)?;
-    commit_update(app, by, target, (changes, warnings), of_canary).await
+    commit_update(app, admission, target, (changes, warnings), of_canary).await
 }
 
 /// If a non-admin's service update omits labels that only admins may set, copies them from the current spec into the new
@@ -255,16 +282,26 @@ pub(crate) async fn roll_back_at_revision(
     by: &ChangeOrigin,
     target: &ServiceBeforeUpdate,
 ) -> Result<Vec<String>, Error> {
-    let changes = rolled_back(&target.read, &by.caller, &target.service)?;
+    let mut admission = SpecAdmission::of_rollback(by);
+    let result = Box::pin(admit_and_roll_back(app, &mut admission, target)).await;
+    admission.finish(result)
+}
+
+async fn admit_and_roll_back(
+    app: &App,
+    admission: &mut SpecAdmission<'_>,
+    target: &ServiceBeforeUpdate,
+) -> Result<Vec<String>, Error> {
+    let changes = rolled_back(app, admission, target).await?;
     let (view, service) = (&target.read.view, &target.service);
     let warnings = canaries::rollback_warning(view, service).into_iter().collect();
     let of_canary = canaries::removal(view, service).into_iter().collect();
-    commit_update(app, by, target, (changes, warnings), of_canary).await
+    commit_update(app, admission, target, (changes, warnings), of_canary).await
 }
 
 async fn commit_update(
     app: &App,
-    by: &ChangeOrigin,
+    admission: &mut SpecAdmission<'_>,
     target: &ServiceBeforeUpdate,
     (changes, mut warnings): ((Service, SpecVersion), Vec<String>),
     canary_changes: Vec<Change>,
@@ -277,7 +314,7 @@ async fn commit_update(
     }
     let mut changes = with_precondition(changes, service.meta.spec_revision);
     changes.extend(canary_changes);
-    app.propose(&read.store, by, changes).await?;
+    app.propose_with_admission(&read.store, admission.by, changes, admission).await?;
     warnings.extend(image_volumes::warnings(app, &read.view, &spec).await);
     warnings.extend(crate::health::web_port_conflicts(&read.store.view(), &spec));
     warnings.extend(RouteConflictWarnings::new(&read.store.view()).of(&spec));
@@ -288,14 +325,14 @@ async fn commit_update(
 /// Rolls a service back to its previous spec, whatever its current revision. Also removes the canary service that the
 /// cluster manages for it.
 pub(crate) async fn roll_back(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
-    let back = |read: &RequestStateSnapshot| {
-        let service = lookup::service(&read.view, text)?;
-        let mut changes =
-            with_precondition(rolled_back(read, &by.caller, service)?, service.meta.spec_revision);
-        changes.extend(canaries::removal(&read.view, service));
-        Ok(changes)
-    };
-    app.change(by, back).await
+    retry_write_conflicts(|| async move {
+        let read = app.read_to_change().await?;
+        let service = Arc::clone(lookup::service(&read.view, text)?);
+        let current = Arc::clone(current_version(&read, &service)?);
+        let target = ServiceBeforeUpdate { read, service, current };
+        roll_back_at_revision(app, by, &target).await.map(drop)
+    })
+    .await
 }
 
 /// Returns the changes that store a service with a new spec version, unless its spec has changed since revision `at`.
@@ -350,22 +387,24 @@ pub(crate) fn current_version<'a>(
 }
 
 /// Returns the service with its previous spec.
-fn rolled_back(
-    read: &RequestStateSnapshot,
-    caller: &Caller,
-    service: &Service,
+async fn rolled_back(
+    app: &App,
+    admission: &mut SpecAdmission<'_>,
+    target: &ServiceBeforeUpdate,
 ) -> Result<(Service, SpecVersion), Error> {
+    let ServiceBeforeUpdate { read, service, current } = target;
+    let caller = &admission.by.caller;
     let previous = service.previous.and_then(|number| read.view.spec(service.id, number));
     let Some(previous) = previous else {
         let text = format!("service {} does not have a previous spec", service.id);
         return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
     };
-    let current = current_version(read, service)?;
     let mut spec = ServiceSpec::clone(&previous.spec);
     keep_admin_labels(caller, &mut spec, &current.spec);
     if !caller.is_admin() {
         network_rules::keep_admin_rules_in_rollback(&read.view, service, &current.spec, &mut spec);
     }
+    admission.mutate_stored(app, &read.view, &mut spec, &current.spec).await?;
     let mount_scope = admit::admit(&read.view, &spec, Some(current))?;
     // Objects that only the previous spec used may have been removed meanwhile.
     admit::resolve(&read.view, &mut spec.clone())?;

@@ -8,6 +8,7 @@
 //! code. Exit codes: 0 success, 1 failure, 2 usage error.
 
 mod access;
+mod admission;
 mod alert;
 mod audit;
 mod bills;
@@ -287,6 +288,9 @@ enum CliAction {
     /// Manage the security policy for host mounts, devices and other privileged options
     #[command(subcommand)]
     Policy(swarm::policy::SecurityPolicyCommand),
+    /// Manage admission webhooks, which may refuse or change the specs of services
+    #[command(subcommand)]
+    Admission(admission::AdmissionCommand),
     /// Manage user and service accounts for the remote API
     #[command(subcommand)]
     User(UserCommand),
@@ -445,6 +449,7 @@ impl CliAction {
             Self::Recover(command) => command.run(shell).await,
             Self::Update(command) => command.run(shell).await,
             Self::Upgrade(command) => command.run(shell).await,
+            Self::Admission(command) => command.run(shell).await,
             Self::Policy(command) => command.run(shell).await,
             Self::User(command) => command.run(shell).await,
             Self::Token(command) => command.run(shell).await,

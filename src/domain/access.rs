@@ -434,16 +434,16 @@ pub(crate) fn check_name(field: &str, name: &str) -> Result<(), String> {
 }
 
 /// Serializes sensitive values, such as private keys, as Base64 strings.
-mod hidden {
+pub(super) mod hidden {
     use serde::{Deserialize as _, Deserializer, Serializer};
 
     use super::{Sensitive, base64};
 
-    pub(super) fn serialize<S: Serializer>(key: &Sensitive, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(key: &Sensitive, to: S) -> Result<S::Ok, S::Error> {
         to.serialize_str(&base64::encode(key.expose()))
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Sensitive, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Sensitive, D::Error> {
         let text = String::deserialize(from)?;
         let bytes = base64::decode(&text).map_err(serde::de::Error::custom)?;
         Ok(Sensitive::new(&bytes))

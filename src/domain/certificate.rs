@@ -13,6 +13,7 @@ pub use inventory::{
     AcmeOrderRecord, AcmeStep, CertificateInventory, CertificateProgress, CertificateState,
     NextAcmeStep,
 };
+pub(crate) use site::check_ca_bundle;
 pub use site::{ProxyCertificateInfo, check_pem};
 pub use tsig_key::TsigKey;
 

@@ -1,5 +1,6 @@
 //! The cluster object: its spec, CA, join tokens and data format version.
 
+pub mod admission_webhook;
 pub mod alert;
 pub mod format;
 pub mod stack_limits;
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::admission_webhook::AdmissionWebhook;
 use self::alert::{Alert, FiringAlert};
 use self::stack_limits::StackLimits;
 use super::access::AccessSpec;
@@ -185,6 +187,9 @@ pub struct ClusterSpec {
     /// through dedicated endpoints. Releases that do not know this field preserve it as an unknown JSON field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<AccessSpec>,
+    /// The admission webhooks, sorted by name. The API never returns this field, and changes it through dedicated endpoints.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
+    pub admission_webhooks: Vec<AdmissionWebhook>,
     /// The limits that admins have set for stacks (`swarm stack limit`); read them with [`Self::limits_of_stack`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stacks: Option<Vec<StackLimits>>,
@@ -240,6 +245,7 @@ impl Default for ClusterSpec {
             guard_hosts: None,
             worker_reads: None,
             access: None,
+            admission_webhooks: Vec::new(),
             stacks: None,
             clean_above: None,
             former_managers: Vec::new(),

@@ -17,10 +17,11 @@ use super::record::MembershipRecord;
 use crate::api::{
     ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest, JoinTokens, LeaveMode,
     LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl, NodeControlError,
-    NodeControlWithOidcHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
+    NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
 };
 use crate::dns;
 use crate::domain::access::AccountSuspensionAfterRestore;
+use crate::domain::cluster::admission_webhook::AdmissionWebhook;
 use crate::domain::cluster::unlock::UnlockKeyRotation;
 use crate::domain::cluster::{CertificateAuthority, Cluster, DATA_PATH_PORT, RootRotation};
 use crate::domain::node::{Membership, Reachability, Role};
@@ -268,7 +269,15 @@ impl NodeControl for NodeHandle {
     }
 }
 
-impl NodeControlWithOidcHttp for NodeHandle {
+impl NodeControlWithHttp for NodeHandle {
+    fn request_admission_webhook<'a>(
+        &'a self,
+        webhook: &'a AdmissionWebhook,
+        request: http::Request<Bytes>,
+    ) -> BoxFuture<'a, Result<http::Response<Bytes>, String>> {
+        Box::pin(transport::fetch_from_admission_webhook(&self.inner.env, webhook, request))
+    }
+
     fn request_provider(
         &self,
         request: http::Request<Bytes>,

@@ -240,10 +240,12 @@ impl AuditEventBuilder<'_> {
     }
 }
 
-/// The events for a change of the cluster: one for its settings, and one per account or provider.
+/// The events for a change of the cluster: one for its settings, and one per account, provider or admission webhook.
 fn cluster(old: Option<&Cluster>, new: &Cluster) -> Vec<AuditEvent> {
     let Some(old) = old else { return vec![event("create", "swarm", "", "")] };
-    let public = |it: &Cluster| json(&ClusterSpec { access: None, ..it.spec.clone() });
+    let public = |it: &Cluster| {
+        json(&ClusterSpec { access: None, admission_webhooks: Vec::new(), ..it.spec.clone() })
+    };
     let mut changed = differences(&public(old), &public(new));
     let access = |it: &Cluster| it.spec.access.clone().unwrap_or_default();
     let (before, after) = (access(old), access(new));
@@ -280,10 +282,28 @@ fn cluster(old: Option<&Cluster>, new: &Cluster) -> Vec<AuditEvent> {
             (Ok(_), Ok(_)) => {}
         }
     }
+    found.extend(admission_webhooks(&old.spec, &new.spec));
     if !changed.is_empty() || found.is_empty() {
         found.insert(0, write_event("swarm", "", "", Some(changed)));
     }
     found
+}
+
+/// Returns one event for each admission webhook that was added, changed or removed.
+fn admission_webhooks(old: &ClusterSpec, new: &ClusterSpec) -> Vec<AuditEvent> {
+    const WHAT: &str = "admission-webhook";
+    let (before, after) = (&old.admission_webhooks, &new.admission_webhooks);
+    let written = after.iter().filter(|it| !before.contains(it)).map(|webhook| {
+        let earlier = before.iter().find(|it| it.name == webhook.name);
+        write_event(
+            WHAT,
+            &webhook.name,
+            "",
+            earlier.map(|it| differences(&json(it), &json(webhook))),
+        )
+    });
+    let removed = before.iter().filter(|webhook| after.iter().all(|it| it.name != webhook.name));
+    written.chain(removed.map(|it| event("remove", WHAT, &it.name, ""))).collect()
 }
 
 /// The changes to an identity provider's settings and grants.
@@ -357,6 +377,12 @@ fn values(spec: &ServiceSpec) -> BTreeMap<String, String> {
 
 fn json(value: &impl Serialize) -> Value {
     serde_json::to_value(value).unwrap_or_default()
+}
+
+/// Returns the names of the fields that differ between two service specs, as audit events show them.
+#[must_use]
+pub fn changed_spec_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    differences(&json(before), &json(after))
 }
 
 /// The names of the fields that differ between two specs.

@@ -51,6 +51,7 @@ mod view;
 pub use access::VolumeOperation;
 pub use addresses::IpAddressOwner;
 pub use apply::apply;
+pub use audit_events::changed_spec_fields;
 pub use builders::{BuildNetwork, BuilderNode};
 pub use change::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection,

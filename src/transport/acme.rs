@@ -18,7 +18,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
 
-use super::http_client::{SYSTEM_ROOT_FILES, fetch_buffered};
+use super::http_client::{SYSTEM_ROOT_FILES, TrustedRoots, fetch_buffered};
 use crate::env::Env;
 
 /// The timeout of one request.
@@ -121,8 +121,13 @@ impl HttpClient for AcmeHttpClient {
             let (head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
             let request = Request::from_parts(head, body.to_bytes());
-            let response =
-                fetch_buffered(&client.env, request, &client.roots, REQUEST_TIMEOUT).await;
+            let response = fetch_buffered(
+                &client.env,
+                request,
+                TrustedRoots::Files(&client.roots),
+                REQUEST_TIMEOUT,
+            )
+            .await;
             let response = response.map_err(|error| Error::Other(error.into()))?;
             client.replace_last(Some(response.clone()));
             Ok(BytesResponse::from(response.map(Full::new)))

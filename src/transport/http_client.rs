@@ -1,7 +1,7 @@
 //! The HTTP client for servers that users configure: `http` and `https`, one connection per request, no redirects.
 //!
-//! Trusts the root certificates of the machine's distribution. Speaks TLS 1.2 and 1.3. This is the only client that uses
-//! the forward proxy; connections within the cluster and probes are always direct.
+//! Trusts the root certificates of the machine's distribution, or a given bundle. Speaks TLS 1.2 and 1.3. This is the only
+//! client that uses the forward proxy; connections within the cluster and probes are always direct.
 
 use std::fmt;
 use std::future::Future;
@@ -23,6 +23,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{http_connect, root_cause};
+use crate::domain::cluster::admission_webhook::AdmissionWebhook;
 use crate::env::{Env, ForwardProxy, HttpOrigin};
 
 /// The files in which distributions keep trusted root certificates: Debian and Alpine, Fedora and RHEL, their older
@@ -33,6 +34,28 @@ pub(super) const SYSTEM_ROOT_FILES: [&str; 4] = [
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
 ];
+
+/// The root certificates against which a server's certificate is verified.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TrustedRoots<'a> {
+    /// The certificates in the first readable one of these files.
+    Files(&'a [&'a str]),
+    /// The certificates in this PEM text, which a user has configured for one server.
+    Bundle(&'a str),
+}
+
+impl TrustedRoots<'_> {
+    /// The root certificates of the machine's distribution.
+    pub(super) const SYSTEM: Self = Self::Files(&SYSTEM_ROOT_FILES);
+
+    /// Returns the roots for the forward proxy, to which the bundle of a server does not apply.
+    const fn for_proxy(self) -> Self {
+        match self {
+            Self::Files(_) => self,
+            Self::Bundle(_) => Self::SYSTEM,
+        }
+    }
+}
 
 /// The future that drives a request's connection; it must be polled while the response is read.
 type ConnectionDriver = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -85,20 +108,20 @@ impl HttpResponse {
 /// # Errors
 /// When there is no response; the message is written for users.
 pub async fn send_request(env: &Env, request: Request<Bytes>) -> Result<HttpResponse, String> {
-    send_with_roots(env, request, &SYSTEM_ROOT_FILES).await
+    send_with_roots(env, request, TrustedRoots::SYSTEM).await
 }
 
-/// Sends a request, and verifies the server's certificate against the roots in the first readable file of `roots`.
+/// Sends a request, and verifies the server's certificate against `roots`.
 pub(super) async fn send_with_roots(
     env: &Env,
     request: Request<Bytes>,
-    roots: &[&str],
+    roots: TrustedRoots<'_>,
 ) -> Result<HttpResponse, String> {
     let server = HttpOrigin::of(request.uri());
     let Some(proxy) = env.forward_proxy.proxy_for(&server)? else {
         return exchange(connect(&server, roots).await?, request, None).await;
     };
-    let stream = connect(&proxy.origin, roots).await;
+    let stream = connect(&proxy.origin, roots.for_proxy()).await;
     let mut stream = stream.map_err(|error| format!("the proxy {}: {error}", proxy.origin))?;
     if !server.is_https {
         return exchange(stream, request, Some(&proxy)).await;
@@ -107,7 +130,10 @@ pub(super) async fn send_with_roots(
     exchange(start_tls(stream, &server, roots).await?, request, None).await
 }
 
-async fn connect(origin: &HttpOrigin, roots: &[&str]) -> Result<Box<dyn ByteStream>, String> {
+async fn connect(
+    origin: &HttpOrigin,
+    roots: TrustedRoots<'_>,
+) -> Result<Box<dyn ByteStream>, String> {
     let HttpOrigin { host, port, is_https } = origin;
     let stream = TcpStream::connect((host.as_str(), *port)).await;
     let stream =
@@ -119,11 +145,11 @@ async fn connect(origin: &HttpOrigin, roots: &[&str]) -> Result<Box<dyn ByteStre
 async fn start_tls(
     stream: Box<dyn ByteStream>,
     origin: &HttpOrigin,
-    roots: &[&str],
+    roots: TrustedRoots<'_>,
 ) -> Result<Box<dyn ByteStream>, String> {
     let name = ServerName::try_from(origin.host.clone()).map_err(|error| error.to_string())?;
     let stream = TlsConnector::from(Arc::new(tls_config(roots)?)).connect(name, stream).await;
-    Ok(Box::new(stream.map_err(|error| describe_tls_error(&error))?))
+    Ok(Box::new(stream.map_err(|error| describe_tls_error(&error, roots))?))
 }
 
 /// The maximum size of a response that is read into memory, in bytes.
@@ -138,14 +164,31 @@ pub async fn fetch_from_identity_provider(
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, String> {
     // The timeout is short, because a user is waiting.
-    fetch_buffered(env, request, &SYSTEM_ROOT_FILES, Duration::from_secs(5)).await
+    fetch_buffered(env, request, TrustedRoots::SYSTEM, Duration::from_secs(5)).await
+}
+
+/// Sends a request to an admission webhook and returns its complete response.
+///
+/// # Errors
+/// When there is no response within the webhook's timeout, or the response is too large; the message is written for users.
+pub async fn fetch_from_admission_webhook(
+    env: &Env,
+    webhook: &AdmissionWebhook,
+    request: Request<Bytes>,
+) -> Result<Response<Bytes>, String> {
+    let roots = if webhook.ca.is_empty() {
+        TrustedRoots::SYSTEM
+    } else {
+        TrustedRoots::Bundle(&webhook.ca)
+    };
+    fetch_buffered(env, request, roots, webhook.timeout.duration()).await
 }
 
 /// Sends a request and returns the response with its complete body, within a timeout.
 pub(super) async fn fetch_buffered(
     env: &Env,
     request: Request<Bytes>,
-    roots: &[&str],
+    roots: TrustedRoots<'_>,
     limit: Duration,
 ) -> Result<Response<Bytes>, String> {
     let whole = async {
@@ -166,9 +209,12 @@ pub(super) async fn fetch_buffered(
 }
 
 /// Describes a failed TLS handshake for users.
-fn describe_tls_error(error: &std::io::Error) -> String {
+fn describe_tls_error(error: &std::io::Error, roots: TrustedRoots<'_>) -> String {
     let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
     let cause = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());
+    if cause == Some(&unknown) && matches!(roots, TrustedRoots::Bundle(_)) {
+        return "TLS: the certificate's issuer is not in the configured CA bundle".to_owned();
+    }
     if cause == Some(&unknown) {
         return "TLS: this machine does not trust the certificate's issuer: install the issuer's CA \
              certificate on every manager (update-ca-certificates)".to_owned();
@@ -176,13 +222,20 @@ fn describe_tls_error(error: &std::io::Error) -> String {
     format!("TLS: {}", root_cause(error))
 }
 
-/// The TLS settings with this machine's root certificates, read for each request, as they may have
-/// changed.
-fn tls_config(root_files: &[&str]) -> Result<ClientConfig, String> {
+/// The TLS settings with the given root certificates. Files are read for each request, as they may have changed.
+fn tls_config(trusted: TrustedRoots<'_>) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
-    let found = root_files.iter().find_map(|path| CertificateDer::pem_file_iter(path).ok());
+    let certificates: Vec<_> = match trusted {
+        TrustedRoots::Files(files) => {
+            let found = files.iter().find_map(|path| CertificateDer::pem_file_iter(path).ok());
+            found.into_iter().flatten().filter_map(Result::ok).collect()
+        }
+        TrustedRoots::Bundle(pem) => {
+            CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok).collect()
+        }
+    };
     // Certificates that rustls cannot parse are skipped.
-    roots.add_parsable_certificates(found.into_iter().flatten().filter_map(Result::ok));
+    roots.add_parsable_certificates(certificates);
     if roots.is_empty() {
         return Err(
             "this machine has no trusted root certificates: install ca-certificates".to_owned()

@@ -42,7 +42,9 @@ pub use channels::{ConnectionState, ManagerAddressOverride, ManagerChannelPool, 
 pub use direct::{DirectTunnelConnector, TunnelListener};
 pub use enroll::{EnrollError, EnrollRequest, EnrollmentResult, enroll, resolve};
 pub use grpc_link::GrpcManagerLink;
-pub use http_client::{HttpResponse, fetch_from_identity_provider, send_request};
+pub use http_client::{
+    HttpResponse, fetch_from_admission_webhook, fetch_from_identity_provider, send_request,
+};
 pub use link::{AgentSessionStreams, LinkError, ManagerLink};
 pub use remote_api::{RemoteApiConnection, serve_clients};
 pub use renew::{CertificateRenewal, CertificateRenewalError, RenewalRequest, renew_once};

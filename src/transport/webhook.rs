@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, header};
 
-use super::http_client::{SYSTEM_ROOT_FILES, send_with_roots};
+use super::http_client::{SYSTEM_ROOT_FILES, TrustedRoots, send_with_roots};
 use crate::env::Env;
 
 /// The timeout of the whole request, from the name lookup to the response.
@@ -25,7 +25,7 @@ async fn post(env: &Env, url: &str, body: Vec<u8>, roots: &[&str]) -> Result<(),
         .header(header::CONTENT_TYPE, "application/json")
         .body(Bytes::from(body))
         .map_err(|error| format!("{url:?} is not a valid URL: {error}"))?;
-    let status = send_with_roots(env, request, roots).await?.status;
+    let status = send_with_roots(env, request, TrustedRoots::Files(roots)).await?.status;
     if status.is_success() { Ok(()) } else { Err(format!("the server responded with {status}")) }
 }
 

@@ -81,6 +81,8 @@ fn redact_value(
 ) {
     match row.1 {
         "/swarm" => redact_cluster(account, value),
+        // The response has only specs that the account has sent and may deploy.
+        "/x/v1/admission/preview" => return,
         "/info" => {
             if let Some(shown) = value.pointer_mut("/Swarm/Cluster") {
                 redact_cluster(account, shown);

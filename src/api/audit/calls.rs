@@ -77,6 +77,7 @@ impl AuditedRequest {
         let is_exempt = matches!(
             self.route,
             "/api/services/register"
+                | "/x/v1/admission/preview"
                 | "/x/v1/services/{id}/plan"
                 | "/x/v1/stacks/check"
                 | "/x/v1/stacks/{name}/plan"

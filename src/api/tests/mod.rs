@@ -1,6 +1,7 @@
 //! Tests of the API over a real socket, with a store in memory.
 
 mod access;
+mod admission_webhooks;
 mod browser;
 mod canaries;
 mod cli;
@@ -63,6 +64,7 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::use_cases::app_without_engine;
 use super::*;
+use crate::domain::cluster::admission_webhook::AdmissionWebhook;
 use crate::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, RootRotation};
 use crate::domain::container::resources::Resources;
 use crate::domain::network::Subnet;
@@ -309,7 +311,15 @@ impl NodeControl for MockControl {
     }
 }
 
-impl NodeControlWithOidcHttp for MockControl {
+impl NodeControlWithHttp for MockControl {
+    fn request_admission_webhook<'a>(
+        &'a self,
+        webhook: &'a AdmissionWebhook,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'a, Result<http::Response<Bytes>, String>> {
+        Box::pin(crate::transport::fetch_from_admission_webhook(&self.env, webhook, request))
+    }
+
     fn request_provider(
         &self,
         request: Request<Bytes>,

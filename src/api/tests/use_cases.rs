@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::api::admission_client::HttpAdmissionClient;
 use crate::api::oidc_client::HttpOidcClient;
 use crate::app::images::NodeImageStores;
 use crate::app::volumes::creation::{NodeVolumeCreator, VolumeSettings};
@@ -71,6 +72,10 @@ pub(crate) fn app_without_engine(
         volumes: Arc::new(EmptyEngine),
         failed_image_lookups: Default::default(),
         oidc_client: Arc::new(HttpOidcClient(Arc::<MockControl>::clone(&control))),
+        admission_client: Arc::new(HttpAdmissionClient {
+            env: env.clone(),
+            control: Arc::<MockControl>::clone(&control),
+        }),
         issuers: Default::default(),
         recent_audit_events: Default::default(),
         volume_locks: Default::default(),

@@ -1,6 +1,7 @@
 //! The methods of [`Client`](super::Client) for the routes below `/x/v1`: one method for each route.
 
 mod accounts;
+mod admission_webhooks;
 pub(crate) mod audit;
 pub(crate) mod cluster_backups;
 pub(crate) mod cluster_images;

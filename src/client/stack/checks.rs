@@ -77,7 +77,7 @@ pub(super) fn check_routes(stack: &Stack, present: &DeployedStackState) -> anyho
 pub(crate) fn check_policy(plan: &StackPlan, policy: &SpecPolicy) -> anyhow::Result<()> {
     let asking = plan.changing_steps().filter_map(|step| match &step.wanted {
         DesiredStackObject::Service(spec) if step.action != PlanAction::Update => {
-            Some((&step.name, &**spec))
+            Some((&step.name, plan.mutated_specs.get(&step.name).unwrap_or(&**spec)))
         }
         DesiredStackObject::Service(_)
         | DesiredStackObject::Body(_)

@@ -10,13 +10,14 @@ use super::current_state::read_current_state;
 use super::follow::{self, WaitCondition};
 use super::history::{DeployRecorder, HistoryHead};
 use super::plan::{
-    self, DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, OrphanedServicePolicy, PlanAction,
-    PlanStep, StackPlan,
+    DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, OrphanedServicePolicy, PlanAction, PlanStep,
+    StackPlan,
 };
 use super::relative_paths::{self, RelativePathOptions};
 use super::timeout::DeployTimeout;
 use super::{
-    checks, dry_run, list_with_canaries, preserve, rollback, routes, scaling, stack_filter,
+    checks, dry_run, list_with_canaries, mutations, preserve, rollback, routes, scaling,
+    stack_filter,
 };
 use crate::client::engine_api::services::ServiceUpdateOptions;
 use crate::client::observer::ClientWithOutputObserver;
@@ -120,10 +121,12 @@ impl PlannedDeploy {
         stack.services.values_mut().for_each(|it| it.spec.exchange_socket(&cluster.spec));
         let specs = stack.services.values_mut().map(|it| &mut it.spec).collect();
         preserve::keep_admin_labels(session, specs, &present.services).await?;
-        let mut plan = plan::plan(&name, &stack, &present, leftovers)?;
+        let planned =
+            mutations::plan_with_mutations(session.client, (&name, &stack), &present, leftovers);
+        let mut plan = Box::pin(planned).await?;
         plan.paths = paths.outcomes;
         checks::check_policy(&plan, &cluster.spec.spec_policy())?;
-        dry_run::check(session.client, &name, &plan).await?;
+        dry_run::check(session.client, &name, &mut plan).await?;
         routes::add_route_notes(session.client, &mut plan).await?;
         Ok(Self {
             name,
@@ -189,7 +192,7 @@ impl PlannedDeploy {
             name,
             stack,
             created: BTreeMap::new(),
-            warned: BTreeSet::new(),
+            warned: plan.notes(),
             completed: BTreeSet::new(),
         };
         match recorder.with_heartbeats(Box::pin(work.apply_plan(session, plan))).await {
@@ -207,16 +210,6 @@ impl PlannedDeploy {
             }
         }
     }
-}
-
-/// Returns the names of the services that a plan creates or changes.
-fn changed(plan: &StackPlan) -> BTreeSet<String> {
-    let is_changed = |step: &&PlanStep| {
-        let is_there =
-            matches!(step.action, PlanAction::Create | PlanAction::Restart | PlanAction::Update);
-        step.kind == ObjectKind::Service && is_there
-    };
-    plan.steps.iter().filter(is_changed).map(|step| step.name.clone()).collect()
 }
 
 /// The state of a deployment in progress.
@@ -244,7 +237,7 @@ impl DeploymentInProgress<'_> {
         plan: &StackPlan,
     ) -> anyhow::Result<()> {
         let (mut applied, mut has_waited_for_services) = (BTreeSet::new(), false);
-        let changed = &changed(plan) | self.unfinished;
+        let changed = &plan.changed_services() | self.unfinished;
         for step in &plan.steps {
             let hook = plan.hooks.get(&step.name).filter(|_| step.kind == ObjectKind::Service);
             if let Some(phase) = hook.filter(|it| **it >= DeployHookPhase::Post)

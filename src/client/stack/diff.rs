@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
 use super::scaling::AutoscalePolicyChange;
-use crate::domain::service::changes::changes;
-use crate::domain::service::versions::TaskSpecDifference;
 use crate::domain::stack::{RecordedService, StackSnapshot};
 
 /// Returns the steps that create, change and remove services to lead from one snapshot of a stack to another.
@@ -26,15 +24,8 @@ pub(super) fn service_step(from: Option<&RecordedService>, to: &RecordedService)
     let autoscale = from.and_then(|it| it.autoscale.clone());
     step.scaling = (autoscale != to.autoscale)
         .then(|| AutoscalePolicyChange { from: autoscale, to: to.autoscale.clone() });
-    let Some(from) = from else { return step };
-    step.changes = changes(&from.spec, &to.spec, &BTreeMap::new());
-    step.changes.extend(step.scaling.iter().map(AutoscalePolicyChange::to_field_change));
-    step.action = match TaskSpecDifference::after_update(&from.spec, &to.spec) {
-        _ if step.changes.is_empty() => PlanAction::Keep,
-        TaskSpecDifference::Different => PlanAction::Restart,
-        TaskSpecDifference::Same
-        | TaskSpecDifference::Credentials
-        | TaskSpecDifference::Placement => PlanAction::Update,
-    };
+    if let Some(from) = from {
+        step.compare(&from.spec, &to.spec, &BTreeMap::new());
+    }
     step
 }

@@ -4,22 +4,41 @@
 use serde_json::json;
 
 use super::plan::{DesiredStackObject, ObjectKind, PlanStep, StackPlan};
-use crate::api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep};
+use crate::api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep, DeployStepRejection};
 use crate::client::Client;
 use crate::domain::Format;
 
 /// Sends the requests of a stack's deployment plan to the daemon as a dry run, to check whether the daemon would reject
-/// any.
+/// any. The warnings of admission webhooks become notes of the plan's steps.
 ///
 /// # Errors
 /// The error lists the steps that the daemon would reject.
-pub(super) async fn check(client: &Client, stack: &str, plan: &StackPlan) -> anyhow::Result<()> {
+pub(super) async fn check(
+    client: &Client,
+    stack: &str,
+    plan: &mut StackPlan,
+) -> anyhow::Result<()> {
     let steps: Vec<_> = plan.changing_steps().flat_map(requests).collect();
     if steps.is_empty() {
         return Ok(());
     }
     let response = client.check_deploy(&DeployCheckRequest { steps }).await?;
-    let rejections = response.unwrap_or_default().rejections;
+    let response = response.unwrap_or_default();
+    ensure_no_rejections(stack, &response.rejections)?;
+    for warning in response.warnings {
+        let mut services = plan.steps.iter_mut().filter(|it| it.kind == ObjectKind::Service);
+        if let Some(step) = services.find(|it| it.name == warning.name) {
+            step.notes.push(warning.message);
+        }
+    }
+    check_subpath_support(stack, plan, client.cluster_format()).await
+}
+
+/// Turns the steps that the daemon would reject into one error.
+pub(super) fn ensure_no_rejections(
+    stack: &str,
+    rejections: &[DeployStepRejection],
+) -> anyhow::Result<()> {
     let lines: Vec<_> =
         rejections.iter().map(|it| format!("{}: {}", it.name, it.message)).collect();
     anyhow::ensure!(
@@ -27,7 +46,7 @@ pub(super) async fn check(client: &Client, stack: &str, plan: &StackPlan) -> any
         "stack {stack} cannot be deployed, and nothing was changed:\n{}",
         lines.join("\n")
     );
-    check_subpath_support(stack, plan, client.cluster_format()).await
+    Ok(())
 }
 
 /// Rejects subpaths in a cluster with an older data format. A manager of an earlier release would accept them, and its

@@ -23,6 +23,7 @@ mod hooks;
 pub(crate) mod job;
 mod jobs;
 mod mount_notes;
+mod mutations;
 pub(crate) mod plan;
 mod preserve;
 pub(crate) mod relative_paths;

@@ -16,8 +16,6 @@ use crate::client::reply;
 use crate::domain::container::ConfigReference;
 use crate::domain::secret::reference::SecretOrConfigReference;
 use crate::domain::service::DEPENDS_ON;
-use crate::domain::service::changes::changes;
-use crate::domain::service::versions::TaskSpecDifference;
 pub(super) use crate::domain::stack::labels::{
     LABEL_FILE_REPLICAS, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_VERSION_OF,
 };
@@ -54,6 +52,9 @@ pub(crate) struct StackPlan {
     pub(crate) hooks: BTreeMap<String, DeployHookPhase>,
     /// What the relative paths of the stack's bind mounts become.
     pub(crate) paths: Vec<RelativePathOutcome>,
+    /// The specs that the cluster will store in place of those in the steps, because admission webhooks change them, by
+    /// service name.
+    pub(crate) mutated_specs: BTreeMap<String, ServiceSpec>,
 }
 
 impl StackPlan {
@@ -67,6 +68,24 @@ impl StackPlan {
     pub(crate) fn changing_steps(&self) -> impl Iterator<Item = &PlanStep> {
         self.steps.iter().filter(|step| step.action != PlanAction::Keep)
     }
+
+    /// Returns the names of the services that the plan creates or changes.
+    pub(super) fn changed_services(&self) -> BTreeSet<String> {
+        let steps = self.changing_steps().filter(|it| it.action != PlanAction::Remove);
+        steps.filter(|it| it.kind == ObjectKind::Service).map(|it| it.name.clone()).collect()
+    }
+
+    /// Returns the notes of all steps, each with the name of its step's object.
+    pub(super) fn notes(&self) -> BTreeSet<(String, String)> {
+        let notes = self.steps.iter().flat_map(|it| it.notes.iter().map(move |note| (it, note)));
+        notes.map(|(step, note)| (step.name.clone(), note.clone())).collect()
+    }
+
+    /// Decides which hooks and jobs the deployment runs, which depends on what the other steps change.
+    pub(super) fn schedule_jobs(&mut self, stack: &Stack, present: &DeployedStackState) {
+        hooks::schedule(self, stack, present);
+        jobs::plan_runs(self, stack, present);
+    }
 }
 
 /// Whether services that are no longer in the files are removed.
@@ -76,11 +95,24 @@ pub(crate) enum OrphanedServicePolicy {
     Pruned,
 }
 
+/// Computes the whole plan for a cluster without admission webhooks.
+#[cfg(test)]
+pub(crate) fn plan(
+    name: &str,
+    stack: &Stack,
+    present: &DeployedStackState,
+    orphans: OrphanedServicePolicy,
+) -> anyhow::Result<StackPlan> {
+    let mut plan = plan_objects(name, stack, present, orphans)?;
+    plan.schedule_jobs(stack, present);
+    Ok(plan)
+}
+
 /// Computes the steps that bring the existing objects of a stack to the state that its files describe.
 ///
 /// # Errors
 /// Fails if an external object does not exist, or a route is invalid.
-pub(crate) fn plan(
+pub(super) fn plan_objects(
     name: &str,
     stack: &Stack,
     present: &DeployedStackState,
@@ -120,10 +152,7 @@ pub(crate) fn plan(
     removals.extend(outdated_version_steps(&steps, present));
     steps.extend(removals);
     canaries::add_notes(&mut steps, &present.services, |action| action == PlanAction::Remove);
-    let mut plan = StackPlan { steps, deploy, ..StackPlan::default() };
-    hooks::schedule(&mut plan, stack, present);
-    jobs::plan_runs(&mut plan, stack, present);
-    Ok(plan)
+    Ok(StackPlan { steps, deploy, ..StackPlan::default() })
 }
 
 /// Returns the sequence number with which the next deployment labels the services that it changes.
@@ -287,34 +316,13 @@ impl ExistingObjectIndex<'_> {
             notes = preserve_external_changes(&mut spec, present, scaling.as_ref());
             notes.extend(mount_notes::notes(&present.spec, &spec));
         }
-        let mut changes =
-            present.map(|it| changes(&it.spec, &spec, &self.network_names)).unwrap_or_default();
-        changes.extend(
-            scaling
-                .iter()
-                .filter(|_| present.is_some())
-                .map(AutoscalePolicyChange::to_field_change),
-        );
-        let action = match present {
-            None => PlanAction::Create,
-            Some(_) if changes.is_empty() => PlanAction::Keep,
-            Some(present) => match TaskSpecDifference::after_update(&present.spec, &spec) {
-                TaskSpecDifference::Different => PlanAction::Restart,
-                TaskSpecDifference::Same
-                | TaskSpecDifference::Credentials
-                | TaskSpecDifference::Placement => PlanAction::Update,
-            },
-        };
-        PlanStep {
-            kind: ObjectKind::Service,
-            name: spec.name.clone(),
-            action,
-            changes,
-            notes,
-            present: present.map(|it| (it.id.clone(), it.version.index)),
-            wanted: DesiredStackObject::Service(Box::new(spec)),
-            scaling,
+        let mut step = PlanStep::new(ObjectKind::Service, &spec.name, PlanAction::Create);
+        (step.notes, step.scaling) = (notes, scaling);
+        if let Some(present) = present {
+            step.present = Some((present.id.clone(), present.version.index));
+            step.compare(&present.spec, &spec, &self.network_names);
         }
+        PlanStep { wanted: DesiredStackObject::Service(Box::new(spec)), ..step }
     }
 
     /// Writes the IDs of the existing objects that a service spec refers to into that spec.

@@ -29,11 +29,7 @@ pub(super) fn preserve_external_changes(
         }
         // The registry was not queried or was unreachable, so the previous digest is kept.
         spec.task_template.container_spec.image.clone_from(there);
-        spec.extra.clone_from(&present.extra);
-        if let Some(placement) = &present.task_template.placement {
-            let ours = spec.task_template.placement.get_or_insert_default();
-            ours.platforms.clone_from(&placement.platforms);
-        }
+        keep_image_details(spec, present);
     }
     for companion in &mut spec.task_template.companions {
         let image = &mut companion.container_spec.image;
@@ -59,6 +55,15 @@ pub(super) fn preserve_external_changes(
         *wanted = Some(there);
     }
     notes
+}
+
+/// Copies what the registry has reported about a service's image, such as its platforms, into a spec that keeps the image.
+pub(super) fn keep_image_details(spec: &mut ServiceSpec, present: &ServiceSpec) {
+    spec.extra.clone_from(&present.extra);
+    if let Some(placement) = &present.task_template.placement {
+        let ours = spec.task_template.placement.get_or_insert_default();
+        ours.platforms.clone_from(&placement.platforms);
+    }
 }
 
 /// Copies the labels and network policy rules that an admin has set on the stack's services into the specs from the stack

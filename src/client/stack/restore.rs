@@ -44,7 +44,7 @@ pub(crate) async fn plan_restore(
     let current = client.current_snapshot(stack).await?;
     let specs = target.services.values_mut().map(|it| &mut Arc::make_mut(it).spec);
     preserve::keep_admin_labels(session, specs.collect(), &present.services).await?;
-    let plan = restore_plan(&target, &current, &present);
+    let mut plan = restore_plan(&target, &current, &present);
     let mut reasons = Vec::new();
     for step in plan.steps.iter().filter(|it| it.action != PlanAction::Keep) {
         let Some(spec) = step.spec() else { continue };
@@ -58,7 +58,7 @@ pub(crate) async fn plan_restore(
         reasons.join("\n")
     );
     checks::check_policy(&plan, &client.inspect_swarm().await?.spec.spec_policy())?;
-    dry_run::check(client, stack, &plan).await?;
+    dry_run::check(client, stack, &mut plan).await?;
     Ok(PlannedDeploy::without_files(stack, plan, DeploySource::Rollback { to: Some(number) }, head))
 }
 

@@ -124,6 +124,21 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
+/// Checks that a text consists of certificates in PEM, as a bundle of trusted roots does.
+///
+/// # Errors
+/// Fails if the text has no certificate, or another block such as a private key.
+pub(crate) fn check_ca_bundle(text: &str) -> Result<(), &'static str> {
+    let mut blocks = Pem::iter_from_buffer(text.as_bytes()).peekable();
+    let has_blocks = blocks.peek().is_some();
+    if has_blocks
+        && blocks.all(|it| it.is_ok_and(|it| it.label == "CERTIFICATE" && it.parse_x509().is_ok()))
+    {
+        return Ok(());
+    }
+    Err("expected one or more certificates in PEM format, and no private key")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

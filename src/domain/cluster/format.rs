@@ -116,6 +116,8 @@ impl Format {
     pub const IMAGE_MOUNTS: Self = Self(5);
     /// The first data format version in which a stack is an object of the cluster, with a history of deployments.
     pub const STACK_HISTORY: Self = Self(5);
+    /// The first data format version whose managers call admission webhooks.
+    pub const ADMISSION_WEBHOOKS: Self = Self(5);
     /// The first data format version in which a stack can follow a git repository.
     pub const GIT_SOURCES: Self = Self(5);
     /// The first data format version in which the reverse proxy can serve the dashboard at a host name.

@@ -114,6 +114,7 @@ impl Operator {
             Command::Redeploy => return self.deploy().await,
             Command::RecordedDeploy(file) => return self.deploy_recorded(file).await,
             Command::RollbackTo(index) => return self.roll_back_to(*index).await,
+            Command::Webhook(command) => return Box::pin(self.call_webhook_command(command)).await,
             Command::RemoveStack => return self.remove_services(|_| true).await,
             Command::Update(service, change) => {
                 return self.edit(service, |spec| apply(change, spec)).await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::admission_webhooks::SimulatedWebhooks;
 use super::commands::Random;
 use super::hosts::{HOSTS, World, host_id};
 use super::transfers::VolumeAgent;
@@ -160,6 +161,7 @@ impl TestCluster {
         let scope = AsyncTaskScope::root("manager");
         let dispatcher = Dispatcher::simulated(&self.env, &self.store, &scope);
         let app = app_without_engine(&self.env, (&self.store, dispatcher), host_id(host), &scope);
+        let app = App { admission_client: Arc::new(SimulatedWebhooks), ..app };
         duties::start_volumes(&app);
         duties::start_one_off_cleanup(&app);
         if !self.view().stacks.is_empty() {

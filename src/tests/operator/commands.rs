@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::admission_webhooks::WebhookCommand;
 use super::hosts::HOSTS;
 use super::one_offs::OneOffClient;
 use super::stack::{
@@ -41,6 +42,8 @@ pub(super) enum Command {
     RecordedDeploy(Vec<ServiceFile>),
     /// `swarm stack rollback --to`, with the index of a recorded deployment.
     RollbackTo(usize),
+    /// `swarm admission`, or a command that meets an admission webhook.
+    Webhook(WebhookCommand),
     RemoveStack,
     Update(&'static str, ServiceChange),
     Rollback(&'static str),

@@ -7,6 +7,7 @@
 //! `SWARM_OPERATOR_SEEDS=FIRST..END` chooses other sequences.
 
 mod action;
+mod admission_webhooks;
 mod advice;
 mod blob_stores;
 mod calls;

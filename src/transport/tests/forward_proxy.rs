@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use crate::env::{Env, ForwardProxySettings};
-use crate::transport::http_client::fetch_buffered;
+use crate::transport::http_client::{TrustedRoots, fetch_buffered};
 
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 const ESTABLISHED: &str = "HTTP/1.1 200 Connection established\r\n\r\n";
@@ -52,7 +52,9 @@ impl TestProxy {
         let env = Env { forward_proxy, ..Env::system() };
         let request = Request::get(url).body(Bytes::new()).unwrap();
         let roots = [self.root.path().to_str().unwrap()];
-        let response = fetch_buffered(&env, request, &roots, Duration::from_secs(30)).await;
+        let response =
+            fetch_buffered(&env, request, TrustedRoots::Files(&roots), Duration::from_secs(30))
+                .await;
         response.map(http::Response::into_body)
     }
 

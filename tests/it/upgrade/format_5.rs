@@ -229,3 +229,22 @@ fn the_cluster_stores_the_dashboards_host_name_only_while_it_is_published() {
     cluster.spec.dashboard_host = Some("swarm.example.com".to_owned());
     assert!(stored(&cluster).contains(r#""DashboardHost":"swarm.example.com""#));
 }
+
+#[test]
+fn the_cluster_stores_admission_webhooks_only_if_it_has_some() {
+    let mut cluster = samples::cluster();
+    let stored = |cluster: &swarm::domain::Cluster| {
+        let object = Object::Cluster(Arc::new(cluster.clone()));
+        let bytes = encode_object(&object);
+        assert_eq!(decode_object(&bytes), Ok(object));
+        String::from_utf8_lossy(&bytes).into_owned()
+    };
+    assert!(!stored(&cluster).contains("Admission"));
+    let webhooks = concat!(
+        r#"[{"Name":"images","URL":"https://policy.example.com","Kind":"mutating","Timeout":5000000000,"#,
+        r#""FailurePolicy":"ignore","CA":"pem","Secret":"a2V5","ExemptStack":"policy"}]"#
+    );
+    cluster.spec.admission_webhooks = serde_json::from_str(webhooks).unwrap();
+    assert_eq!(cluster.spec.admission_webhooks[0].secret.expose(), b"key");
+    assert!(stored(&cluster).contains(&format!(r#""AdmissionWebhooks":{webhooks}"#)));
+}

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use swarm::api::{
     ApiDependencies, ClientCertificate, InitRequest, JoinRequest, JoinTokens, LeaveMode, LocalApi,
     LocalNodeInfo, LocalNodeState, LogError, LogItem, LogSource, NodeControl, NodeControlError,
-    NodeControlWithOidcHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
+    NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
     ServiceLogOptions, UsageSource,
 };
 use swarm::domain::cluster::{CertificateAuthority, RootRotation};
@@ -157,7 +157,15 @@ impl NodeControl for Control {
     }
 }
 
-impl NodeControlWithOidcHttp for Control {
+impl NodeControlWithHttp for Control {
+    fn request_admission_webhook<'a>(
+        &'a self,
+        _: &'a swarm::domain::cluster::admission_webhook::AdmissionWebhook,
+        _: http::Request<bytes::Bytes>,
+    ) -> BoxFuture<'a, Result<http::Response<bytes::Bytes>, String>> {
+        Box::pin(async move { Err("not in a simulation".to_owned()) })
+    }
+
     fn request_provider(
         &self,
         _: http::Request<bytes::Bytes>,

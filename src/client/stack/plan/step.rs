@@ -1,11 +1,14 @@
 //! The steps of which the plan of a deployment consists.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 
 pub(crate) use crate::client::engine_api::objects::ObjectKind;
 use crate::client::stack::scaling::AutoscalePolicyChange;
 use crate::domain::ServiceSpec;
-use crate::domain::service::changes::FieldChange;
+use crate::domain::service::changes::{FieldChange, changes};
+use crate::domain::service::versions::TaskSpecDifference;
 
 /// The change that a step of a deployment plan makes to a network, secret, config or service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +65,28 @@ impl PlanStep {
             wanted,
             scaling: None,
         }
+    }
+
+    /// Sets the changes and the action of the step of an existing service, from its current and its next spec. `networks`
+    /// maps network IDs to names.
+    pub(in crate::client::stack) fn compare(
+        &mut self,
+        current: &ServiceSpec,
+        next: &ServiceSpec,
+        networks: &BTreeMap<&str, &str>,
+    ) {
+        self.changes = changes(current, next, networks);
+        self.changes.extend(self.scaling.iter().map(AutoscalePolicyChange::to_field_change));
+        if self.changes.is_empty() {
+            self.action = PlanAction::Keep;
+            return;
+        }
+        self.action = match TaskSpecDifference::after_update(current, next) {
+            TaskSpecDifference::Different => PlanAction::Restart,
+            TaskSpecDifference::Same
+            | TaskSpecDifference::Credentials
+            | TaskSpecDifference::Placement => PlanAction::Update,
+        };
     }
 
     /// Returns the desired service spec of this deployment plan step; `None` if the step is not about a service, or has

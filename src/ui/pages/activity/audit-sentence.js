@@ -8,6 +8,7 @@ import { ObjectLink } from "./object-link.js";
 
 /** @type {Record<string, [infinitive: string, past: string]>} */
 const VERBS = {
+  "admit": ["submit a spec for", "submitted a spec for"],
   "ask": ["send a request to", "sent a request to"],
   "attach": ["attach to", "attached to"],
   "backup": ["back up", "backed up"],
@@ -43,7 +44,10 @@ const VERBS = {
 };
 
 /** @type {Record<string, string>} The kinds of object that have another name in a sentence. */
-export const NOUNS = { "audit": "audit log", "git-source": "git source", "provider": "identity provider", "swarm": "cluster", "user": "account" };
+export const NOUNS = {
+  "admission-webhook": "admission webhook", "audit": "audit log", "git-source": "git source", "provider": "identity provider",
+  "swarm": "cluster", "user": "account",
+};
 
 /** @type {Record<string, string>} */
 export const OUTCOMES = { done: "done", begun: "started", refused: "refused", lost: "records lost" };
