@@ -154,7 +154,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("clap_complete", &["cli"]),
     ("clap_mangen", &["cli"]),
     ("tracing_subscriber", &["daemon/telemetry.rs"]),
-    ("saphyr_parser", &["manifest/yaml.rs"]),
+    ("saphyr_parser", &["manifest/yaml.rs", "runtime/cdi/yaml.rs"]),
     ("sd_notify", &["daemon"]),
 ];
 

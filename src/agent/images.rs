@@ -160,6 +160,7 @@ mod tests {
             restarts: CrashLoopState::default(),
             paused: false,
             eviction: None,
+            devices: Vec::new(),
             run: 0,
             volumes: Vec::new(),
             status: TaskStatus::default(),

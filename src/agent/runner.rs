@@ -333,7 +333,7 @@ impl TaskRunner {
                 self.attempts += 1;
                 self.retry_later(text).await;
             }
-            Error::Unreachable(_) => self.retry_later(text).await,
+            Error::Unreachable(_) | Error::DeviceInUse(_) => self.retry_later(text).await,
         }
     }
 

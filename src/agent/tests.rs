@@ -46,6 +46,7 @@ fn task(number: u8, desired: TaskState) -> Task {
         not_before: Timestamp(0),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

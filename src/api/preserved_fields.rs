@@ -1,7 +1,7 @@
 //! Preserves settings that Docker clients do not know. Such clients read a service's spec, change a part and write it
 //! back without these settings, which must not remove them.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::domain::ServiceSpec;
 use crate::domain::container::Mount;
@@ -9,21 +9,31 @@ use crate::domain::volume::host_path::HostPathOptions;
 use crate::domain::volume::image_mount::IMAGE_OPTIONS;
 
 /// Copies settings that a service update omits from the service's current spec into the update's body, and returns the
-/// merged body. The settings are sidecar and init containers, secret environment variables, the options of image
-/// mounts, and mount options that come from Kubernetes manifests.
+/// merged body. The settings are sidecar and init containers, secret environment variables, CDI devices, the options
+/// of image mounts, and mount options that come from Kubernetes manifests.
 pub(super) fn merge_into_update(body: &[u8], current: &ServiceSpec) -> Option<Vec<u8>> {
     let template = &current.task_template;
     let variables: Vec<_> =
         template.container_spec.secrets.iter().filter(|it| it.env.is_some()).collect();
     let mounts: Vec<_> =
         template.container_spec.mounts.iter().filter(|it| has_extensions(it)).collect();
-    if template.companions.is_empty() && variables.is_empty() && mounts.is_empty() {
+    let devices = template.resources.as_ref().map(|it| it.device_requests()).unwrap_or_default();
+    if template.companions.is_empty()
+        && variables.is_empty()
+        && mounts.is_empty()
+        && devices.is_empty()
+    {
         return None;
     }
     let mut wanted: Value = serde_json::from_slice(body).ok()?;
     let task = wanted.get_mut("TaskTemplate")?.as_object_mut()?;
     if !template.companions.is_empty() {
         task.entry("Companions").or_insert_with(|| json!(template.companions));
+    }
+    if !devices.is_empty() {
+        let reservations =
+            nested_object(task, "Resources").and_then(|it| nested_object(it, "Reservations"))?;
+        reservations.entry("CDIDevices").or_insert_with(|| json!(devices));
     }
     let sent = task.get_mut("ContainerSpec").and_then(|it| it.get_mut("Mounts"));
     for mount in sent.and_then(Value::as_array_mut).into_iter().flatten() {
@@ -42,6 +52,18 @@ pub(super) fn merge_into_update(body: &[u8], current: &ServiceSpec) -> Option<Ve
         }
     }
     serde_json::to_vec(&wanted).ok()
+}
+
+/// Returns the object in a member, which is created if the member is absent or null; `None` if it has another type.
+fn nested_object<'a>(
+    parent: &'a mut Map<String, Value>,
+    name: &str,
+) -> Option<&'a mut Map<String, Value>> {
+    let member = parent.entry(name).or_insert(Value::Null);
+    if member.is_null() {
+        *member = json!({});
+    }
+    member.as_object_mut()
 }
 
 /// Whether a mount has options that Docker's clients drop: those of an image mount before Docker 28, and those that are
@@ -99,6 +121,20 @@ mod tests {
         assert_eq!(merged(&sent), spec(&full));
         let replaced = json!([{"Type": "volume", "Source": "data", "Target": "/a"}]);
         assert_eq!(merged(&replaced), spec(&replaced));
+    }
+
+    #[test]
+    fn devices_are_preserved_unless_the_update_lists_them() {
+        let spec = |resources: Value| json!({"TaskTemplate": {"Resources": resources}});
+        let reserving = |devices: Value| spec(json!({"Reservations": {"CDIDevices": devices}}));
+        let full = reserving(json!([{"Kind": "gpu", "Count": 1}]));
+        let current: ServiceSpec = serde_json::from_value(full.clone()).unwrap();
+        let merged = |sent: Value| {
+            let body = merge_into_update(sent.to_string().as_bytes(), &current).unwrap();
+            serde_json::from_slice::<Value>(&body).unwrap()
+        };
+        assert_eq!(merged(spec(Value::Null)), full);
+        assert_eq!(merged(reserving(json!([]))), reserving(json!([])));
     }
 
     #[test]

@@ -165,7 +165,12 @@ const RESOURCES: Schema = &[
     ("Limits", Struct(&[("NanoCPUs", Leaf), ("MemoryBytes", Leaf), ("Pids", Leaf)])),
     (
         "Reservations",
-        Struct(&[("NanoCPUs", Leaf), ("MemoryBytes", Leaf), ("GenericResources", List(GENERIC))]),
+        Struct(&[
+            ("NanoCPUs", Leaf),
+            ("MemoryBytes", Leaf),
+            ("GenericResources", List(GENERIC)),
+            ("CDIDevices", List(&[("Kind", Leaf), ("Count", Leaf), ("Name", Leaf)])),
+        ]),
     ),
     ("SwapBytes", Number),
     ("MemorySwappiness", Number),
@@ -313,6 +318,7 @@ pub(super) const CLUSTER: Schema = &[
             ("NanoCPUs", Leaf),
             ("MemoryBytes", Leaf),
             ("Tasks", Leaf),
+            ("Devices", Leaf),
             ("Domains", Leaf),
             ("BackupLocations", Leaf),
         ]),

@@ -74,6 +74,7 @@ fn details(
         starts_at: (task.not_before > now).then(|| task.not_before.to_string()),
         addresses: task.addresses.iter().filter_map(address).collect(),
         ports: task.status.ports.clone(),
+        devices: task.devices.clone(),
         containers: container_specs(spec, task.slot),
         probes: probes.iter().map(|(kind, definition)| probe(task, kind, definition)).collect(),
         history: history.iter().map(|other| summary(state, other, caller, now)).collect(),

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::domain::TaskState;
 use crate::domain::container::MountKind;
+use crate::domain::node::device::AssignedDevice;
 use crate::domain::service::PortConfig;
 use crate::domain::task::exit_status::ProcessExit;
 
@@ -32,6 +33,8 @@ pub(crate) struct TaskDetailsResponse {
     pub(crate) addresses: Vec<TaskNetworkAddress>,
     /// The ports that the task publishes on its own node only.
     pub(crate) ports: Vec<PortConfig>,
+    /// The devices that are assigned to the task's containers.
+    pub(crate) devices: Vec<AssignedDevice>,
     /// The task's containers, beginning with the main container.
     pub(crate) containers: Vec<TaskContainerSpec>,
     pub(crate) probes: Vec<TaskProbe>,

@@ -92,6 +92,9 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
     if spec.task_template.containers().any(|it| !it.devices.is_empty()) {
         require_format(state, Format::DEVICES, "devices")?;
     }
+    if spec.task_template.device_requests().next().is_some() {
+        require_format(state, Format::DEVICE_ASSIGNMENTS, "GPUs and other CDI devices")?;
+    }
     check_ports(state, spec)
 }
 
@@ -243,7 +246,7 @@ pub(super) fn admit(
     Err(Error::control(GrpcStatusCode::PermissionDenied, text))
 }
 
-/// Whether two specs run the same container in the same networks.
+/// Whether two specs run the same containers with the same devices in the same networks.
 fn has_same_containers_and_networks(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let container = |spec: &ServiceSpec| {
         let mut container = spec.task_template.settled().container_spec;
@@ -252,6 +255,7 @@ fn has_same_containers_and_networks(one: &ServiceSpec, other: &ServiceSpec) -> b
     };
     one.task_template.networks == other.task_template.networks
         && one.task_template.companions == other.task_template.companions
+        && one.task_template.device_requests().eq(other.task_template.device_requests())
         && container(one) == container(other)
 }
 

@@ -251,6 +251,12 @@ pub(crate) fn check_spec(cluster: &Cluster, spec: &ClusterSpec) -> Result<(), Er
              upgrade the other managers, then wait ten minutes";
         return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
     }
+    let mut devices = spec.policy.iter().flat_map(|policy| policy.devices.iter().flatten());
+    if devices.any(|it| !it.starts_with('/')) && !cluster.format.has(Format::DEVICE_ASSIGNMENTS) {
+        let text = "kinds of devices cannot be allowed until every manager runs a release that assigns devices: \
+             upgrade the other managers, then wait ten minutes";
+        return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
+    }
     if spec.alerts != cluster.spec.alerts && !cluster.format.has(Format::ALERTS) {
         let text = "alerts cannot be configured until every manager runs a release that supports them: \
              upgrade the other managers, then wait ten minutes";

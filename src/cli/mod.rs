@@ -41,6 +41,7 @@ mod stack;
 mod status;
 mod swarm;
 mod system;
+mod task_inspect;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -78,6 +79,7 @@ use stack::StackCommand;
 pub use stack::{deploy_checkout, run_stack_job};
 use swarm::recovery::{BackupCommand, VerifyBackupArgs};
 use system::SystemCommand;
+use task_inspect::TaskCommand;
 use usage_error::is_usage_error;
 use volume::VolumeCommand;
 
@@ -339,6 +341,9 @@ enum CliAction {
     /// Manage services
     #[command(subcommand)]
     Service(ServiceCommand),
+    /// Inspect the tasks of services
+    #[command(subcommand)]
+    Task(TaskCommand),
     /// Manage stacks (Compose files and Kubernetes manifests)
     #[command(subcommand)]
     Stack(StackCommand),
@@ -470,6 +475,7 @@ impl CliAction {
             Self::Events(command) => command.run(shell).await,
             Self::Node(command) => command.run(shell).await,
             Self::Service(command) => command.run(shell).await,
+            Self::Task(command) => command.run(shell).await,
             Self::Stack(command) => command.run(shell).await,
             Self::Route(command) => command.run(shell).await,
             Self::Container(command) => command.run(shell).await,

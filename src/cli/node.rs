@@ -1,5 +1,6 @@
 //! `swarm node`: adds, lists, inspects, updates, drains and removes nodes.
 
+mod devices;
 mod reachability;
 mod role;
 
@@ -355,6 +356,7 @@ fn pretty(node: &reply::ApiNode, nodes: &[reply::ApiNode]) -> String {
     line("Resources:".to_owned());
     line(format!(" CPUs:\t\t\t{}", units::cpus(description.resources.nano_cpus)));
     line(format!(" Memory:\t\t{}", units::bytes_size(description.resources.memory_bytes)));
+    devices::lines(node).into_iter().for_each(&mut line);
     let plugins = &description.engine.plugins;
     if !plugins.is_empty() {
         line("Plugins:".to_owned());

@@ -6,6 +6,7 @@ use crate::api_types::status::RouteFailure;
 use crate::domain::cluster::ClusterSpec;
 use crate::domain::cluster::alert::FiringAlert;
 use crate::domain::container::auxiliary::Companion;
+use crate::domain::node::device::HeldDevice;
 use crate::domain::node::{Description, NodeSpec};
 use crate::domain::secret::PayloadSpec;
 use crate::domain::service::PortConfig;
@@ -136,6 +137,8 @@ pub(crate) struct ApiNode {
     pub(crate) description: NodeDescription,
     pub(crate) status: ApiNodeStatus,
     pub(crate) manager_status: Option<ApiManagerStatus>,
+    /// The node's devices that tasks hold.
+    pub(crate) assigned_devices: Vec<HeldDevice>,
 }
 
 /// A node's description of its machine, and the root certificate that the node trusts.

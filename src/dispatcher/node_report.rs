@@ -8,6 +8,7 @@ use tonic::Status;
 use crate::domain::network::nat;
 use crate::domain::node::Description;
 use crate::domain::node::connectivity::ConnectivityFailures;
+use crate::domain::node::device::MAX_NODE_DEVICES;
 use crate::domain::volume::VOLUMES_MAX;
 use crate::domain::{Format, Node, NodeId};
 use crate::state::Change;
@@ -125,6 +126,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::CLUSTER_IMAGES) {
         known.image_prefetches = None;
     }
+    if !format.has(Format::DEVICE_ASSIGNMENTS) {
+        known.devices.clear();
+    }
     known
 }
 
@@ -149,6 +153,8 @@ pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     description.taken_ports.retain(|name, ports| is_clean(name) && ports.iter().all(is_clean));
     description.volumes.retain(|it| is_clean(&it.name));
     description.volumes.truncate(VOLUMES_MAX);
+    description.devices.retain(|it| is_clean(&it.kind) && is_clean(&it.name));
+    description.devices.truncate(MAX_NODE_DEVICES);
     description.local_images.retain(|name, image| is_clean(name) && is_clean(&image.id));
     description.image_volumes.retain(|name, paths| is_clean(name) && paths.iter().all(is_clean));
     description.connectivity.backends.truncate(ConnectivityFailures::MAX_BACKENDS);

@@ -81,8 +81,8 @@ pub struct SpecPolicy {
     /// Kernel parameters that services may set; a trailing `*` matches any suffix.
     #[serde(deserialize_with = "null_default")]
     pub sysctls: Vec<String>,
-    /// Host devices that services may use, each with everything below it. See [`Self::permitted_devices`] for policies
-    /// without this field.
+    /// The devices that services may use: paths of the host, each with everything below it, and kinds of CDI devices. See
+    /// [`Self::permitted_devices`] for policies without this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<Vec<String>>,
     /// Unknown fields, which [`Self::validate`] rejects.
@@ -200,6 +200,7 @@ impl SpecPolicy {
                 self.container_violations(&companion.container_spec).into_iter().map(named),
             );
         }
+        found.extend(self.device_requests(template));
         let networks = template.networks.iter().chain(&spec.networks);
         if !self.host_network && networks.into_iter().any(|network| network.target == "host") {
             found.push(Violation {

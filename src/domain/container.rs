@@ -2,6 +2,7 @@
 //! `ContainerSpec`).
 
 pub mod auxiliary;
+pub mod device_request;
 pub mod hook;
 pub mod probe;
 pub mod registry;

@@ -2,6 +2,7 @@
 
 pub mod assignment;
 pub mod connectivity;
+pub mod device;
 pub mod drain;
 pub mod port_check;
 pub mod pulled_images;
@@ -14,6 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use self::connectivity::ConnectivityFailures;
+use self::device::Device;
 use super::container::resources::Resources;
 use super::container::{is_false, null_default};
 use super::network::tunnel::TunnelEndpoint;
@@ -65,6 +67,12 @@ impl Node {
     #[must_use]
     pub fn volumes(&self) -> &[ReportedVolume] {
         self.description.as_ref().map_or(&[], |it| it.volumes.as_slice())
+    }
+
+    /// Returns the devices that the node can give to tasks, according to its latest report.
+    #[must_use]
+    pub fn devices(&self) -> &[Device] {
+        self.description.as_ref().map_or(&[], |it| it.devices.as_slice())
     }
 
     /// Whether the node accepts new tasks: it is active, reachable and not degraded.
@@ -232,6 +240,9 @@ pub struct Description {
     /// The outcomes of fetching the cluster images of running updates; absent in releases without cluster images.
     #[serde(rename = "ImagePrefetches", skip_serializing_if = "Option::is_none")]
     pub image_prefetches: Option<super::cluster_image::prefetch::ImagePrefetches>,
+    /// The CDI devices and named generic resources that the node can give to tasks.
+    #[serde(rename = "Devices", skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<Device>,
 }
 
 /// An alarm that a node reports to the managers.

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use self::condition::TaskCondition;
 use self::eviction::EvictionReason;
+use super::node::device::{AssignedDevice, Device};
 use super::service::{PortConfig, VersionNumber};
 use super::volume::data_set::TaskVolume;
 use super::{Meta, NetworkId, NodeId, ServiceId, TaskId, Timestamp};
@@ -78,6 +79,8 @@ pub struct Task {
     /// The volumes that the task mounts on its node and whose data the cluster tracks, each with the ID of its data;
     /// empty until the task is assigned to a node.
     pub volumes: Vec<TaskVolume>,
+    /// The devices that the task holds on its node until it has ended; set once, together with the node.
+    pub devices: Vec<AssignedDevice>,
 }
 
 impl Task {
@@ -133,6 +136,11 @@ impl Task {
     #[must_use]
     pub fn may_run(&self) -> bool {
         self.node.is_some() && self.status.state <= TaskState::Running
+    }
+
+    /// Returns the devices that are assigned to one container of the task. The main container's name is empty.
+    pub fn devices_of<'a>(&'a self, container: &'a str) -> impl Iterator<Item = &'a Device> {
+        self.devices.iter().filter(move |it| it.container == container).map(|it| &it.device)
     }
 
     /// The node to which the task is assigned or, in a global service, will be assigned.

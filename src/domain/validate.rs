@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use super::certificate::AcmeSpec;
 use super::cluster::ClusterSpec;
+use super::container::device_request::MAX_REQUESTED_DEVICES;
 use super::container::resources::ResourceRequirements;
 use super::labels::LabelFamily;
 use super::node::NodeSpec;
@@ -266,7 +267,14 @@ fn resources(it: &ResourceRequirements) -> ValidationResult {
             format!("invalid memory value {memory}: Must be at least 4MiB")
         );
     }
-    Ok(())
+    let (field, requests) =
+        ("TaskTemplate.Resources.Reservations.CDIDevices", it.device_requests());
+    ensure!(
+        u32::try_from(requests.len()).is_ok_and(|count| count <= MAX_REQUESTED_DEVICES),
+        field,
+        format!("a container may have at most {MAX_REQUESTED_DEVICES} device requests")
+    );
+    requests.iter().try_for_each(|request| request.check().map_err(|reason| wrong(field, reason)))
 }
 
 /// Formats a number of billionths as a decimal.

@@ -412,6 +412,7 @@ impl ServicePlan {
             status,
             paused: false,
             eviction: None,
+            devices: Vec::new(),
             run: self.run,
             volumes: Vec::new(),
         };

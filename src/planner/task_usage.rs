@@ -168,13 +168,15 @@ impl<'a> ResourceNeedsCache<'a> {
         Self { state, last: None }
     }
 
-    /// Returns the resource requests of a task; empty if the task's service spec version is not stored.
+    /// Returns the resource requests and the devices of a task. The requests are empty if its spec version is not stored.
     pub(super) fn of(&mut self, task: &Task) -> &ResourceRequests {
         let (state, key) = (self.state, (task.service, task.spec));
         self.last.take_if(|(known, _)| *known != key);
         let read =
             || state.specs.get(&key).map(|it| ResourceRequests::of(&it.spec)).unwrap_or_default();
-        &self.last.get_or_insert_with(|| (key, read())).1
+        let needs = &mut self.last.get_or_insert_with(|| (key, read())).1;
+        needs.held_devices = task.devices.iter().map(|it| it.device.clone()).collect();
+        needs
     }
 }
 

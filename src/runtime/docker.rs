@@ -7,6 +7,7 @@
 mod calls;
 mod cluster_image;
 mod command;
+mod devices;
 mod errors;
 mod exec;
 mod group;

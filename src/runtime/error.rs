@@ -21,6 +21,9 @@ pub enum Error {
     /// Another process or container uses the host port.
     #[error("{0}")]
     PortInUse(String),
+    /// A container of another task still uses a device of the task; the call is retried until that container has stopped.
+    #[error("{0}")]
+    DeviceInUse(String),
 }
 
 impl Error {

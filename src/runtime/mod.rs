@@ -3,6 +3,7 @@
 //! [`Runtime`] is the part of an engine that the agent needs, idempotent by task ID. `docker` uses the real engine;
 //! `model` is an in-memory fake for tests, and one contract test holds both to the same rules.
 
+mod cdi;
 pub mod command;
 mod container;
 mod credentials;

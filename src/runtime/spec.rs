@@ -3,6 +3,7 @@
 //! No other module translates a `ContainerSpec` into a container. This one does no I/O: the files
 //! of secrets, configs and `resolv.conf` are in the plan's directory already.
 
+mod devices;
 mod image_mounts;
 mod sources;
 mod subpaths;
@@ -12,9 +13,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use bollard::models::{
-    ContainerCreateBody, DeviceMapping, EndpointIpamConfig, EndpointSettings, HealthConfig,
-    HostConfig, HostConfigLogConfig, Mount, MountBindOptions, MountTmpfsOptions, MountType,
-    MountVolumeOptions, NetworkingConfig, PortBinding, ResourcesUlimits,
+    ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HealthConfig, HostConfig,
+    HostConfigLogConfig, Mount, MountBindOptions, MountTmpfsOptions, MountType, MountVolumeOptions,
+    NetworkingConfig, PortBinding, ResourcesUlimits,
 };
 use serde::de::DeserializeOwned;
 
@@ -25,10 +26,12 @@ use crate::domain::cluster_image::reference::engine_image_name;
 use crate::domain::container::{
     self, ContainerSpec, FileTarget, Healthcheck, MountKind, SecretReference,
 };
+use crate::domain::labels::DEVICES;
 use crate::domain::network::mac_of;
 use crate::domain::task::attachment;
 use crate::domain::text::base64;
 use crate::domain::{Extra, Nanos, Task, TaskId};
+pub(super) use devices::devices_of_label;
 pub use image_mounts::{ImageMount, image_mounts};
 pub use sources::{
     BindSource, HostPathMount, bind_sources, host_path_mounts, named_volumes, writable_mounts,
@@ -91,6 +94,7 @@ pub fn create_body(plan: &ContainerCreationInput) -> Result<ContainerCreateBody,
     };
     let mut env = spec.env.iter().map(variable).collect::<Result<Vec<_>, _>>()?;
     env.extend(variables::of_secrets(plan)?);
+    env.extend(devices::generic_resource_variables(plan));
     let hostname = text(&spec.hostname)?;
     let grace = plan.spec.stop_grace().duration().as_secs();
     let ports = if shares_host(plan) { Vec::new() } else { exposed_ports(plan) };
@@ -145,9 +149,9 @@ fn labels(plan: &ContainerCreationInput) -> Vec<(String, String)> {
     ];
     let user = &plan.spec.task_template.container_spec.labels;
     let user = user.iter().map(|(key, value)| (key.clone(), value.clone()));
-    let user = user.filter(|(key, _)| key != group::LABEL);
+    let user = user.filter(|(key, _)| key != group::LABEL && key != DEVICES);
     let part = (!plan.part.is_empty()).then(|| (group::LABEL, plan.part.clone()));
-    let own = own.into_iter().chain(part).chain(variables::label(plan));
+    let own = own.into_iter().chain(part).chain(variables::label(plan)).chain(devices::label(plan));
     user.chain(own.map(|(key, value)| (key.to_owned(), value))).collect()
 }
 
@@ -191,7 +195,8 @@ fn host_config(plan: &ContainerCreationInput) -> Result<HostConfig, Error> {
         pids_limit: limits.and_then(|limits| positive(limits.pids)),
         init: spec.init,
         ulimits: some(spec.ulimits.iter().map(ulimit).collect()),
-        devices: some(spec.devices.iter().map(device).collect()),
+        devices: some(spec.devices.iter().map(devices::mapping).collect()),
+        device_requests: devices::cdi_requests(plan),
         log_config: driver.map(|driver| HostConfigLogConfig {
             typ: non_empty(&driver.name),
             config: Some(driver.options.clone().into_iter().collect()),
@@ -252,14 +257,6 @@ fn ulimit(limit: &container::Ulimit) -> ResourcesUlimits {
         name: Some(limit.name.clone()),
         soft: Some(limit.soft),
         hard: Some(limit.hard),
-    }
-}
-
-fn device(device: &container::HostDevice) -> DeviceMapping {
-    DeviceMapping {
-        path_on_host: Some(device.path_on_host.clone()),
-        path_in_container: Some(device.path_in_container.clone()),
-        cgroup_permissions: Some(device.cgroup_permissions.clone()),
     }
 }
 

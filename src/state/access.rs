@@ -221,7 +221,15 @@ impl Authorizer<'_> {
         // A new managed canary starts with the labels that an admin gave its primary service.
         let known = before.or_else(|| Some(self.state.primary_of_managed(spec)?.spec));
         let own = known.map(|known| spec.without_admin_labels_of(known));
-        let beyond = own.as_ref().unwrap_or(spec).beyond_deployers(before);
+        let judged = self.state.without_granted_devices(own.as_ref().unwrap_or(spec));
+        if let Some(request) = judged.task_template.device_requests().next() {
+            let (name, kind) = (&spec.name, &request.kind);
+            return Err(format!(
+                "service {name} may request a device of the kind {kind} only in a stack with a quota for that kind: ask \
+                 an admin to run `swarm stack limit STACK --device {kind}=COUNT`"
+            ));
+        }
+        let beyond = judged.beyond_deployers(before);
         if !beyond.is_empty() {
             let name = &spec.name;
             return Err(format!(

@@ -179,6 +179,13 @@ fn port_holder<'a>(state: &'a State, node: &Node, port: (Protocol, u16)) -> Opti
     task.and_then(|task| state.service(task.service)).map(AsRef::as_ref)
 }
 
+const MISSING_DEVICES_REMEDY: &str =
+    "describe the device in a CDI spec file, on a node whose Docker Engine has CDI enabled";
+
+fn devices_in_use_remedy(node: &str) -> String {
+    format!("stop a task that holds a device; `swarm node inspect --pretty {node}` lists them")
+}
+
 /// Suggests how to remove a reason for which a node is ineligible.
 pub(super) fn remedy(
     reason: &NodeRejectionReason<'_>,
@@ -240,6 +247,8 @@ pub(super) fn remedy(
         NodeRejectionReason::Port(_, port) => {
             format!("publish a port other than {port}, or change the other service's port")
         }
+        NodeRejectionReason::DevicesMissing(_) => MISSING_DEVICES_REMEDY.to_owned(),
+        NodeRejectionReason::DevicesInUse(_) => devices_in_use_remedy(node),
         NodeRejectionReason::Platform(_) => {
             "build the image for these nodes' platform, too".to_owned()
         }

@@ -3,6 +3,7 @@
 //!
 //! Order and groups are Docker's (moby/swarmkit `manager/scheduler/filter.go`).
 
+mod devices;
 mod reasons;
 
 use std::collections::BTreeMap;
@@ -97,7 +98,7 @@ impl FilterDependencyMask {
 }
 
 /// All scheduler filters, in the order of precedence of their rejection reasons.
-const FILTERS: [(NodeRejectionCategory, Filter, FilterDependencyMask); 14] = [
+const FILTERS: [(NodeRejectionCategory, Filter, FilterDependencyMask); 16] = [
     (NodeRejectionCategory::NotReady, is_ready, FilterDependencyMask::NODE),
     (NodeRejectionCategory::Resources, has_resources, FilterDependencyMask::LOAD),
     (NodeRejectionCategory::Constraints, meets_constraints, FilterDependencyMask::CONSTRAINTS),
@@ -105,6 +106,8 @@ const FILTERS: [(NodeRejectionCategory, Filter, FilterDependencyMask); 14] = [
     (NodeRejectionCategory::Taints, tolerates, FilterDependencyMask::NODE),
     (NodeRejectionCategory::Platform, runs_image, FilterDependencyMask::NODE),
     (NodeRejectionCategory::Ports, has_ports, FilterDependencyMask::LOAD),
+    (NodeRejectionCategory::DevicesMissing, devices::has_devices, FilterDependencyMask::NODE),
+    (NodeRejectionCategory::DevicesInUse, devices::has_free_devices, FilterDependencyMask::LOAD),
     (NodeRejectionCategory::Replicas, within_max_replicas, FilterDependencyMask::LOAD),
     (NodeRejectionCategory::Skew, within_max_skew, FilterDependencyMask::LOAD),
     (NodeRejectionCategory::SpreadLabel, has_spread_labels, FilterDependencyMask::NODE),
@@ -355,6 +358,9 @@ impl NodeRequirements {
                 .then_some(Format::SUBPATHS)
                 .max(uses_cluster_images.then_some(Format::CLUSTER_IMAGES))
                 .max(spec.task_template.mounted_images().next().map(|_| Format::IMAGE_MOUNTS))
+                .max(
+                    spec.task_template.device_requests().next().map(|_| Format::DEVICE_ASSIGNMENTS),
+                )
                 .max(spec.is_one_off().then_some(Format::ONE_OFF_TASKS)),
             image_platforms: state.cluster_image_platforms(&spec.task_template),
             constraints,

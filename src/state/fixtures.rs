@@ -145,6 +145,7 @@ pub(crate) fn task(number: u8, service: u8) -> Task {
         not_before: Timestamp(0),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -21,6 +21,7 @@ mod change;
 mod claims;
 mod cluster_images;
 pub mod data;
+pub mod devices;
 mod disruption;
 pub mod drain;
 pub mod endpoints;

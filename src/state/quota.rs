@@ -1,29 +1,38 @@
-//! Resource quotas of stacks: the CPUs, memory and tasks that a stack's services can take at most, against the limits
-//! that an admin has set.
+//! Resource quotas of stacks: the CPUs, memory, tasks and devices that a stack's services can take at most, against the
+//! limits that an admin has set.
 //!
 //! A service counts with the most tasks that its settings permit, so that autoscaling, canaries and cron jobs never exceed
 //! a quota later.
 
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::canary::ReplicaCountSource;
 use super::fit::ResourceRequests;
 use super::{Change, Object, State};
 use crate::domain::access::stack_of;
 use crate::domain::cluster::stack_limits::StackLimits;
+use crate::domain::container::device_request::DeviceKind;
 use crate::domain::{Service, ServiceSpec, TaskState};
 
 /// The maximum amount of resources that some services can use, for comparison with their stack's quota.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct QuotaUsage {
     nano_cpus: u64,
     memory_bytes: u64,
     tasks: u64,
+    /// The number of devices for each kind that the stack has a quota for.
+    devices: BTreeMap<DeviceKind, u64>,
 }
 
 impl QuotaUsage {
-    const fn plus(self, other: Self) -> Self {
+    fn plus(mut self, other: Self) -> Self {
+        for (kind, count) in other.devices {
+            let sum = self.devices.entry(kind).or_default();
+            *sum = sum.saturating_add(count);
+        }
         Self {
+            devices: self.devices,
             nano_cpus: self.nano_cpus.saturating_add(other.nano_cpus),
             memory_bytes: self.memory_bytes.saturating_add(other.memory_bytes),
             tasks: self.tasks.saturating_add(other.tasks),
@@ -52,12 +61,22 @@ impl State {
                 let services = self.services.values();
                 services.filter_map(|it| Some((&**it, &**self.current_spec(it)?)))
             };
-            let before = self.stack_usage(&limits.name, stored());
+            let before = self.stack_usage(limits, stored());
             let unchanged = stored().filter(|(it, _)| !ids.contains(&it.id));
-            let after = self.stack_usage(&limits.name, unchanged.chain(changed.iter().copied()));
-            check_limits(limits, &service.name, before, after)?;
+            let after = self.stack_usage(limits, unchanged.chain(changed.iter().copied()));
+            check_limits(limits, &service.name, &before, &after)?;
+            check_device_limits(limits, &service.name, &before, &after)?;
         }
         Ok(())
+    }
+
+    /// Returns a service spec without the device requests that an admin has permitted for its stack.
+    pub(super) fn without_granted_devices<'a>(
+        &self,
+        spec: &'a ServiceSpec,
+    ) -> Cow<'a, ServiceSpec> {
+        let cluster = self.cluster.as_ref();
+        cluster.map_or(Cow::Borrowed(spec), |it| it.spec.without_granted_devices(spec))
     }
 
     fn quota_of(&self, spec: &ServiceSpec) -> Option<&StackLimits> {
@@ -90,31 +109,40 @@ impl State {
 
     fn stack_usage<'a>(
         &self,
-        stack: &str,
+        limits: &StackLimits,
         services: impl Iterator<Item = (&'a Service, &'a ServiceSpec)>,
     ) -> QuotaUsage {
         let services: Vec<_> = services
-            .filter(|(service, spec)| !service.removing && stack_of(&spec.labels) == stack)
+            .filter(|(service, spec)| !service.removing && stack_of(&spec.labels) == limits.name)
             .collect();
         let usage = services.iter().map(|&(service, spec)| {
             let named = |name: String| services.iter().copied().find(|(it, _)| it.name == name);
             let source =
                 ReplicaCountSource::of((service, spec), spec.managed_canary_of().and_then(named));
-            self.service_usage(service, spec, self.most_tasks(spec, &source))
+            self.service_usage(limits, (service, spec), self.most_tasks(spec, &source))
         });
         usage.fold(QuotaUsage::default(), QuotaUsage::plus)
     }
 
     /// Computes how much of its stack's resource quota a service uses. If an update lowers the service's resource
     /// reservation, the higher reservation counts until no task runs with it, since an update can pause halfway.
-    fn service_usage(&self, service: &Service, spec: &ServiceSpec, tasks: u64) -> QuotaUsage {
+    fn service_usage(
+        &self,
+        limits: &StackLimits,
+        (service, spec): (&Service, &ServiceSpec),
+        tasks: u64,
+    ) -> QuotaUsage {
         let is_live =
             |state: TaskState, desired| !state.is_terminal() && desired <= TaskState::Running;
         let live = self.tasks_of(service.id).filter(|it| is_live(it.status.state, it.desired));
         let versions: BTreeSet<_> = live.map(|task| task.spec).collect();
         let running = versions.into_iter().filter_map(|number| self.spec(service.id, number));
-        let requests: Vec<_> =
-            running.map(|it| &*it.spec).chain([spec]).map(ResourceRequests::of).collect();
+        let specs: Vec<_> = running.map(|it| &*it.spec).chain([spec]).collect();
+        let requests: Vec<_> = specs.iter().copied().map(ResourceRequests::of).collect();
+        let devices = limits.devices.keys().map(|kind| {
+            let counts = specs.iter().map(|it| self.most_devices_of_task(&it.task_template, kind));
+            (kind.clone(), counts.max().unwrap_or_default().saturating_mul(tasks))
+        });
         let total = |one: fn(&ResourceRequests) -> i64| {
             let largest = requests.iter().map(one).max().unwrap_or_default();
             u64::try_from(largest).unwrap_or_default().saturating_mul(tasks)
@@ -123,6 +151,7 @@ impl State {
             nano_cpus: total(|it| it.nano_cpus),
             memory_bytes: total(|it| it.memory),
             tasks,
+            devices: devices.collect(),
         }
     }
 
@@ -146,8 +175,8 @@ impl State {
 fn check_limits(
     limits: &StackLimits,
     service: &str,
-    before: QuotaUsage,
-    after: QuotaUsage,
+    before: &QuotaUsage,
+    after: &QuotaUsage,
 ) -> Result<(), String> {
     let cpus: fn(u64) -> String = |nano| format!("{} CPUs", nano as f64 / 1e9);
     let memory: fn(u64) -> String = |bytes| format!("{} MiB of memory", bytes.div_ceil(1 << 20));
@@ -164,6 +193,27 @@ fn check_limits(
              quota of {limit}: lower the replicas, reservations or autoscaling maximum, or ask an \
              admin to run `swarm stack limit {stack} --{flag} …`"
         ));
+    }
+    Ok(())
+}
+
+fn check_device_limits(
+    limits: &StackLimits,
+    service: &str,
+    before: &QuotaUsage,
+    after: &QuotaUsage,
+) -> Result<(), String> {
+    for (kind, limit) in &limits.devices {
+        let [before, after] =
+            [before, after].map(|it| it.devices.get(kind).copied().unwrap_or_default());
+        if after > *limit && after > before {
+            let stack = &limits.name;
+            return Err(format!(
+                "with service {service}, stack {stack} would take up to {after} devices of the kind {kind}, which \
+                 exceeds its quota of {limit}: lower the replicas or the number of devices, or ask an admin to run \
+                 `swarm stack limit {stack} --device {kind}=…`"
+            ));
+        }
     }
     Ok(())
 }

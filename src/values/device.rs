@@ -1,13 +1,80 @@
-//! Parses `--device /dev/ttyUSB0:/dev/modem:rw`.
+//! Parses `--device /dev/ttyUSB0:/dev/modem:rw`, `--device nvidia.com/gpu=0` and `--gpus 2`.
 
 use crate::domain::container::HostDevice;
+use crate::domain::container::device_request::{DeviceKind, DeviceRequest};
+use crate::domain::service::TaskTemplate;
 
-/// Parses a device: its path on the host, optionally its path in the container, and what the
-/// container may do with it.
+/// A device as a flag or a Compose file names it.
+#[derive(Clone, Debug)]
+pub(crate) enum DeviceArg {
+    /// A device node of the host, which any number of tasks may share.
+    Path(HostDevice),
+    /// A CDI device, which the scheduler assigns to one task at a time.
+    Cdi(DeviceRequest),
+}
+
+impl DeviceArg {
+    /// Adds the device to the main container of a task.
+    pub(crate) fn add_to(self, task: &mut TaskTemplate) {
+        match self {
+            Self::Path(device) => task.container_spec.devices.push(device),
+            Self::Cdi(request) => task.add_device_requests([request]),
+        }
+    }
+}
+
+/// The requests that the flag `--gpus` stands for; empty for `--gpus 0`.
+#[derive(Clone, Debug)]
+pub(crate) struct GpuRequests(pub(crate) Vec<DeviceRequest>);
+
+/// Parses `--gpus`: a number, `all`, or `device=` with a list of indexes or UUIDs.
 ///
 /// # Errors
-/// An error with Docker's wording.
-pub(crate) fn parse(text: &str) -> Result<HostDevice, String> {
+/// Names the invalid number or name.
+pub(crate) fn gpus(text: &str) -> Result<GpuRequests, String> {
+    // Docker's client needs quotes around a list of devices.
+    let text = text.trim_matches('"');
+    let requests = match text.strip_prefix("device=") {
+        Some(names) => {
+            let named =
+                names.split(',').map(|name| DeviceRequest::named(DeviceKind::any_gpu(), name));
+            named.collect::<Result<_, _>>()?
+        }
+        None => DeviceRequest::counted(DeviceKind::any_gpu(), text)?.into_iter().collect(),
+    };
+    Ok(GpuRequests(requests))
+}
+
+/// Writes the fields of a device in a Compose file's long syntax as one text. Compose repeats a CDI name as its target.
+pub(crate) fn short_syntax(
+    source: &str,
+    target: Option<&str>,
+    permissions: Option<&str>,
+) -> String {
+    let (target, permissions) = (target.unwrap_or(source), permissions.unwrap_or("rwm"));
+    if is_cdi_name(source) && (target, permissions) == (source, "rwm") {
+        return source.to_owned();
+    }
+    format!("{source}:{target}:{permissions}")
+}
+
+fn is_cdi_name(text: &str) -> bool {
+    !text.starts_with('/') && text.contains('=')
+}
+
+/// Parses a device: a CDI name, or its path on the host, optionally with its path in the container and its permissions.
+///
+/// # Errors
+/// For a path, an error with Docker's wording.
+pub(crate) fn parse(text: &str) -> Result<DeviceArg, String> {
+    if is_cdi_name(text) {
+        text.parse().map(DeviceArg::Cdi)
+    } else {
+        path(text).map(DeviceArg::Path)
+    }
+}
+
+fn path(text: &str) -> Result<HostDevice, String> {
     let is_mode = |part: &str| !part.is_empty() && part.chars().all(|c| "rwm".contains(c));
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, mode) = match parts.as_slice() {
@@ -38,6 +105,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn gpus_are_counted_or_named() {
+        let shown =
+            |text| gpus(text).unwrap().0.iter().map(ToString::to_string).collect::<Vec<_>>();
+        assert_eq!(shown("2"), ["2 gpu"]);
+        assert_eq!(shown("\"device=0,GPU-1f\""), ["gpu=0", "gpu=GPU-1f"]);
+        assert!(shown("0").is_empty() && gpus("device=").is_err());
+    }
+
+    #[test]
     fn devices_follow_docker_syntax() {
         for (text, expected) in [
             ("/dev/a", "/dev/a /dev/a rwm"),
@@ -45,13 +121,16 @@ mod tests {
             ("/dev/a:/dev/b", "/dev/a /dev/b rwm"),
             ("/dev/a:/dev/b:rw", "/dev/a /dev/b rw"),
             ("/dev/a::rw", "/dev/a /dev/a rw"),
-            ("vendor.com/gpu=all", "vendor.com/gpu=all is not an absolute path"),
+            ("vendor.com/gpu=0:1", "vendor.com/gpu=0:1"),
             ("/dev/a:b", "b is not an absolute path"),
             ("/dev/a:/dev/b:x", "bad mode specified: x"),
             ("/dev/a:/dev/b:r:w", "invalid device specification: /dev/a:/dev/b:r:w"),
         ] {
-            let shown = |it: HostDevice| {
-                [it.path_on_host, it.path_in_container, it.cgroup_permissions].join(" ")
+            let shown = |device| match device {
+                DeviceArg::Path(it) => {
+                    [it.path_on_host, it.path_in_container, it.cgroup_permissions].join(" ")
+                }
+                DeviceArg::Cdi(request) => request.to_string(),
             };
             assert_eq!(parse(text).map_or_else(|error| error, shown), expected, "{text}");
         }

@@ -5,6 +5,7 @@ use super::parts::{
     numbered,
 };
 use super::{DecodeError, types};
+use crate::domain::node::device::{AssignedDevice, Device, DeviceSource};
 use crate::domain::service::{PortConfig, Protocol, PublishMode};
 use crate::domain::task::eviction::EvictionReason;
 use crate::domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
@@ -164,6 +165,28 @@ fn eviction(number: u32, preempted_by: &[u8]) -> Result<Option<EvictionReason>, 
     }))
 }
 
+impl From<&AssignedDevice> for types::TaskDevice {
+    fn from(it: &AssignedDevice) -> Self {
+        Self {
+            container: it.container.clone(),
+            generic_resource: it.device.source == DeviceSource::GenericResource,
+            kind: it.device.kind.clone(),
+            name: it.device.name.clone(),
+            host_paths: it.device.host_paths.iter().cloned().collect(),
+        }
+    }
+}
+
+impl From<types::TaskDevice> for AssignedDevice {
+    fn from(it: types::TaskDevice) -> Self {
+        let source =
+            if it.generic_resource { DeviceSource::GenericResource } else { DeviceSource::Cdi };
+        let host_paths = it.host_paths.into_iter().collect();
+        let device = Device { source, kind: it.kind, name: it.name, host_paths };
+        Self { container: it.container, device }
+    }
+}
+
 impl From<&Task> for types::Task {
     fn from(it: &Task) -> Self {
         let (slot, slot_node) = encode_slot(it.slot);
@@ -183,6 +206,7 @@ impl From<&Task> for types::Task {
             paused: it.paused,
             run: it.run,
             volumes: it.volumes.iter().map(Into::into).collect(),
+            devices: it.devices.iter().map(Into::into).collect(),
             eviction,
             preempted_by,
             restarts: it.restarts.count,
@@ -210,6 +234,7 @@ impl TryFrom<types::Task> for Task {
             status: it.status.unwrap_or_default().try_into()?,
             paused: it.paused,
             run: it.run,
+            devices: it.devices.into_iter().map(Into::into).collect(),
             volumes: it.volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         })
     }

@@ -24,6 +24,7 @@ mod daemon_away;
 mod dashboard_host;
 mod dashboard_pages;
 mod data;
+mod devices;
 mod disk;
 mod drills;
 mod engine;

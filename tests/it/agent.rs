@@ -260,6 +260,7 @@ async fn agent_on_a_real_engine() {
         not_before: Timestamp(0),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -74,6 +74,7 @@ impl Case {
             not_before: Timestamp(0),
             paused: false,
             eviction: None,
+            devices: Vec::new(),
             run: 0,
             volumes: Vec::new(),
             restarts: CrashLoopState::default(),

@@ -99,6 +99,7 @@ pub(crate) fn state_holds(state: &State, before: &BTreeSet<TaskId>) {
             sum.1 += it.memory_bytes;
         }
     }
+    super::devices::check_exclusive(state);
     data_holds(state, before);
     for ((service, slot, _), tasks) in live {
         slot_holds(state, before, service, slot, &tasks);

@@ -46,6 +46,9 @@ fn add(world: &mut World, words: &[&str]) {
             match option.split_once('=').unwrap() {
                 ("cpu", value) => description.resources.nano_cpus = nano_cpus(value),
                 ("mem", value) => description.resources.memory_bytes = bytes(value),
+                ("gpus", value) => {
+                    super::devices::install(&mut description, value.parse().unwrap())
+                }
                 ("engine", value) => value.clone_into(&mut description.engine.id),
                 ("addr", value) => last = Some(value.parse().unwrap()),
                 ("arch", value) => value.clone_into(&mut description.platform.architecture),

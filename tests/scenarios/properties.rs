@@ -127,6 +127,7 @@ fn spec(name: &str, options: &ServiceOptions, mode: Option<Mode>) -> ServiceSpec
             reservations: Some(reservations),
             ..ResourceRequirements::default()
         });
+        super::devices::request(template, ["0", "1", "#0"][usize::from(options.image)]);
     }
     if port {
         let port = PortConfig {
@@ -223,6 +224,7 @@ fn change_nodes(world: &mut World, step: &Step, count: usize) -> Option<()> {
             let hostname = format!("n{count}");
             let mut description = Description { hostname, ..Description::default() };
             description.resources.nano_cpus = 2_000_000_000;
+            super::devices::install(&mut description, 2);
             let mut spec = NodeSpec::default();
             spec.labels.insert("zone".to_owned(), "a".to_owned());
             world.add_node(description, spec, None);

@@ -204,13 +204,12 @@ fn set_service(spec: &mut ServiceSpec, option: &str) {
             };
         }
         "volume" => super::volumes::mount(&mut template.container_spec, value),
+        "gpus" => super::devices::request(template, value),
         "force" => template.force_update = value.parse().unwrap(),
         "canary" => {
             spec.labels.insert("swarm.route.canary".to_owned(), value.replace('_', " "));
         }
-        "label" => {
-            spec.labels.insert("label".to_owned(), value.to_owned());
-        }
+        "label" => drop(spec.labels.insert("label".to_owned(), value.to_owned())),
         _ if key.starts_with("swarm.") => {
             spec.labels.insert(key.to_owned(), value.to_owned());
         }
@@ -414,6 +413,9 @@ fn task_line(world: &World, task: &Task) -> String {
         task.status.state,
         task.desired
     );
+    for assigned in &task.devices {
+        write!(line, " with {}", assigned.device.name).unwrap();
+    }
     if !task.status.error.is_empty() {
         write!(line, " \"{}\"", task.status.error).unwrap();
     }

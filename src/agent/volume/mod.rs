@@ -430,6 +430,7 @@ fn refused(error: Error) -> TunnelError {
         | Error::Transient(text)
         | Error::Unreachable(text)
         | Error::NoImage(text)
+        | Error::DeviceInUse(text)
         | Error::PortInUse(text) => TunnelError::Refused(text),
     }
 }

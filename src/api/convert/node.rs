@@ -1,13 +1,15 @@
 //! Nodes as Docker's JSON.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
 use super::{common_members, put, spec_value, tls_info, value};
 use crate::api::schemas;
+use crate::domain::node::device::HeldDevice;
 use crate::domain::node::{Description, Membership, Reachability};
-use crate::domain::{Cluster, Node};
+use crate::domain::{Cluster, Node, NodeId};
 use crate::raft::Leadership;
 use crate::state::State;
 
@@ -20,6 +22,8 @@ pub(in crate::api) struct NodeConverter {
     /// The `TLSInfo` JSON that is shown for nodes which have not yet confirmed that they trust the cluster's current root
     /// CA certificates.
     tls_info_before: Option<Value>,
+    /// The devices that tasks hold, for each node that reports devices.
+    held_devices: BTreeMap<NodeId, Vec<HeldDevice>>,
 }
 
 impl NodeConverter {
@@ -32,7 +36,9 @@ impl NodeConverter {
             let old = &it.authority.root_pem;
             tls_info(it.trust.rotation.is_some().then_some(old.as_str()), old)
         };
+        let with_devices = state.nodes.values().filter(|node| !node.devices().is_empty());
         Self {
+            held_devices: with_devices.map(|node| (node.id, state.held_devices(node.id))).collect(),
             leadership,
             trust: cluster.map_or(0, |cluster| cluster.trust.generation),
             tls_info: cluster.map(now),
@@ -52,6 +58,9 @@ impl NodeConverter {
         }
         put(&mut members, "Description", description);
         put(&mut members, "Status", status(node));
+        if let Some(held) = self.held_devices.get(&node.id) {
+            put(&mut members, "AssignedDevices", value(held));
+        }
         if let Some(manager) = manager_status(node, self.leadership) {
             put(&mut members, "ManagerStatus", manager);
         }

@@ -5,6 +5,8 @@ use serde_json::{Map, Value, json};
 use super::service::task_spec_json;
 use super::{common_members, network_attachment, put, value};
 use crate::app::Caller;
+use crate::domain::container::resources::GenericResource;
+use crate::domain::node::device::granted_generic_resources;
 use crate::domain::task::{ContainerStatus, CrashLoopState, Slot};
 use crate::domain::{Service, Task, TaskState, Timestamp};
 use crate::state::State;
@@ -42,7 +44,22 @@ pub(in crate::api) fn task(state: &State, task: &Task, now: Timestamp) -> Value 
     if !attachments.is_empty() {
         put(&mut members, "NetworksAttachments", Value::Array(attachments));
     }
+    if let Some(resources) = generic_resources(state, task) {
+        put(&mut members, "GenericResources", value(&resources));
+    }
+    if !task.devices.is_empty() {
+        put(&mut members, "AssignedDevices", value(&task.devices));
+    }
     Value::Object(members)
+}
+
+/// Returns the generic resources that a task's main container has on its node; `None` if it has none.
+fn generic_resources(state: &State, task: &Task) -> Option<Vec<GenericResource>> {
+    let resources = state.spec(task.service, task.spec)?.spec.task_template.resources.as_ref()?;
+    let node = &state.node(task.node?)?.description.as_ref()?.resources;
+    let granted =
+        granted_generic_resources(task.devices_of(""), resources.reservations.as_ref(), node);
+    (!granted.is_empty()).then_some(granted)
 }
 
 /// Adds restart information to the error text in a task's JSON: when the next attempt is due, and how often the task's

@@ -499,6 +499,7 @@ pub(super) fn running(service: &Service, number: u8) -> Task {
         not_before: Timestamp(0),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -14,11 +14,12 @@ use crate::client::image::{self, tagged};
 use crate::client::reply;
 use crate::domain::ServiceSpec;
 use crate::domain::container::resources::GenericResource;
-use crate::domain::container::{DnsConfig, HostDevice, Mount, Ulimit};
+use crate::domain::container::{DnsConfig, Mount, Ulimit};
 use crate::domain::network::NetworkAttachmentSpec;
 use crate::domain::service::placement::{Placement, Preference};
 use crate::domain::service::{EndpointMode, EndpointSpec, Mode};
 use crate::values::UsageError;
+use crate::values::device::{DeviceArg, GpuRequests};
 use crate::values::files::SecretOrConfigRef;
 use crate::values::port::Ports;
 use crate::values::{device, env, files, mount, number, placement, port};
@@ -119,9 +120,12 @@ struct RepeatableServiceCreateFlags {
     /// Ulimit options, such as nofile=1024:2048
     #[arg(long = "ulimit", value_name = "LIMIT", value_parser = number::ulimit)]
     ulimits: Vec<Ulimit>,
-    /// Add a host device to the containers, such as /dev/ttyUSB0:/dev/modem:rw
+    /// Add a host device (/dev/ttyUSB0:/dev/modem:rw) or a CDI device (nvidia.com/gpu=0)
     #[arg(long = "device", value_name = "DEVICE", value_parser = device::parse)]
-    devices: Vec<HostDevice>,
+    devices: Vec<DeviceArg>,
+    /// GPUs for each task: a number, 'all', or device=ID[,ID]
+    #[arg(long, value_name = "GPUS", value_parser = device::gpus)]
+    gpus: Option<GpuRequests>,
 }
 
 impl ServiceCreateArgs {
@@ -193,7 +197,6 @@ impl RepeatableServiceCreateFlags {
         container.sysctls = env::pairs(&self.sysctls);
         container.ulimits.clone_from(&self.ulimits);
         container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
-        container.devices.clone_from(&self.devices);
         let dns = DnsConfig {
             nameservers: self.dns.iter().map(ToString::to_string).collect(),
             search: self.dns_search.clone(),
@@ -210,6 +213,8 @@ impl RepeatableServiceCreateFlags {
             let reservations = resources.reservations.get_or_insert_default();
             reservations.generic.clone_from(&self.generic);
         }
+        self.devices.iter().cloned().for_each(|device| device.add_to(task));
+        task.add_device_requests(self.gpus.iter().flat_map(|it| it.0.clone()));
         task.networks.clone_from(&self.networks);
         if !self.ports.is_empty() {
             let endpoint = spec.endpoint_spec.get_or_insert_default();

@@ -301,10 +301,13 @@ fn restart_policy(page: &mut PrettyInspectBuilder, policy: &RestartPolicy) {
 
 fn resources(page: &mut PrettyInspectBuilder, wanted: &ResourceRequirements) {
     if let Some(reserved) = &wanted.reservations
-        && (reserved.nano_cpus > 0 || reserved.memory_bytes > 0)
+        && (reserved.nano_cpus > 0 || reserved.memory_bytes > 0 || !reserved.devices.is_empty())
     {
         page.line(" Reservations:");
         amounts(page, reserved.nano_cpus, reserved.memory_bytes);
+        for request in &reserved.devices {
+            page.line(format!("  Device:\t{request}"));
+        }
     }
     if let Some(limits) = &wanted.limits
         && (limits.nano_cpus > 0 || limits.memory_bytes > 0 || limits.pids > 0)

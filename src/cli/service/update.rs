@@ -21,14 +21,16 @@ use crate::client::follow::AwaitedServiceChange;
 use crate::client::image;
 use crate::client::is_not_found;
 use crate::domain::ServiceSpec;
+use crate::domain::container::device_request::{DeviceKind, DeviceRequest};
 use crate::domain::container::resources::GenericResource;
 use crate::domain::container::{
-    ConfigReference, ContainerSpec, FileTarget, HostDevice, Mount, SecretReference, Ulimit,
+    ConfigReference, ContainerSpec, FileTarget, Mount, SecretReference, Ulimit,
 };
 use crate::domain::network::NetworkAttachmentSpec;
 use crate::domain::service::placement::Preference;
 use crate::domain::service::{PortConfig, Protocol, TaskTemplate};
 use crate::values::UsageError;
+use crate::values::device::{DeviceArg, GpuRequests};
 use crate::values::files::SecretOrConfigRef;
 use crate::values::port::Ports;
 use crate::values::{device, env, files, mount, number, placement, port};
@@ -160,12 +162,15 @@ struct StructuredEntryEditFlags {
     /// Remove a ulimit option
     #[arg(long, value_name = "NAME")]
     ulimit_rm: Vec<String>,
-    /// Add or update a host device (/dev/ttyUSB0:/dev/modem:rw)
+    /// Add or update a host device (/dev/ttyUSB0:/dev/modem:rw) or a CDI device (nvidia.com/gpu=0)
     #[arg(long, alias = "device", value_name = "DEVICE", value_parser = device::parse)]
-    device_add: Vec<HostDevice>,
-    /// Remove a host device by its path on the host
-    #[arg(long, value_name = "PATH")]
+    device_add: Vec<DeviceArg>,
+    /// Remove a host device by its path on the host, or CDI devices by their name or kind
+    #[arg(long, value_name = "DEVICE")]
     device_rm: Vec<String>,
+    /// Replace the GPUs of each task: a number, 'all', or device=ID[,ID]; 0 removes them
+    #[arg(long, value_name = "GPUS", value_parser = device::gpus)]
+    gpus: Option<GpuRequests>,
 }
 
 impl ServiceUpdateArgs {
@@ -353,11 +358,7 @@ impl StructuredEntryEditFlags {
         });
         container.ulimits.extend(self.ulimit_add.iter().cloned());
         container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
-        container.devices.retain(|device| {
-            let is_new = |new: &HostDevice| new.path_in_container == device.path_in_container;
-            !self.device_rm.contains(&device.path_on_host) && !self.device_add.iter().any(is_new)
-        });
-        container.devices.extend(self.device_add.iter().cloned());
+        self.apply_devices(task);
         if !self.placement_pref_add.is_empty() || !self.placement_pref_rm.is_empty() {
             let preferences = &mut task.placement.get_or_insert_default().preferences;
             preferences.retain(|known| !self.placement_pref_rm.contains(known));
@@ -367,6 +368,21 @@ impl StructuredEntryEditFlags {
         task.networks.retain(|network| !self.network_rm.contains(&network.target));
         edit_list(&mut task.networks, &self.network_add, &[]);
         self.apply_ports(spec)
+    }
+
+    fn apply_devices(&self, task: &mut TaskTemplate) {
+        task.container_spec.devices.retain(|device| {
+            let is_replaced = self.device_add.iter().any(
+                |new| matches!(new, DeviceArg::Path(new) if new.path_in_container == device.path_in_container),
+            );
+            !self.device_rm.contains(&device.path_on_host) && !is_replaced
+        });
+        task.remove_device_requests(|it| self.device_rm.iter().any(|text| names_request(text, it)));
+        if let Some(GpuRequests(requests)) = &self.gpus {
+            task.remove_device_requests(|it| DeviceKind::any_gpu().includes(it.kind.as_str()));
+            task.add_device_requests(requests.iter().cloned());
+        }
+        self.device_add.iter().cloned().for_each(|device| device.add_to(task));
     }
 
     fn apply_generic(&self, task: &mut TaskTemplate) {
@@ -429,6 +445,11 @@ fn is_removed_port(known: &PortConfig, removed: &PortConfig, all: &[PortConfig])
     let is_published = removed.published_port == 0
         && (removed.target_port, removed.protocol) == (known.published_port, known.protocol);
     is_target(known) || is_published && !all.iter().any(is_target)
+}
+
+/// Whether a value of `--device-rm` is the CDI name or the kind of a device request.
+fn names_request(text: &str, request: &DeviceRequest) -> bool {
+    request.kind.as_str() == text || request.to_string() == text
 }
 
 fn kind_of(resource: &GenericResource) -> &str {

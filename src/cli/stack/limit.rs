@@ -7,6 +7,7 @@ use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
 use crate::cli::text::rows::{OutputRow, TableLayout};
 use crate::domain::Format;
 use crate::domain::cluster::stack_limits::StackLimits;
+use crate::domain::container::device_request::DeviceKind;
 use crate::values::{UsageError, number, units};
 
 /// The arguments of `swarm stack limit`, which shows or sets a stack's resource quota, allowed domains and allowed backup
@@ -14,6 +15,7 @@ use crate::values::{UsageError, number, units};
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm stack limit shop --cpus 4 --memory 8G --tasks 30
+  swarm stack limit shop --device gpu=2                 let its deployers use two GPUs
   swarm stack limit shop --domain shop.example.com --backup-location s3://backups/shop
   swarm stack limit shop --tasks none --domain none     remove two of the limits
   swarm stack limit                                     list the limits of all stacks
@@ -31,6 +33,9 @@ pub(crate) struct StackLimitArgs {
     /// The most tasks that the stack may run at a time, or 'none'
     #[arg(long, value_name = "COUNT", requires = "stack", value_parser = tasks)]
     tasks: Option<StackQuotaArg>,
+    /// The most devices of a kind that the stack may hold, such as gpu=2, or KIND=none (repeatable)
+    #[arg(long = "device", value_name = "KIND=COUNT", requires = "stack", value_parser = devices)]
+    devices: Vec<(DeviceKind, StackQuotaArg)>,
     /// Allow routes only in this domain and its subdomains (repeatable; replaces the list), or 'none'
     #[arg(long = "domain", value_name = "DOMAIN", requires = "stack")]
     domains: Vec<String>,
@@ -71,13 +76,19 @@ fn tasks(text: &str) -> Result<StackQuotaArg, String> {
     quota(text, |text| text.parse().map_err(|_| "expected a whole number, or 'none'".to_owned()))
 }
 
+fn devices(text: &str) -> Result<(DeviceKind, StackQuotaArg), String> {
+    let (kind, count) = text.split_once('=').ok_or("expected KIND=COUNT, such as gpu=2")?;
+    Ok((kind.parse()?, tasks(count)?))
+}
+
 const LIMIT_TABLE: TableLayout = TableLayout {
-    template: "{{.Name}}\t{{.CPUs}}\t{{.Memory}}\t{{.Tasks}}\t{{.Domains}}\t{{.BackupLocations}}\t{{.GitRepositories}}",
+    template: "{{.Name}}\t{{.CPUs}}\t{{.Memory}}\t{{.Tasks}}\t{{.Devices}}\t{{.Domains}}\t{{.BackupLocations}}\t{{.GitRepositories}}",
     headings: &[
         ("Name", "STACK"),
         ("CPUs", "CPUS"),
         ("Memory", "MEMORY"),
         ("Tasks", "TASKS"),
+        ("Devices", "DEVICES"),
         ("Domains", "DOMAINS"),
         ("BackupLocations", "BACKUP LOCATIONS"),
         ("GitRepositories", "GIT REPOSITORIES"),
@@ -134,11 +145,17 @@ impl StackLimitArgs {
         let allowed = limits.git_repositories.iter().map(ToString::to_string).collect();
         let repositories = list(self.git_repositories.clone(), allowed).into_iter();
         let repositories = repositories.map(|url| url.try_into().map_err(UsageError));
+        let mut devices = limits.devices;
+        for (kind, StackQuotaArg(count)) in &self.devices {
+            devices.remove(kind);
+            devices.extend(count.map(|count| (kind.clone(), count)));
+        }
         Ok(StackLimits {
             name: limits.name,
             nano_cpus: self.cpus.map_or(limits.nano_cpus, |it| it.0),
             memory_bytes: self.memory.map_or(limits.memory_bytes, |it| it.0),
             tasks: self.tasks.map_or(limits.tasks, |it| it.0),
+            devices,
             domains: list(domains.collect(), limits.domains),
             backup_locations: list(self.backup_locations.clone(), limits.backup_locations),
             git_repositories: repositories.collect::<Result<_, _>>()?,
@@ -151,11 +168,14 @@ fn row(limits: &StackLimits) -> OutputRow {
         amount.map(|it| text(i64::try_from(it).unwrap_or(i64::MAX))).unwrap_or_default()
     };
     let repositories: Vec<_> = limits.git_repositories.iter().map(ToString::to_string).collect();
+    let devices: Vec<_> =
+        limits.devices.iter().map(|(kind, count)| format!("{kind}={count}")).collect();
     OutputRow::default()
         .with("Name", limits.name.as_str())
         .with("CPUs", shown(limits.nano_cpus, units::cpus))
         .with("Memory", shown(limits.memory_bytes, units::bytes_size))
         .with("Tasks", shown(limits.tasks, |count| count.to_string()))
+        .with("Devices", devices.join(", "))
         .with("Domains", limits.domains.join(", "))
         .with("BackupLocations", limits.backup_locations.join(", "))
         .with("GitRepositories", repositories.join(", "))

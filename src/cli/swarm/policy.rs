@@ -20,6 +20,7 @@ const GRANTS_HELP: &str = "WHAT is one of
   capability=NAME      a capability beyond the engine's default set; ALL for any
   sysctl=NAME          a kernel parameter; NAME* for all with that prefix
   device=PATH          a device, or all devices in a directory such as /dev/snd
+  device=KIND          CDI devices of a kind such as nvidia.com/gpu; gpu for every vendor
   everything           all of the above, as in Docker Swarm; the default in a new swarm";
 
 /// The subcommands of `swarm policy`, which manage the security policy for host mounts, devices and other privileged

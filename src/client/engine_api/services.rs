@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::client::filters::FilterArgs;
 use crate::client::{ApiPath, Client, reply};
-use crate::domain::ServiceSpec;
 use crate::domain::service::instance::Registration;
+use crate::domain::{Format, ServiceSpec};
 
 /// The options of a service update.
 #[derive(Clone, Copy, Default)]
@@ -54,6 +54,7 @@ impl Client {
         spec: &ServiceSpec,
         registry_auth: Option<&str>,
     ) -> anyhow::Result<reply::CreateResponse> {
+        self.check_device_support(spec).await?;
         self.post_for(&ApiPath::new(["services", "create"]), spec, registry_auth).await
     }
 
@@ -74,10 +75,28 @@ impl Client {
         spec: &ServiceSpec,
         options: ServiceUpdateOptions<'_>,
     ) -> anyhow::Result<reply::UpdateResponse> {
+        self.check_device_support(spec).await?;
         let route = ApiPath::new(["services", id, "update"])
             .query("version", &version.to_string())
             .flag("rollback", "previous", options.rollback);
         self.post_for(&route, spec, options.registry_auth).await
+    }
+
+    /// Rejects requests for CDI devices in a cluster with an older data format. A manager of an earlier release would store
+    /// them as an unknown field, and run the tasks without their devices.
+    pub(crate) async fn check_device_support(&self, spec: &ServiceSpec) -> anyhow::Result<()> {
+        if spec.task_template.device_requests().next().is_none() {
+            return Ok(());
+        }
+        anyhow::ensure!(
+            self.cluster_format()
+                .await?
+                .is_none_or(|format| format.has(Format::DEVICE_ASSIGNMENTS)),
+            "service {} requests a GPU or another CDI device, which this cluster's release does not support: upgrade \
+             all managers, then wait ten minutes",
+            spec.name
+        );
+        Ok(())
     }
 
     /// Removes a service.

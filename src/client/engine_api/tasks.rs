@@ -1,5 +1,7 @@
 //! The routes below `/tasks`.
 
+use bytes::Bytes;
+
 use crate::client::filters::FilterArgs;
 use crate::client::{ApiPath, Client, reply};
 
@@ -10,6 +12,11 @@ impl Client {
         filters: &FilterArgs,
     ) -> anyhow::Result<Vec<reply::ApiTask>> {
         self.get(&ApiPath::new(["tasks"]).filters(filters)).await
+    }
+
+    /// Returns a task as JSON text.
+    pub(crate) async fn inspect_task_raw(&self, task: &str) -> anyhow::Result<Bytes> {
+        self.get_raw(&ApiPath::new(["tasks", task])).await
     }
 
     /// Returns a task by name or ID.

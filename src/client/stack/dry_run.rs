@@ -31,6 +31,9 @@ pub(super) async fn check(
             step.notes.push(warning.message);
         }
     }
+    for spec in plan.changing_steps().filter_map(PlanStep::spec) {
+        client.check_device_support(spec).await?;
+    }
     check_subpath_support(stack, plan, client.cluster_format()).await
 }
 

@@ -53,6 +53,7 @@ fn local_task(set: &mut AssignmentSet, number: u8, addresses: &[(NetworkId, &str
         not_before: Timestamp(0),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -1,8 +1,11 @@
-//! The permission to use host devices: `device=/dev/ttyUSB0`, or a directory with all devices below it.
+//! The permission to use host devices: `device=/dev/ttyUSB0`, a directory with all devices below it, or a kind of CDI device
+//! such as `device=gpu`.
 
 use super::paths::is_at_or_below;
 use super::{Grant, SpecPolicy, Violation, normalise};
 use crate::domain::container::ContainerSpec;
+use crate::domain::container::device_request::DeviceKind;
+use crate::domain::service::TaskTemplate;
 
 impl SpecPolicy {
     /// The devices that services may use. Policies of earlier releases do not list devices; if such a policy permits the
@@ -32,4 +35,23 @@ impl SpecPolicy {
             grant: Some(Grant::Device(path)),
         })
     }
+
+    /// Lists the requests for CDI devices whose kind the policy does not permit.
+    pub(super) fn device_requests(&self, template: &TaskTemplate) -> Vec<Violation> {
+        let permitted = self.permitted_devices();
+        let refused = template
+            .device_requests()
+            .filter(|it| !permitted.iter().any(|entry| includes_kind(entry, it.kind.as_str())));
+        let violations = refused.map(|request| Violation {
+            field: "TaskTemplate.Resources.Reservations.CDIDevices",
+            what: format!("a device of the kind {}", request.kind),
+            grant: Some(Grant::Device(request.kind.to_string())),
+        });
+        violations.collect()
+    }
+}
+
+/// Whether an entry of a policy's devices permits a kind of CDI device. The entry `/` permits every device.
+pub(super) fn includes_kind(entry: &str, kind: &str) -> bool {
+    entry == "/" || entry.parse::<DeviceKind>().is_ok_and(|it| it.includes(kind))
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{CAPABILITIES_DEFAULT, SpecPolicy, normalise};
+use crate::domain::container::device_request::DeviceKind;
 
 /// Capabilities of Linux that are not in [`CAPABILITIES_DEFAULT`] (capabilities(7); Linux 5.9 added
 /// the last one).
@@ -59,7 +60,7 @@ pub enum Grant {
     /// A kernel parameter, or with `*` at the end all parameters that begin with the text before
     /// it.
     Sysctl(String),
-    /// A device of the host, or a directory with everything below it.
+    /// A device of the host, a directory with everything below it, or a kind of CDI device.
     Device(String),
 }
 
@@ -118,9 +119,14 @@ impl FromStr for Grant {
                     "{name:?}: a kernel parameter like kernel.shmmax or net.* is expected"
                 ))
             }
+            Some(("device", kind)) if kind.parse::<DeviceKind>().is_ok() => {
+                Ok(Self::Device(kind.to_owned()))
+            }
             Some(("device", path)) => match normalise(path) {
                 Some(path) => Ok(Self::Device(path)),
-                None => fail(format!("{path:?}: a path like /dev/ttyUSB0 is expected")),
+                None => fail(format!(
+                    "{path:?}: a path like /dev/ttyUSB0 is expected, or a kind like gpu"
+                )),
             },
             None | Some(_) => fail(format!(
                 "{text:?}: docker-socket, host-network, unconfined, bind-mount=PATH[:ro], \

@@ -1,5 +1,6 @@
 //! Computes all permissions that a service policy lacks for rejected services, so that one command can add them.
 
+use super::device::includes_kind;
 use super::paths::{covers, is_at_or_below};
 use super::{Grant, MountAccess, SpecPolicy};
 use crate::domain::ServiceSpec;
@@ -34,7 +35,9 @@ impl Grant {
                 Some(path) => covers(entry, path, MountAccess::Read),
                 None => covers(entry, path, MountAccess::Write),
             },
-            (Self::Device(entry), Self::Device(path)) => is_at_or_below(path, entry),
+            (Self::Device(entry), Self::Device(path)) => {
+                is_at_or_below(path, entry) || includes_kind(entry, path)
+            }
             _ => false,
         }
     }

@@ -122,6 +122,8 @@ impl Format {
     pub const GIT_SOURCES: Self = Self(5);
     /// The first data format version in which the reverse proxy can serve the dashboard at a host name.
     pub const DASHBOARD_ROUTE: Self = Self(5);
+    /// The first data format version in which nodes report their devices, and tasks record those that they are assigned.
+    pub const DEVICE_ASSIGNMENTS: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 

@@ -1,8 +1,14 @@
 //! The limits that an admin sets for a stack: its resource quota, its domains, its backup locations and its git repositories.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::ClusterSpec;
+use crate::domain::ServiceSpec;
+use crate::domain::access::stack_of;
+use crate::domain::container::device_request::DeviceKind;
 use crate::domain::git_source::GitUrl;
 
 /// The limits of one stack. An absent quota or an empty list of domains means no limit.
@@ -20,6 +26,9 @@ pub struct StackLimits {
     /// The most tasks that the stack's services may run at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tasks: Option<u64>,
+    /// The most CDI devices of each kind that the stack's tasks may hold in total. Deployers may request only these kinds.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub devices: BTreeMap<DeviceKind, u64>,
     /// The domains in which the stack's routes must be, in lower case. A domain includes its subdomains.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub domains: Vec<String>,
@@ -32,10 +41,13 @@ pub struct StackLimits {
 }
 
 impl StackLimits {
-    /// Whether the stack has a quota for CPUs, memory or tasks.
+    /// Whether the stack has a quota for CPUs, memory, tasks or devices.
     #[must_use]
-    pub const fn has_quota(&self) -> bool {
-        self.nano_cpus.is_some() || self.memory_bytes.is_some() || self.tasks.is_some()
+    pub fn has_quota(&self) -> bool {
+        self.nano_cpus.is_some()
+            || self.memory_bytes.is_some()
+            || self.tasks.is_some()
+            || !self.devices.is_empty()
     }
 
     fn check(&self) -> Result<(), String> {
@@ -74,6 +86,25 @@ impl ClusterSpec {
     #[must_use]
     pub fn limits_of_stack(&self, stack: &str) -> Option<&StackLimits> {
         self.stacks.iter().flatten().find(|it| it.name == stack)
+    }
+
+    /// Returns a service spec without its requests for the kinds of devices that an admin has given its stack a quota
+    /// for. The requests that remain are host access, which is reserved for admins.
+    #[must_use]
+    pub fn without_granted_devices<'a>(&self, spec: &'a ServiceSpec) -> Cow<'a, ServiceSpec> {
+        let limits = self.limits_of_stack(stack_of(&spec.labels));
+        let Some(limits) = limits.filter(|it| !it.devices.is_empty()) else {
+            return Cow::Borrowed(spec);
+        };
+        let mut spec = spec.clone();
+        let template = &mut spec.task_template;
+        let auxiliaries = template.companions.iter_mut().flat_map(|it| &mut it.resources);
+        let resources = template.resources.iter_mut().chain(auxiliaries);
+        for reserved in resources.flat_map(|it| &mut it.reservations) {
+            let granted = || limits.devices.keys();
+            reserved.devices.retain(|it| !granted().any(|kind| kind.includes(it.kind.as_str())));
+        }
+        Cow::Owned(spec)
     }
 
     /// Validates the limits of all stacks.

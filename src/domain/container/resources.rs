@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::device_request::DeviceRequest;
 use crate::domain::Extra;
 
 /// Billionths of one CPU (Docker: `NanoCPUs`).
@@ -44,6 +45,13 @@ pub struct Reservations {
         deserialize_with = "super::null_default"
     )]
     pub generic: Vec<GenericResource>,
+    /// The CDI devices, such as GPUs, that the container gets for its exclusive use.
+    #[serde(
+        rename = "CDIDevices",
+        skip_serializing_if = "Vec::is_empty",
+        deserialize_with = "super::null_default"
+    )]
+    pub devices: Vec<DeviceRequest>,
     /// Unknown JSON fields, preserved for forward compatibility.
     #[serde(flatten)]
     pub extra: Extra,

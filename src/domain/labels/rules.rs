@@ -99,7 +99,9 @@ impl LabelFamily {
             Self::Api | Self::Placement => &[LabelTarget::Service, LabelTarget::Cluster],
             Self::Data => &[LabelTarget::Service, LabelTarget::Volume],
             Self::Backup | Self::SnapshotOf | Self::Writable => &[LabelTarget::Volume],
-            Self::Container | Self::NonRoot | Self::SecretVariables => &[LabelTarget::Container],
+            Self::Container | Self::NonRoot | Self::Devices | Self::SecretVariables => {
+                &[LabelTarget::Container]
+            }
             Self::Builder | Self::ImageStore | Self::Relay | Self::Ssh | Self::Taint => {
                 &[LabelTarget::Node]
             }
@@ -154,6 +156,7 @@ impl LabelFamily {
             | Self::Container
             | Self::Front
             | Self::OneOff
+            | Self::Devices
             | Self::SecretVariables
             | Self::SnapshotOf => LabelPermission::System,
             Self::Balance
@@ -218,6 +221,7 @@ impl LabelFamily {
             | Self::Rebalance
             | Self::Builder
             | Self::Relay
+            | Self::Devices
             | Self::SecretVariables
             | Self::SnapshotOf
             | Self::Ssh
@@ -259,6 +263,7 @@ impl LabelFamily {
             | Self::Relay
             | Self::Route
             | Self::Schedule
+            | Self::Devices
             | Self::SecretVariables
             | Self::Shared
             | Self::SnapshotOf
@@ -315,6 +320,7 @@ impl LabelFamily {
             | Self::Relay
             | Self::Route
             | Self::Schedule
+            | Self::Devices
             | Self::SecretVariables
             | Self::Shared
             | Self::SnapshotOf
@@ -362,6 +368,7 @@ impl LabelFamily {
             | Self::Builder
             | Self::Relay
             | Self::Route
+            | Self::Devices
             | Self::SecretVariables
             | Self::Shared
             | Self::SnapshotOf
@@ -416,6 +423,7 @@ impl LabelFamily {
             | Self::Builder
             | Self::Relay
             | Self::Route
+            | Self::Devices
             | Self::SecretVariables
             | Self::Shared
             | Self::SnapshotOf
@@ -461,6 +469,7 @@ impl LabelFamily {
             | Self::Relay
             | Self::Route
             | Self::Schedule
+            | Self::Devices
             | Self::SecretVariables
             | Self::Shared
             | Self::SnapshotOf

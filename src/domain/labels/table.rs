@@ -100,6 +100,9 @@ label_table! {
     DataGroup "swarm.data.group" {
         DATA_GROUP = "swarm.data.group": "Volumes, separated by commas, that must be on the same node as the service's own.",
     }
+    Devices "swarm.devices" {
+        DEVICES = "swarm.devices": "The devices that are assigned to the task of a container.",
+    }
     Disruption "swarm.disruption" {
         DISRUPTION_MAX_UNAVAILABLE = "swarm.disruption.max-unavailable": "Disruption budget: a drain waits rather than leave more replicas than this unavailable. A number, or a percentage such as `25%`.",
         DISRUPTION_MIN_AVAILABLE = "swarm.disruption.min-available": "Disruption budget: a drain waits rather than leave fewer replicas than this available. A number or a percentage.",

@@ -187,9 +187,9 @@ fn read_resources(fields: &YamlMappingReader<'_>) -> ResourceRequirements {
             nano_cpus: reservations.parsed("cpus", number::cpus).unwrap_or_default(),
             memory_bytes: reservations.parsed("memory", number::bytes).unwrap_or_default(),
             generic: generic_resources(&reservations),
+            devices: super::devices::reservations(&reservations),
             ..Reservations::default()
         };
-        reservations.report_unconverted(unconverted::RESERVATIONS);
         reservations.reject_unknown();
         read
     });

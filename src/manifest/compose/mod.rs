@@ -7,6 +7,7 @@
 mod auxiliary_containers;
 mod build;
 mod deploy;
+mod devices;
 mod dotenv;
 #[cfg(test)]
 pub(crate) mod fuzz;

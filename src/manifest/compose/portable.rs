@@ -13,6 +13,7 @@ use crate::manifest::diagnostics::SourcePosition;
 use crate::manifest::tree::{Map, MappingEntry, YamlNode, YamlValue};
 use crate::manifest::unconverted::compose as unconverted;
 use crate::manifest::{ClientEnvironment, decode};
+use crate::values::device::short_syntax;
 use crate::values::local_path::PathSyntax;
 use crate::values::number;
 
@@ -288,9 +289,6 @@ fn rewrite_service(service: &mut YamlNode, outside: &ClientEnvironment<'_>) {
         let names = ["priority", "gw_priority", "link_local_ips", "mac_address", "interface_name"];
         remove_keys(network, &names);
     });
-    for_each_at_path(service, &["deploy", "resources", "reservations"], &mut |reservations| {
-        remove_keys(reservations, &["devices"]);
-    });
     for_each_at_path(service, &["ports", "*"], &mut rewrite_port);
     for_each_at_path(service, &["devices", "*"], &mut rewrite_device);
     for_each_at_path(service, &["volumes", "*"], &mut |volume| {
@@ -400,9 +398,7 @@ fn rewrite_device(device: &mut YamlNode) {
     if device.map().is_none() {
         return;
     }
-    let member = |name: &str| device.get(name).and_then(YamlNode::text);
+    let member = |name: &str| device.get(name).and_then(YamlNode::text).filter(|it| !it.is_empty());
     let source = member("source").unwrap_or_default();
-    let target = member("target").filter(|it| !it.is_empty()).unwrap_or(source);
-    let permissions = member("permissions").filter(|it| !it.is_empty()).unwrap_or("rwm");
-    *device = text(&format!("{source}:{target}:{permissions}"));
+    *device = text(&short_syntax(source, member("target"), member("permissions")));
 }

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use super::objects::{DeclaredObjects, with_stack_label};
 use super::references::references;
-use super::{auxiliary_containers, build, deploy, hooks, mounts, portable};
+use super::{auxiliary_containers, build, deploy, devices, hooks, mounts, portable};
 use crate::domain::ServiceSpec;
 use crate::domain::access::swarm_api::{LABEL_API, SOCKET, is_socket};
-use crate::domain::container::{ContainerSpec, DnsConfig, Healthcheck, HostDevice, Ulimit};
+use crate::domain::container::{ContainerSpec, DnsConfig, Healthcheck, Ulimit};
 use crate::domain::labels::extensions;
 use crate::domain::network::NetworkAttachmentSpec;
 use crate::domain::service::{EndpointMode, EndpointSpec, LogDriver, PortConfig, PublishMode};
@@ -19,7 +19,7 @@ use crate::manifest::{
     ClientEnvironment, Dependency, DependencyCondition, IMAGE, StackService, decode,
 };
 use crate::values::port::Ports;
-use crate::values::{device, env, number, port, words};
+use crate::values::{env, number, port, words};
 
 /// Converts one service of a Compose file to a swarm service.
 pub(super) fn read(
@@ -66,6 +66,7 @@ pub(super) fn read(
         );
         fields.log.warn(fields.position, message);
     }
+    devices::read(&fields, &mut spec.task_template);
     let endpoint = spec.endpoint_spec.get_or_insert_with(|| EndpointSpec {
         mode: Some(EndpointMode::Vip),
         ..EndpointSpec::default()
@@ -138,7 +139,6 @@ fn read_container(
         capability_add: add.difference(&drop).cloned().collect(),
         capability_drop: drop.difference(&add).cloned().collect(),
         ulimits: ulimits(fields),
-        devices: devices(fields),
         extra: fields
             .number::<i64>("oom_score_adj")
             .map(|adjustment| ("OomScoreAdj".to_owned(), adjustment.into()))
@@ -146,35 +146,6 @@ fn read_container(
             .collect(),
         ..ContainerSpec::default()
     }
-}
-
-/// Reads `devices`: `SOURCE:TARGET:PERMISSIONS`, or a mapping of the three. Container Device Interface (CDI) names, such
-/// as `nvidia.com/gpu=all`, are ignored.
-fn devices(fields: &YamlMappingReader<'_>) -> Vec<HostDevice> {
-    let read = |(number, item): (usize, &YamlNode)| {
-        let path = format!("{}.{number}", fields.path_of("devices"));
-        let text = if let Some(text) = item.text() {
-            text.to_owned()
-        } else {
-            let device = YamlMappingReader::new(item, path.clone(), fields.log);
-            let part = |name| device.text(name).filter(|text| !text.is_empty());
-            let (source, target) = (part("source"), part("target"));
-            let permissions = part("permissions").unwrap_or_else(|| "rwm".to_owned());
-            device.reject_unknown();
-            let Some(source) = source else {
-                device.error("source", "is required, for example /dev/ttyUSB0");
-                return None;
-            };
-            format!("{source}:{}:{permissions}", target.as_ref().unwrap_or(&source))
-        };
-        if !text.starts_with('/') && text.contains('=') {
-            fields.log.ignored(item.position, "devices");
-            return None;
-        }
-        let device = device::parse(&text);
-        device.map_err(|message| fields.log.error(item.position, format!("{path}: {message}"))).ok()
-    };
-    fields.list("devices").iter().enumerate().filter_map(read).collect()
 }
 
 /// Reads a command: a list of arguments, or a string that is split by shell rules.

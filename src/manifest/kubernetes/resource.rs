@@ -1,7 +1,10 @@
-//! The CPU and memory requests and limits of a container.
+//! The requests and limits of a container: CPU, memory, and devices such as `nvidia.com/gpu`.
+
+use std::collections::BTreeMap;
 
 use super::pod::PodContext;
 use super::{quantity, unused_fields};
+use crate::domain::container::device_request::{DeviceKind, DeviceRequest};
 use crate::domain::container::resources::{Limits, Reservations, ResourceRequirements};
 use crate::domain::validate::{MEMORY_MIN, NANO_CPUS_MIN};
 use crate::manifest::fields::YamlMappingReader;
@@ -17,6 +20,9 @@ pub(super) fn read(container: &YamlMappingReader<'_>) -> Option<ResourceRequirem
         let memory = inner.parsed("memory", quantity::bytes).unwrap_or_default();
         inner.report_unconverted(unconverted::RESOURCE_AMOUNTS);
         for (name, position, _) in inner.unknown() {
+            if device_kind(name).is_some() {
+                continue;
+            }
             if name.contains('/') || name.starts_with("hugepages-") {
                 inner.log.ignored(position, name);
             } else {
@@ -37,6 +43,7 @@ pub(super) fn read(container: &YamlMappingReader<'_>) -> Option<ResourceRequirem
     let reservations = Reservations {
         nano_cpus: or(request.0, limit.0),
         memory_bytes: or(request.1, limit.1),
+        devices: devices(&fields),
         ..Reservations::default()
     };
     Some(ResourceRequirements {
@@ -44,6 +51,36 @@ pub(super) fn read(container: &YamlMappingReader<'_>) -> Option<ResourceRequirem
         reservations: (reservations != Reservations::default()).then_some(reservations),
         ..ResourceRequirements::default()
     })
+}
+
+/// Returns the kind of CDI device that the name of an extended resource stands for; `None` for other resources.
+fn device_kind(name: &str) -> Option<DeviceKind> {
+    let (domain, _) = name.split_once('/')?;
+    name.parse().ok().filter(|_| !domain.ends_with("kubernetes.io"))
+}
+
+/// Reads the extended resources of a container as requests for CDI devices. As in Kubernetes, a request must equal its limit.
+fn devices(resources: &YamlMappingReader<'_>) -> Vec<DeviceRequest> {
+    let mut found = BTreeMap::new();
+    for section in ["limits", "requests"] {
+        let amounts = resources.get(section).and_then(YamlNode::map);
+        for (name, entry) in amounts.into_iter().flatten() {
+            let Some(kind) = device_kind(name) else { continue };
+            let path = format!("{}.{name}", resources.path_of(section));
+            let fail = |message: &str| resources.log.error(entry.key, format!("{path}: {message}"));
+            let count = entry.node.text().filter(|text| text.parse::<u64>().is_ok());
+            match count.map(|count| DeviceRequest::counted(kind, count)) {
+                None => fail("must be a whole number of devices"),
+                Some(Err(message)) => fail(&message),
+                Some(Ok(request)) => {
+                    if *found.entry(name).or_insert_with(|| request.clone()) != request {
+                        fail("must equal the limit, because devices are not shared");
+                    }
+                }
+            }
+        }
+    }
+    found.into_values().flatten().collect()
 }
 
 /// The value of a `resourceFieldRef`.

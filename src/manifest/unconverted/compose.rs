@@ -36,7 +36,6 @@ pub(in crate::manifest) const SERVICE: &[UnconvertedField] = &[
     harmless("expose", "the services of a network reach all of each other's ports"),
     harmless("extends", APPLIED_WHILE_LOADING),
     ignored("external_links"),
-    ignored("gpus"),
     ignored_unless("ipc", &["private"]),
     ignored_unless("isolation", &["default"]),
     ignored("label_file"),
@@ -82,7 +81,7 @@ pub(in crate::manifest) const REPLACED_RESOURCES: &[UnconvertedField] = &[
     ignored_unless("pids_limit", &["0"]),
 ];
 
-pub(in crate::manifest) const RESERVATIONS: &[UnconvertedField] = &[ignored("devices")];
+pub(in crate::manifest) const DEVICE_REQUEST: &[UnconvertedField] = &[ignored("devices.options")];
 
 pub(in crate::manifest) const DEPENDENCY: &[UnconvertedField] =
     &[ignored_unless("depends_on.restart", &["false"])];

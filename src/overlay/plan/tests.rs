@@ -385,6 +385,7 @@ fn incremental_state_equals_a_full_rebuild() {
         not_before: Timestamp(0),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -2,6 +2,7 @@
 
 use super::MAX_BATCH_BYTES;
 use crate::domain::Task;
+use crate::domain::node::device::AssignedDevice;
 use crate::state::Object;
 
 /// Estimates the encoded size of a state object in bytes, erring on the high side.
@@ -57,5 +58,12 @@ pub(super) fn task_size(task: &Task) -> usize {
         + status.error.len()
         + status.ports.len() * 32
         + task.volumes.iter().map(|it| 32 + it.name.len()).sum::<usize>()
+        + task.devices.iter().map(device_size).sum::<usize>()
         + container
+}
+
+fn device_size(assigned: &AssignedDevice) -> usize {
+    let device = &assigned.device;
+    let paths = device.host_paths.iter().map(|it| it.len() + 4).sum::<usize>();
+    24 + assigned.container.len() + device.kind.len() + device.name.len() + paths
 }

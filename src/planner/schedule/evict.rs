@@ -4,6 +4,7 @@
 //! victims. Capacity that stopping tasks will free anyway is awaited, so that nothing is evicted twice for one task, and
 //! it is withheld from tasks of lower priority.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -14,7 +15,7 @@ use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts, count_task, 
 use crate::domain::service::placement::labels::priority_of;
 use crate::domain::service::policy::RestartCondition;
 use crate::domain::task::eviction::EvictionReason;
-use crate::domain::{NodeId, Service, ServiceSpec, Timestamp};
+use crate::domain::{NodeId, Service, ServiceSpec, Task, Timestamp};
 use crate::planner::facts::SpecVersionSchedulingInfo;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
@@ -30,6 +31,14 @@ struct EvictionCandidate {
     /// among that service's tasks.
     at: (usize, usize),
     facts: Rc<SpecVersionSchedulingInfo>,
+    task: Arc<Task>,
+}
+
+impl EvictionCandidate {
+    /// Returns the resources and devices that evicting the task frees.
+    fn resources(&self) -> Cow<'_, ResourceRequests> {
+        self.facts.demand.needs.holding(&self.task.devices)
+    }
 }
 
 /// The cost of preempting on a node: the highest priority among the victims, and their number.
@@ -60,8 +69,8 @@ pub(super) fn reserve(
             if relieved.is_some_and(|found| {
                 rejection(pass, plan, group, (facts, usage, counts), (index, &found)).is_none()
             }) {
-                count_task(pass, plan, (facts, usage, counts), index);
-                usage.reserve(task, index, &facts.demand.needs);
+                let placement = count_task(pass, plan, (facts, usage, counts), index);
+                usage.reserve(task, index, &facts.demand.needs.holding(&placement.devices));
             } else {
                 node_indexes.next();
             }
@@ -184,11 +193,12 @@ fn select_victims(
         let chosen = victims_on_node(pass, plan, group, (facts, usage, counts), (index, there));
         let Some((_, chosen)) = chosen else { continue };
         for candidate in chosen.into_iter().rev().map(|position| there.remove(position)) {
-            usage.stop(index, &candidate.facts.demand.needs);
+            usage.stop(index, &candidate.resources());
             victims.push(candidate.at);
         }
-        count_task(pass, plan, (facts, usage, counts), index);
-        usage.reserve(plan.members[*member].task.id, index, &facts.demand.needs);
+        let placement = count_task(pass, plan, (facts, usage, counts), index);
+        let reserved = facts.demand.needs.holding(&placement.devices);
+        usage.reserve(plan.members[*member].task.id, index, &reserved);
         let next = victims_on_node(pass, plan, group, (facts, usage, counts), (index, there));
         offers.extend(next.map(|(cost, _)| (cost, index)));
     }
@@ -197,8 +207,8 @@ fn select_victims(
 
 /// Whether evicting other tasks can remove this reason for rejecting a node.
 const fn is_resolvable_by_eviction(cause: NodeRejectionCategory) -> bool {
-    use NodeRejectionCategory::{Engine, Network, Ports, Resources};
-    matches!(cause, Resources | Ports | Network | Engine)
+    use NodeRejectionCategory::{DevicesInUse, Engine, Network, Ports, Resources};
+    matches!(cause, Resources | Ports | DevicesInUse | Network | Engine)
 }
 
 /// Whether the tasks of a service may be evicted. Tasks that would not be restarted are never evicted.
@@ -236,9 +246,9 @@ fn evictable_usage_below(
             continue;
         }
         let live = plan.members.iter().filter(|it| it.is_live());
-        let live: Vec<_> = live.map(|it| (it.task.node, it.task.spec)).collect();
-        for (node, version) in live {
-            add(node, &plan.facts(pass, version).demand.needs);
+        let live: Vec<_> = live.map(|it| Arc::clone(&it.task)).collect();
+        for task in live {
+            add(task.node, &plan.facts(pass, task.spec).demand.needs.holding(&task.devices));
         }
     }
     sums
@@ -264,6 +274,7 @@ fn eviction_candidates(
                     since: task.meta.created_at,
                     at: (plan_index, member),
                     facts: plan.facts(pass, task.spec),
+                    task,
                 });
             }
         }
@@ -288,14 +299,14 @@ fn victims_on_node(
     let now = of.1.at(index);
     let mut found = now.after_stops().unwrap_or_else(|| now.clone());
     for candidate in &there[lower..] {
-        found = found.without(&candidate.facts.demand.needs);
+        found = found.without(&candidate.resources());
     }
     if rejection(pass, plan, group, of, (index, &found)).is_some() {
         return None;
     }
     let mut victims = Vec::new();
     for (position, candidate) in there.iter().enumerate().skip(lower) {
-        let with = found.with(&candidate.facts.demand.needs);
+        let with = found.with(&candidate.resources());
         if rejection(pass, plan, group, of, (index, &with)).is_none() {
             found = with;
         } else {

@@ -4,13 +4,14 @@
 //! best node for each task in turn. Placed tasks are never moved. The node of a global service's task is fixed and is
 //! only checked.
 
+mod assignment;
 mod candidates;
 mod counts;
 mod evict;
 mod filter;
-mod ports;
 mod score;
 mod spread;
+mod stop_first;
 mod usage;
 mod volume_affinity;
 
@@ -19,6 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use assignment::{assign, count_task};
 use counts::ServiceTaskCounts;
 use filter::filter_input;
 use score::{NodeScoringInput, SCORES_BEFORE_ROOM, scores};
@@ -26,7 +28,6 @@ use spread::{NodeRank, SpreadTree};
 pub(super) use usage::ReservedResources;
 use volume_affinity::TaskVolumeAffinity;
 
-use super::claims;
 use super::facts::SpecVersionSchedulingInfo;
 use super::pass::PlanningPass;
 use super::service_plan::{ServicePlan, TaskNodeBinding, TaskSummary};
@@ -79,7 +80,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) -> 
     for group in &unplaced {
         let plan = &mut plans[group.plan];
         counts.count(pass, plan);
-        ports::make_room(pass, plan, group, (&usage, &counts));
+        stop_first::make_room(pass, plan, group, (&usage, &counts));
     }
     let victims = evict::decide(pass, plans, &unplaced, (&mut usage, &mut counts));
     if pass.needs_all_services || !victims.is_empty() {
@@ -288,14 +289,11 @@ fn place_group(
         let mut chosen = None;
         if searched {
             usage.sort_by_room(&pass.nodes);
-            chosen = search(pass, plan, (facts, usage, counts), group.bound);
-            if let Some(index) = chosen {
-                count_task(pass, plan, (facts, usage, counts), index);
-            }
+            let best = search(pass, plan, (facts, usage, counts), group.bound);
+            chosen = best.map(|index| count_task(pass, plan, (facts, usage, counts), index));
         } else {
             tree.take(&zones, &mut |rank: NodeRank| {
-                chosen = Some(rank.index);
-                count_task(pass, plan, (facts, usage, counts), rank.index);
+                chosen = Some(count_task(pass, plan, (facts, usage, counts), rank.index));
                 let refusal = NodeRequirements::refusal_by_load;
                 rank_node_with(
                     pass,
@@ -306,16 +304,16 @@ fn place_group(
                 )
             });
         }
-        let Some(index) = chosen else { break };
-        chosen_nodes.push(index);
+        let Some(placement) = chosen else { break };
         // One more task at a label value may exclude all its nodes, or admit those of another value.
-        zones.add(pass.nodes.at(index));
+        zones.add(pass.nodes.at(placement.index));
+        chosen_nodes.push(placement);
     }
     counts.zones = zones;
     // Assign the tasks only after all nodes are chosen, because editing tasks would evict the node data from the CPU
     // cache.
-    for (member, index) in group.members.drain(..chosen_nodes.len()).zip(chosen_nodes) {
-        assign(pass, plan, member, index);
+    for (member, placement) in group.members.drain(..chosen_nodes.len()).zip(chosen_nodes) {
+        assign(pass, plan, member, placement);
     }
 }
 
@@ -383,9 +381,9 @@ fn place_on_preferred_nodes(
             |index: &usize| rank_node(pass, plan, (facts, usage, counts), *index, group.bound);
         let Some(NodeRank { index, .. }) = preferred.iter().filter_map(rank).min() else { return };
         group.members.pop();
-        count_task(pass, plan, (facts, usage, counts), index);
+        let placement = count_task(pass, plan, (facts, usage, counts), index);
         counts.zones.add(pass.nodes.at(index));
-        assign(pass, plan, member, index);
+        assign(pass, plan, member, placement);
     }
 }
 
@@ -441,21 +439,6 @@ fn kind(
     usize::from(plan.is_outdated_on(pass, facts.number, Some(pass.nodes.id(index))))
 }
 
-/// Adds one task to the counts and the used resources of a node.
-fn count_task(
-    pass: &PlanningPass<'_>,
-    plan: &mut ServicePlan,
-    (facts, usage, counts): (
-        &SpecVersionSchedulingInfo,
-        &mut ReservedResources,
-        &mut ServiceTaskCounts,
-    ),
-    index: usize,
-) {
-    usage.take(index, plan.service.id, &facts.demand.needs);
-    counts.add(index, kind(pass, plan, facts, index));
-}
-
 /// Finds the best node for one task without building a heap of all nodes, which is not worthwhile for a few tasks. The
 /// least loaded node is the best one if it scores zero on the criteria that matter more than load: recent task failures,
 /// unmet soft constraints, and tasks of the same service.
@@ -476,22 +459,4 @@ fn search(
         }
     }
     best.map(|rank| rank.index)
-}
-
-fn assign(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, member: usize, index: usize) {
-    let (now, node) = (pass.now, pass.nodes.id(index));
-    plan.edit(pass, member, |task| {
-        task.node = Some(node);
-        task.status.state = TaskState::Assigned;
-        task.status.at = now;
-        let message = match task.slot {
-            Slot::Number(_) => "scheduler assigned task to node",
-            Slot::Node(_) => "scheduler confirmed task can run on preassigned node",
-        };
-        message.clone_into(&mut task.status.message);
-        task.status.error.clear();
-    });
-    if plan.has_volumes {
-        claims::reserve(pass, plan, member);
-    }
 }

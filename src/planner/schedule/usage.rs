@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::score::room;
+use crate::domain::node::device::AssignedDevice;
 use crate::domain::node::usage::Usage;
 use crate::domain::{Format, NetworkId, Node, ServiceId, Task, TaskId, Timestamp};
 use crate::planner::pass::{PlannerNodeTable, PlanningPass};
@@ -302,6 +303,18 @@ impl NodeReservations {
 
     fn room(&self) -> (u32, u32) {
         room(self.load, self.taken.tasks)
+    }
+
+    /// Chooses the devices for one more task. If the task has to wait for the node's stopping tasks, their devices are
+    /// among the candidates.
+    pub(super) fn choose_devices(
+        &self,
+        node: &Node,
+        needs: &ResourceRequests,
+    ) -> Vec<AssignedDevice> {
+        let now = needs.devices.choose(node, self.taken.devices());
+        let later = |_| needs.devices.choose(node, self.taken.freed(&self.leaving).devices());
+        now.or_else(later).unwrap_or_default()
     }
 
     /// Returns the node's resource usage without the capacity that is reserved for pending tasks.

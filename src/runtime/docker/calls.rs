@@ -22,6 +22,7 @@ use crate::domain::cluster_image::ContentDigest;
 use crate::domain::container::RegistryAuth;
 use crate::domain::container::hook::HookCommand;
 use crate::domain::node::Description;
+use crate::domain::node::device::named_generic_resources;
 use crate::domain::node::pulled_images::PulledImages;
 use crate::domain::service::instance::CheckResult;
 use crate::domain::task::ContainerStatus;
@@ -41,7 +42,11 @@ impl Runtime for DockerRuntime {
             let info = self
                 .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
-            Ok(docker_models::description(info))
+            let mut devices = self.cdi_devices(&info).await?;
+            let description = docker_models::description(info);
+            devices.extend(named_generic_resources(&description.resources, &devices));
+            super::devices::truncate(&mut devices);
+            Ok(Description { devices, ..description })
         })
     }
 

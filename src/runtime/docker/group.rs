@@ -28,6 +28,7 @@ pub(super) struct ContainerIds {
 impl DockerRuntime {
     /// Creates all containers of a task, and returns the ID of its main container.
     pub(super) async fn create_all(&self, plan: &ContainerCreationInput) -> Result<String, Error> {
+        self.check_devices_are_unused(&plan.task).await?;
         let mut id = String::new();
         for part in plan.parts() {
             id = match self.create_one(&part).await {

@@ -35,6 +35,7 @@ pub(in crate::runtime) fn plan_of(spec: crate::domain::ServiceSpec) -> Container
         not_before: Timestamp(0),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

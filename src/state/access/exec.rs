@@ -60,7 +60,7 @@ impl State {
                 version.spec.name
             ));
         }
-        let mut settings = version.spec.host_access().into_iter();
+        let mut settings = self.without_granted_devices(&version.spec).host_access().into_iter();
         match settings.next().or_else(|| self.volume_with_host_access(&version.spec, slot, node)) {
             None => Ok(()),
             Some(setting) => Err(format!(

@@ -83,7 +83,7 @@ impl State {
             if account.may(Permission::Deploy, Some(&spec.labels), None).is_err() {
                 return admin_only("a service outside this account's grants also mounts it");
             }
-            if !spec.host_access().is_empty() {
+            if !self.without_granted_devices(spec).host_access().is_empty() {
                 return admin_only(&format!("service {name} mounts it and has access to its host"));
             }
             if operation == VolumeOperation::Remove {

@@ -191,7 +191,8 @@ pub fn refusal_to_run(state: &State, node: &Node, members: &[VolumeGroupMember])
             &state
                 .spec(task.service, task.spec)
                 .map(|it| ResourceRequests::of(&it.spec))
-                .unwrap_or_default(),
+                .unwrap_or_default()
+                .holding(&task.devices),
         );
         taken.tasks += 1;
         *own.entry(task.service).or_insert(0_u64) += 1;
@@ -228,7 +229,8 @@ pub fn refusal_to_run(state: &State, node: &Node, members: &[VolumeGroupMember])
             return refusal;
         }
         *count += 1;
-        taken.add(&demand.needs);
+        let devices = demand.needs.devices.choose(node, taken.devices()).unwrap_or_default();
+        taken.add(&demand.needs.holding(&devices));
         taken.tasks += 1;
     }
     None

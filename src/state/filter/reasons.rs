@@ -9,6 +9,7 @@ use crate::domain::service::placement::labels::SKEW;
 use crate::domain::service::placement::spread::{SpreadConstraint, SpreadLimit};
 use crate::domain::service::placement::{Constraint, normal_arch};
 use crate::domain::{Node, ServiceId};
+use crate::state::devices::DeviceShortage;
 use crate::state::fit::{NETWORKED_TASKS_MAX, ResourceShortfall, TASKS_MAX};
 
 /// A category of reasons why nodes cannot take a task. Most come from the scheduler's filters. The planner itself detects
@@ -27,6 +28,10 @@ pub enum NodeRejectionCategory {
     Platform,
     /// A host port that the task needs is already in use on the node.
     Ports,
+    /// The node does not have the devices that the task requests.
+    DevicesMissing,
+    /// Other tasks on the node hold the devices that the task requests.
+    DevicesInUse,
     /// The service has reached its maximum of replicas on the node.
     Replicas,
     /// The task would exceed the maximum skew of a spread label.
@@ -79,6 +84,10 @@ pub enum NodeRejectionReason<'a> {
     Platform(&'a Node),
     /// Another task on the node already uses this host port.
     Port(Protocol, u16),
+    /// The node could not satisfy this request for devices even without any other task.
+    DevicesMissing(DeviceShortage<'a>),
+    /// The node cannot satisfy this request for devices, because other tasks hold them.
+    DevicesInUse(DeviceShortage<'a>),
     /// The service has reached this maximum of replicas per node.
     Replicas(u64),
     /// Placing the task on the node would exceed this maximum skew of the service's topology spread.
@@ -107,6 +116,8 @@ impl NodeRejectionCategory {
             Self::Taints => format!("taints not tolerated on {nodes}"),
             Self::Platform => format!("unsupported platform on {nodes}"),
             Self::Ports => format!("host-mode port already in use on {nodes}"),
+            Self::DevicesMissing => format!("requested devices missing on {nodes}"),
+            Self::DevicesInUse => format!("requested devices in use on {nodes}"),
             Self::Replicas => "max replicas per node limit exceed".to_owned(),
             Self::Skew => format!("maximum skew ({SKEW}) would be exceeded on {nodes}"),
             Self::SpreadLabel => {
@@ -158,6 +169,14 @@ impl fmt::Display for NodeRejectionReason<'_> {
                 write!(f, "there is no image for {os}/{arch}")
             }
             Self::Port(protocol, port) => write!(f, "port {port}/{} is taken", protocol.as_str()),
+            Self::DevicesMissing(request) => match request.available() {
+                0 => write!(f, "needs {request}, but its engine offers no such device"),
+                count => write!(f, "needs {request}, but its engine offers only {count}"),
+            },
+            Self::DevicesInUse(request) => match request.available() {
+                0 => write!(f, "needs {request}, which other tasks hold"),
+                count => write!(f, "needs {request}, but other tasks hold all except {count}"),
+            },
             Self::Replicas(most) => write!(f, "has {most} of its tasks, the maximum per node"),
             Self::Skew(skew) => {
                 write!(f, "placing it here would exceed the maximum skew of {skew}")

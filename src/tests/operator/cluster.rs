@@ -113,6 +113,11 @@ impl TestCluster {
         self.store.view()
     }
 
+    /// Writes changes without a use case, for facts that hosts report or that a test presupposes.
+    pub(super) async fn commit(&self, changes: Vec<Change>) {
+        self.store.propose(None, changes, TIMEOUT).await.unwrap();
+    }
+
     pub(super) fn world(&self) -> MutexGuard<'_, World> {
         self.changed.notify_one();
         self.world.lock().unwrap()

@@ -166,6 +166,9 @@ impl World {
             let spec = &view.spec(task.service, task.spec).unwrap().spec;
             self.oracle.assigned(uses(spec, task), current.map(AsRef::as_ref));
         }
+        if let Some(violation) = super::devices::violation(view) {
+            self.oracle.report(violation);
+        }
         let mut reports = Vec::new();
         for host in 0..HOSTS {
             if self.hosts[host].off_since.is_some() {

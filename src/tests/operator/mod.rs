@@ -14,6 +14,7 @@ mod calls;
 mod cluster;
 mod commands;
 mod deployers;
+mod devices;
 mod git_sources;
 mod hosts;
 mod images;

@@ -382,6 +382,23 @@ pub struct Task {
     /// the service that preempted the task
     #[prost(bytes = "bytes", tag = "61")]
     pub preempted_by: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "250")]
+    pub devices: ::prost::alloc::vec::Vec<TaskDevice>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskDevice {
+    /// empty: the main container
+    #[prost(string, tag = "1")]
+    pub container: ::prost::alloc::string::String,
+    /// otherwise a CDI device
+    #[prost(bool, tag = "2")]
+    pub generic_resource: bool,
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub host_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskVolume {

@@ -143,6 +143,7 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         not_before: Timestamp(0),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use swarm::domain::cluster_image::{ClusterImage, ContentDigest};
+use swarm::domain::container::resources::Reservations;
 use swarm::domain::git_source::GitSource;
+use swarm::domain::node::device::AssignedDevice;
 use swarm::domain::secret::Sensitive;
 use swarm::domain::stack::{Stack, StackContent};
 use swarm::domain::task::eviction::EvictionReason;
@@ -134,6 +136,37 @@ fn a_node_stores_its_connectivity_failures() {
     let text = String::from_utf8_lossy(&bytes);
     assert!(text.contains(&format!(r#""Connectivity":{stored}"#)), "{text}");
     assert_eq!(decode_object(&bytes), Ok(object));
+}
+
+#[test]
+fn devices_are_stored_with_their_node_and_their_task() {
+    let sample =
+        |wanted| samples::objects().into_iter().find(|(name, _)| *name == wanted).unwrap().1;
+    let (Object::Node(node), Object::Task(task)) = (sample("node"), sample("task")) else {
+        panic!("not a node and a task")
+    };
+    let stored = r#"{"Source":"cdi","Kind":"a.com/gpu","Name":"0","HostPaths":["/dev/gpu0"]}"#;
+    let device = || serde_json::from_str(stored).unwrap();
+    let mut node = (*node).clone();
+    node.description.as_mut().unwrap().devices = vec![device()];
+    let object = Object::Node(Arc::new(node));
+    let bytes = encode_object(&object);
+    assert!(String::from_utf8_lossy(&bytes).contains(&format!(r#""Devices":[{stored}]"#)));
+    assert_eq!(decode_object(&bytes), Ok(object));
+
+    let devices = vec![AssignedDevice { container: "side".to_owned(), device: device() }];
+    let fields = [(0x0a, "side"), (0x1a, "a.com/gpu"), (0x22, "0"), (0x2a, "/dev/gpu0")];
+    let content = fields.map(|(key, text)| field(&[key], text.as_bytes())).concat();
+    let task = Task { devices, ..(*task).clone() };
+    assert_ends_with(Object::Task(Arc::new(task)), &field(&[0xd2, 0x0f], &content));
+}
+
+#[test]
+fn device_requests_keep_their_stored_form() {
+    let stored = r#"{"CDIDevices":[{"Kind":"gpu","Count":2},{"Kind":"a.com/fpga","Name":"0"}]}"#;
+    let reservations: Reservations = serde_json::from_str(stored).unwrap();
+    assert_eq!(reservations.devices.len(), 2);
+    assert_eq!(serde_json::to_string(&reservations).unwrap(), stored);
 }
 
 #[test]

@@ -221,6 +221,7 @@ fn task() -> Task {
         status: status(),
         paused: false,
         eviction: None,
+        devices: Vec::new(),
         run: 0,
         volumes: Vec::new(),
     }

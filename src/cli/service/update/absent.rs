@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::lists::is_removed_host;
-use super::{ServiceUpdateArgs, is_removed_port, kind_of};
+use super::{ServiceUpdateArgs, is_removed_port, kind_of, names_request};
 use crate::domain::ServiceSpec;
+use crate::domain::container::resources::ResourceRequirements;
 use crate::domain::service::action::variable_name;
 
 impl ServiceUpdateArgs {
@@ -62,7 +63,10 @@ impl ServiceUpdateArgs {
         check("ulimit", &objects.ulimit_rm, &|it| limits.iter().any(|known| known.name == *it));
         let devices = &container.devices;
         check("device", &objects.device_rm, &|it| {
+            let mut requests =
+                task.resources.iter().flat_map(ResourceRequirements::device_requests);
             devices.iter().any(|known| known.path_on_host == *it)
+                || requests.any(|known| names_request(it, known))
         });
         let secrets = &container.secrets;
         let is_secret = |it: &String| secrets.iter().any(|known| known.secret_name == *it);

@@ -60,8 +60,7 @@ models: {llm: {model: ai/x}}
 volumes: {v: }
 ";
     let (spec, notes) = read(text);
-    let ignored =
-        "ignored, since it has no effect in a swarm: devices, labels, models, use_api_socket";
+    let ignored = "ignored, since it has no effect in a swarm: labels, models, use_api_socket";
     assert_eq!(notes, [ignored]);
     assert_eq!(spec["RollbackConfig"]["FailureAction"], "rollback");
     let container = &spec["TaskTemplate"]["ContainerSpec"];
@@ -73,6 +72,8 @@ volumes: {v: }
         device("/dev/d", "/dev/e", "rwm"),
     ];
     assert_eq!(container["Devices"], json!(devices));
+    let reserved = &spec["TaskTemplate"]["Resources"]["Reservations"];
+    assert_eq!(reserved["CDIDevices"], json!([{"Kind": "nvidia.com/gpu", "Name": "all"}]));
     let options = [0, 1].map(|number| container["Mounts"][number]["BindOptions"].clone());
     let readonly = json!({"Propagation": "rprivate", "ReadOnlyForceRecursive": true});
     assert_eq!(options, [json!({"ReadOnlyNonRecursive": true}), readonly]);

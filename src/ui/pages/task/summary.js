@@ -53,6 +53,7 @@ const Details = ({ task }) => html`
     ["Exit status", task.Exit && capitalize(describeExit(task.Exit))],
     ["Restarts", task.CrashLoop ?? (task.Restarts > 0 ? `${task.Restarts} in a row before this task` : "none")],
     ["Addresses", task.Addresses.length > 0 && task.Addresses.map((it) => html`<div><code>${it.Address}</code> <span class="muted">${it.Network}</span></div>`)],
+    ["Devices", task.Devices.map((it) => `${it.Kind}=${it.Name}${it.Container ? ` (${it.Container})` : ""}`).join(", ")],
     ["Node ports", task.Ports.map((port) => `${port.PublishedPort}:${port.TargetPort}/${port.Protocol}`).join(", ")],
     ["ID", html`<span class="task-id"><code>${task.ID}</code><${CopyButton} text=${task.ID} label="Copy the task's ID" /></span>`],
   ]} />`;

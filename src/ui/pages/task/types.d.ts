@@ -44,6 +44,7 @@ export interface TaskDetails extends TaskSummary {
   Restarts: number;
   StartsAt: string | null;
   Addresses: { Network: string; Address: string }[];
+  Devices: { Kind: string; Name: string; Container?: string }[];
   Ports: { Protocol: string; TargetPort: number; PublishedPort?: number }[];
   Containers: ContainerSpec[];
   Probes: { Kind: string; Definition: string; State: CheckState; Reason: string }[];

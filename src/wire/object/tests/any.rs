@@ -161,6 +161,7 @@ fn task() -> impl Strategy<Value = Task> {
             restarts,
             paused,
             eviction: paused.then_some(EvictionReason::Preempted(service)),
+            devices: Vec::new(),
             run: not_before.0 % 3,
             volumes: vec![volume; usize::from(paused)],
             status,

@@ -1,0 +1,61 @@
+//! Carries out the scheduler's choice of a node: takes the node's resources and devices, and writes them into the task.
+
+use super::{ReservedResources, ServiceTaskCounts, kind};
+use crate::domain::TaskState;
+use crate::domain::node::device::AssignedDevice;
+use crate::domain::task::Slot;
+use crate::planner::claims;
+use crate::planner::facts::SpecVersionSchedulingInfo;
+use crate::planner::pass::PlanningPass;
+use crate::planner::service_plan::ServicePlan;
+
+/// The node and the devices that the scheduler has chosen for a task.
+pub(super) struct TaskPlacement {
+    /// The index of the node in the planner's table of nodes.
+    pub(super) index: usize,
+    pub(super) devices: Vec<AssignedDevice>,
+}
+
+/// Adds one task to the counts and the used resources of a node, and chooses the task's devices there.
+pub(super) fn count_task(
+    pass: &PlanningPass<'_>,
+    plan: &mut ServicePlan,
+    (facts, usage, counts): (
+        &SpecVersionSchedulingInfo,
+        &mut ReservedResources,
+        &mut ServiceTaskCounts,
+    ),
+    index: usize,
+) -> TaskPlacement {
+    let needs = &facts.demand.needs;
+    let devices = usage.at(index).choose_devices(pass.nodes.at(index), needs);
+    usage.take(index, plan.service.id, &needs.holding(&devices));
+    counts.add(index, kind(pass, plan, facts, index));
+    TaskPlacement { index, devices }
+}
+
+/// Assigns a pending task to its node.
+pub(super) fn assign(
+    pass: &mut PlanningPass<'_>,
+    plan: &mut ServicePlan,
+    member: usize,
+    placement: TaskPlacement,
+) {
+    let TaskPlacement { index, devices } = placement;
+    let (now, node) = (pass.now, pass.nodes.id(index));
+    plan.edit(pass, member, |task| {
+        task.node = Some(node);
+        task.devices = devices;
+        task.status.state = TaskState::Assigned;
+        task.status.at = now;
+        let message = match task.slot {
+            Slot::Number(_) => "scheduler assigned task to node",
+            Slot::Node(_) => "scheduler confirmed task can run on preassigned node",
+        };
+        message.clone_into(&mut task.status.message);
+        task.status.error.clear();
+    });
+    if plan.has_volumes {
+        claims::reserve(pass, plan, member);
+    }
+}
