@@ -19,7 +19,7 @@ const GENERIC_CLASSES: [&str; 2] = ["gpu", "tpu"];
 
 /// A request for the exclusive use of some CDI devices of one kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
+#[serde(rename_all = "PascalCase", try_from = "DeviceRequestFields")]
 pub struct DeviceRequest {
     /// The kind of the requested devices.
     pub kind: DeviceKind,
@@ -28,8 +28,30 @@ pub struct DeviceRequest {
     pub selection: DeviceSelection,
 }
 
+/// The JSON members of a device request. They are decoded one by one, so that an error names the member.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct DeviceRequestFields {
+    kind: DeviceKind,
+    count: Option<u32>,
+    name: Option<String>,
+}
+
+impl TryFrom<DeviceRequestFields> for DeviceRequest {
+    type Error = &'static str;
+
+    fn try_from(fields: DeviceRequestFields) -> Result<Self, Self::Error> {
+        let selection = match (fields.count, fields.name) {
+            (Some(count), None) => DeviceSelection::Count(count),
+            (None, Some(name)) => DeviceSelection::Name(name),
+            (None, None) | (Some(_), Some(_)) => return Err("set either Count or Name"),
+        };
+        Ok(Self { kind: fields.kind, selection })
+    }
+}
+
 /// The way in which a request chooses among a node's devices of one kind.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum DeviceSelection {
     /// The request takes this many free devices.
     Count(u32),
@@ -234,6 +256,14 @@ mod tests {
         assert_eq!(counted("0"), Ok(None));
         assert!(counted("257").unwrap_err().contains("from 1 to 256"));
         assert!(counted("0.5").unwrap_err().contains("whole number"));
+    }
+
+    #[test]
+    fn a_request_has_either_a_count_or_a_name() {
+        for request in [json!({"Kind": "gpu"}), json!({"Kind": "gpu", "Count": 1, "Name": "0"})] {
+            let error = serde_json::from_value::<DeviceRequest>(request).unwrap_err();
+            assert_eq!(error.to_string(), "set either Count or Name");
+        }
     }
 
     #[test]
