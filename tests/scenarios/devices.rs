@@ -1,4 +1,4 @@
-//! GPUs in scenarios: `gpus=2` on a node; `gpus=2`, `gpus=all` or `gpus=#0` (by name) on a service.
+//! GPUs in scenarios: `gpus=2` on a node; `gpus=2`, `gpus=all` or `gpus=@0` (by name) on a service.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(crate) fn install(description: &mut Description, count: usize) {
 
 /// Replaces the GPUs that the tasks of a service request.
 pub(crate) fn request(template: &mut TaskTemplate, value: &str) {
-    let request = match value.strip_prefix('#') {
+    let request = match value.strip_prefix('@') {
         Some(name) => DeviceRequest::named(DeviceKind::any_gpu(), name).map(Some),
         None => DeviceRequest::counted(DeviceKind::any_gpu(), value),
     };

@@ -127,7 +127,7 @@ fn spec(name: &str, options: &ServiceOptions, mode: Option<Mode>) -> ServiceSpec
             reservations: Some(reservations),
             ..ResourceRequirements::default()
         });
-        super::devices::request(template, ["0", "1", "#0"][usize::from(options.image)]);
+        super::devices::request(template, ["0", "1", "@0"][usize::from(options.image)]);
     }
     if port {
         let port = PortConfig {

@@ -18,6 +18,9 @@ devices:
   containerEdits:
     deviceNodes: [{path: /dev/gpu0, hostPath: /dev/zero}, {path: /dev/gpu1, hostPath: /dev/full}]
 ";
+/// A spec file that the engine refuses, because its version is unknown.
+const REFUSED_CDI_SPEC: &str =
+    "{cdiVersion: 9.0.0, kind: a.com/gpu, devices: [{name: x, containerEdits: {env: [A=b]}}]}";
 
 fn swarm(lab: &Lab, line: &str) -> String {
     lab.swarm(1, &line.split_whitespace().collect::<Vec<_>>())
@@ -63,8 +66,10 @@ fn each_container_gets_its_own_device() {
     );
     wait_for_error(&lab, "train", "requested devices missing on 2 nodes");
 
-    let install = format!("mkdir -p {CDI_DIRECTORY} && echo \"$0\" >{CDI_DIRECTORY}/gpu.yaml");
-    assert!(lab.exec(2, &["sh", "-c", &install, CDI_SPEC]).ok);
+    let install = format!("mkdir -p {CDI_DIRECTORY} && echo \"$1\" >{CDI_DIRECTORY}/$0");
+    for (name, spec) in [("refused.yaml", REFUSED_CDI_SPEC), ("gpu.yaml", CDI_SPEC)] {
+        assert!(lab.exec(2, &["sh", "-c", &install, name, spec]).ok);
+    }
     lab.until("both tasks have a GPU", || gpus(&lab, "train") == ["/dev/gpu0", "/dev/gpu1"]);
     let variables =
         in_containers(&lab, "train", "echo $DOCKER_RESOURCE_LICENCE $DOCKER_RESOURCE_SSD");
