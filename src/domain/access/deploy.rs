@@ -8,6 +8,7 @@ use crate::domain::labels::{LabelTarget, deployer_may_set, suggestion};
 use crate::domain::route::ROUTE_PAGE;
 use crate::domain::route::canary::CANARY;
 use crate::domain::service::PortConfig;
+use crate::domain::service::image::RESOLVED_DIGEST_FIELD;
 use crate::domain::task::Slot;
 use crate::domain::volume::volume_name;
 use crate::domain::{Extra, Labels, ServiceSpec, SpecPolicy};
@@ -102,7 +103,8 @@ impl ServiceSpec {
         if !matches!(template.runtime.as_str(), "" | "container") {
             found.push(format!("TaskTemplate.Runtime: {}", template.runtime));
         }
-        let members = template.extra.iter().chain(&self.extra);
+        let own = self.extra.iter().filter(|(name, _)| name.as_str() != RESOLVED_DIGEST_FIELD);
+        let members = template.extra.iter().chain(own);
         let members = members.filter(|(_, value)| is_set(value));
         found.extend(members.map(|(name, _)| format!("{name}: an unknown field")));
         let labels = self.labels.keys().filter(|key| needs_admin(key, LabelTarget::Service));

@@ -186,6 +186,8 @@ fn deployers_get_no_host_privileges() {
         assert!(found.contains(told), "{wrong}: {found}");
     }
     assert_eq!(beyond(json!({"Labels": {"swarm.route": "a.example", "x": "y"}})), "");
+    // The command line adds this field to every spec whose image it has resolved in a registry.
+    assert_eq!(beyond(json!({"ResolvedDigest": "sha256:0123"})), "");
     let web: ServiceSpec =
         serde_json::from_value(json!({"EndpointSpec": {"Ports": [{"PublishedPort": 443}]}}))
             .unwrap();
