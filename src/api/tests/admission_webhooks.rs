@@ -298,8 +298,10 @@ async fn an_admin_can_repair_or_remove_a_webhook_that_does_not_respond() {
 #[tokio::test]
 async fn webhooks_need_managers_that_call_them() {
     let api = TestApi::manager().await;
+    let store = Store::in_memory(api.control.env.clone());
     let older = Cluster { format: Format(4), ..cluster(ClusterSpec::default()) };
-    put(&api.store(), vec![Object::Cluster(Arc::new(older))]).await;
+    put(&store, vec![Object::Cluster(Arc::new(older)), Object::Network(Arc::new(network()))]).await;
+    api.control.stores.send_replace(Some(store));
     let body = json!({"Name": "policy", "URL": "https://policy.test"});
     assert_refused(&api.post(WEBHOOKS, &body).await, "upgrade all managers first");
 }

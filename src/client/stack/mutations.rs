@@ -16,6 +16,7 @@ use crate::api_types::admission_webhooks::MutationPreviewRequest;
 use crate::client::{ApiError, Client};
 use crate::domain::ServiceSpec;
 use crate::domain::cluster::admission_webhook::AdmissionWebhookKind;
+use crate::domain::service::changes::changes;
 use crate::manifest::Stack;
 
 /// Computes the steps that bring the existing objects of a stack to the state that its files and the webhooks describe.
@@ -49,7 +50,8 @@ async fn has_mutating_webhooks(client: &Client) -> anyhow::Result<bool> {
     }
 }
 
-/// Plans the steps of existing services again, from the specs that the webhooks have changed.
+/// Plans the steps of existing services again, from the specs that the webhooks have changed. The step of a new service
+/// gets a note that names the changed fields.
 fn compare_mutated_specs(plan: &mut StackPlan, present: &DeployedStackState) {
     let networks: BTreeMap<&str, &str> =
         present.networks.iter().map(|it| (&*it.id, &*it.name)).collect();
@@ -58,7 +60,14 @@ fn compare_mutated_specs(plan: &mut StackPlan, present: &DeployedStackState) {
     for step in &mut plan.steps {
         let DesiredStackObject::Service(spec) = &mut step.wanted else { continue };
         let Some(mutated) = plan.mutated_specs.get_mut(&step.name) else { continue };
-        let Some(running) = running.get(step.name.as_str()) else { continue };
+        let Some(running) = running.get(step.name.as_str()) else {
+            let fields: Vec<_> =
+                changes(spec, mutated, &networks).into_iter().map(|it| it.field).collect();
+            if !fields.is_empty() {
+                step.notes.push(format!("admission webhooks change {}", fields.join(", ")));
+            }
+            continue;
+        };
         keep_digest_of_renamed_image(spec, mutated, running);
         let outdated = mount_notes::notes(running, spec);
         step.notes.retain(|note| !outdated.contains(note));

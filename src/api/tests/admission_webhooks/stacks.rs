@@ -43,7 +43,8 @@ impl TestApi {
 async fn an_unchanged_file_plans_no_change_with_a_mutating_webhook() {
     let api = TestApi::manager().await;
     let server = api.set_webhook(json!({"Kind": "mutating"}), add_region).await;
-    api.deploy_reviewed(SHOP).await.unwrap();
+    let plan = api.deploy_reviewed(SHOP).await.unwrap();
+    assert!(plan.contains("shop_web\n    admission webhooks change Env.REGION"), "{plan}");
     assert_eq!(api.stored_spec("shop_web").task_template.container_spec.env, ["REGION=eu"]);
     let versions = api.store().view().specs.len();
     assert_eq!(api.deploy_reviewed(SHOP).await.unwrap(), "");
