@@ -55,7 +55,7 @@ pub(super) async fn build(
     State(ctx): State<HandlerContext>,
     Path(stack): Path<String>,
     req: ApiRequest,
-    context: Body,
+    mut context: Body,
 ) -> Result<Response, Error> {
     if !matches!(&req.by.caller, Caller::Account(it) if it.origin == AccountOrigin::GitSource) {
         let text = "only deployments from git build in the cluster: use `swarm stack follow`, or build with `swarm stack deploy`";
@@ -64,7 +64,14 @@ pub(super) async fn build(
     let permit = std::sync::Arc::clone(&ctx.build_lock).lock_owned().await;
     let architecture = req.params.get("architecture").unwrap_or_default();
     let node = ctx.read(&req).await?.view.builder_node(architecture);
-    let node = node.map_err(|text| Error::new(StatusCode::CONFLICT, text))?;
+    let node = match node {
+        Ok(node) => node,
+        Err(text) => {
+            // A client that is still sending its context would get a broken pipe instead of the response.
+            while let Some(Ok(_)) = context.frame().await {}
+            return Err(Error::new(StatusCode::CONFLICT, text));
+        }
+    };
     let known = unnamed_images(&ctx, node.id).await?;
     // The images of the build are removed when `done` is dropped: after a failure, or with the response's body.
     let (done, is_done) = oneshot::channel::<()>();
