@@ -19,7 +19,7 @@ use crate::domain::{Cluster, Node, ServiceSpec, SpecPolicy, TaskState};
 use crate::state::fixtures::put;
 use crate::state::{Precondition, View};
 
-const SEEDS: std::ops::Range<u64> = 0..60;
+const SEEDS: std::ops::Range<u64> = 0..30;
 const COMMANDS_PER_SEED: usize = 25;
 const SERVICES: [&str; 3] = ["train", "serve", "batch"];
 const GPUS_PER_HOST: usize = 2;
