@@ -19,7 +19,7 @@ fn request(lab: &Lab, node: usize, url: &str, more: &[&str]) -> (String, String)
     let curl = ["curl", "-s", "--noproxy", "*", "--max-time", "3", "--write-out", "\n%{http_code}"];
     let target = ["--cacert", &file("site.pem"), "--resolve", &https, "--resolve", &http, url];
     let output = lab.outside(&[&curl[..], &target, more].concat()).out;
-    let (body, status) = output.trim_end().rsplit_once('\n').unwrap_or(("", output.trim()));
+    let (body, status) = output.trim_end().rsplit_once('\n').unwrap_or_else(|| ("", output.trim()));
     (status.to_owned(), body.to_owned())
 }
 
