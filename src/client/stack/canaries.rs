@@ -32,7 +32,7 @@ pub(super) fn add_notes(
                  done {}`, or with `--canary back`",
                 step.name
             ));
-            if step.action == PlanAction::Update {
+            if step.action == PlanAction::Restart {
                 step.notes.push(format!(
                     "its canary {name} does not get this update: promoting the canary undoes the update's changes to the containers"
                 ));
