@@ -6,9 +6,9 @@ use std::path::Path;
 
 use crate::lab::Lab;
 
-/// Starts three hosts, of which two are managers, and deploys the stacks that the tests expect.
+/// Starts three hosts, of which one is a manager, and deploys the stacks that the tests expect.
 fn lab_with_fixture() -> Lab {
-    let lab = Lab::cluster(3, 2);
+    let lab = Lab::cluster(3, 1);
     lab.browser(&["fixture"]);
     lab
 }

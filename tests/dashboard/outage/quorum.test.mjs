@@ -1,4 +1,4 @@
-// The dashboard while the cluster has no quorum. The lab must have two managers; the second one's daemon is killed.
+// The dashboard while the cluster has no quorum. The second host becomes the second manager, and its daemon is killed.
 
 import assert from "node:assert/strict";
 
@@ -6,6 +6,8 @@ import { everyAddress } from "../addresses.mjs";
 import { browserTest, createAccount, lab, openDashboard, screenshot, swarm, until, visit } from "../support.mjs";
 
 browserTest("every page shows the last known state without a quorum, and offers no change", async (t) => {
+  await swarm("node", "promote", "host-2");
+  await until("host-2 votes", async () => /managers: 2 of 2 reachable, 2 needed/.test(await swarm("status").catch((failure) => failure.stdout)));
   const addresses = await everyAddress();
   const login = await openDashboard(t, "#/services", { token: await createAccount(t, "on-call", "admin") });
   const page = await openDashboard(t);
