@@ -12,7 +12,9 @@ use crate::domain::ServiceSpec;
 use crate::domain::cluster_image::ClusterImageReference;
 use crate::domain::container::RegistryAuth;
 use crate::domain::service::image::{DistributionInspect, is_resolved_digest, pin_digest};
-pub(crate) use crate::domain::service::image::{has_resolved_image, replace, tagged};
+#[cfg(feature = "cli")]
+pub(crate) use crate::domain::service::image::has_resolved_image;
+pub(crate) use crate::domain::service::image::{replace, tagged};
 use crate::domain::validate::is_image;
 
 /// Pins the image in a spec to its tag's current digest. A digest that the user pinned is kept.

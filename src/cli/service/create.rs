@@ -123,7 +123,7 @@ struct RepeatableServiceCreateFlags {
     /// Add a host device (/dev/ttyUSB0:/dev/modem:rw) or a CDI device (nvidia.com/gpu=0)
     #[arg(long = "device", value_name = "DEVICE", value_parser = device::parse)]
     devices: Vec<DeviceArg>,
-    /// GPUs for each task: a number, 'all', or device=ID[,ID]
+    /// GPUs for each task: a number, 'all', or device=ID,ID
     #[arg(long, value_name = "GPUS", value_parser = device::gpus)]
     gpus: Option<GpuRequests>,
 }

@@ -168,7 +168,7 @@ struct StructuredEntryEditFlags {
     /// Remove a host device by its path on the host, or CDI devices by their name or kind
     #[arg(long, value_name = "DEVICE")]
     device_rm: Vec<String>,
-    /// Replace the GPUs of each task: a number, 'all', or device=ID[,ID]; 0 removes them
+    /// Replace the GPUs of each task: a number, 'all', or device=ID,ID; 0 removes them
     #[arg(long, value_name = "GPUS", value_parser = device::gpus)]
     gpus: Option<GpuRequests>,
 }
