@@ -11,9 +11,9 @@ use super::{ApiError, ApiPath, Client, auth};
 use crate::domain::ServiceSpec;
 use crate::domain::cluster_image::ClusterImageReference;
 use crate::domain::container::RegistryAuth;
-use crate::domain::service::image::{DistributionInspect, is_resolved_digest, pin_digest};
 #[cfg(feature = "cli")]
 pub(crate) use crate::domain::service::image::has_resolved_image;
+use crate::domain::service::image::{DistributionInspect, is_resolved_digest, pin_digest};
 pub(crate) use crate::domain::service::image::{replace, tagged};
 use crate::domain::validate::is_image;
 
