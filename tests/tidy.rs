@@ -693,6 +693,9 @@ fn links_to_the_documentation_lead_somewhere() {
     let mut pages = vec![("README.md".to_owned(), read(&root().join("README.md")))];
     for entry in std::fs::read_dir(root().join("docs")).unwrap() {
         let path = entry.unwrap().path();
+        if path.extension().is_some_and(|it| it != "md") {
+            continue;
+        }
         pages.push((format!("docs/{}", path.file_name().unwrap().to_str().unwrap()), read(&path)));
     }
     let known: BTreeMap<&str, _> =
