@@ -20,7 +20,7 @@ await sleep(TRAFFIC_MS);
 
 const dashboard = await startDashboard();
 try {
-  const page = await (await newContext([], { viewport: { width: 1440, height: 1100 }, deviceScaleFactor: 1.25 })).newPage();
+  const page = await (await newContext([], { viewport: { width: 1440, height: 900 }, deviceScaleFactor: 1.25 })).newPage();
   await page.goto(dashboard.url);
   await page.locator(".task-cell").first().waitFor();
   await visit(page, "#/");
