@@ -15,6 +15,7 @@
 //! - `health`: the condition of the cluster, as alarms and a report
 //! - `api_types`: the request and response bodies that the API and its client share
 //! - `template`: Go's templates, as Docker's users write them
+//! - `yaml`: the YAML parser and its syntax tree
 //! - `ui`: the files of the dashboard
 //!
 //! Everything else:
@@ -134,6 +135,7 @@ mod values;
 #[cfg(feature = "daemon")]
 #[doc(hidden)]
 pub mod wire;
+mod yaml;
 
 #[cfg(test)]
 #[cfg(feature = "daemon")]

@@ -16,6 +16,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("health", &["domain", "state"]),
     ("api_types", &["domain"]),
     ("template", &[]),
+    ("yaml", &[]),
     ("ui", &[]),
     ("chunk_channel", &[]),
     ("env", &["domain"]),
@@ -28,7 +29,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("ca", &["domain", "state", "env", "wire", "identity", "transport", "raft"]),
     ("acme", &["domain", "state", "env", "identity", "transport", "raft", "leader", "dns"]),
     ("alerts", &["domain", "state", "health", "env", "transport", "raft", "dispatcher"]),
-    ("runtime", &["domain", "template", "env"]),
+    ("runtime", &["domain", "template", "yaml", "env"]),
     ("overlay", &["domain", "env"]),
     ("dns", &["domain", "env"]),
     ("reverse_proxy", &["domain", "env"]),
@@ -41,7 +42,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("duties", &["domain", "env", "raft", "leader", "dispatcher", "acme", "alerts", "app"]),
     ("stack_job", &["domain", "api_types", "env", "app", "api"]),
     ("values", &["domain"]),
-    ("manifest", &["domain", "values"]),
+    ("manifest", &["domain", "yaml", "values"]),
     ("client", &["domain", "api_types", "values", "manifest"]),
     ("c", &["domain", "api_types", "values", "client"]),
     ("cli", &["domain", "chunk_channel", "api_types", "template", "values", "manifest", "client"]),
@@ -154,7 +155,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("clap_complete", &["cli"]),
     ("clap_mangen", &["cli"]),
     ("tracing_subscriber", &["daemon/telemetry.rs"]),
-    ("saphyr_parser", &["manifest/yaml.rs", "runtime/cdi/yaml.rs"]),
+    ("saphyr_parser", &["yaml/parse.rs"]),
     ("sd_notify", &["daemon"]),
 ];
 
@@ -179,7 +180,7 @@ const NOT_LABELS: &[&str] =
     &["swarm.service\"", "swarm.invalid\"", "swarm.sock\"", "swarm.disk-usage=\""];
 
 /// Folders that may not use async, the clock, randomness or I/O.
-const PURE: &[&str] = &["domain", "state", "planner", "health", "api_types", "template", "ui"];
+const PURE: &[&str] = &["domain", "state", "planner", "health", "api_types", "template", "yaml", "ui"];
 const IMPURE_WORDS: &[&str] =
     &["async ", "tokio::", "SystemTime", "Instant", "std::fs", "std::net::Tcp", "std::process"];
 

@@ -6,19 +6,12 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+pub(crate) use crate::yaml::SourcePosition;
+
 /// The maximum number of errors that are shown.
 const MAX_SHOWN_ERRORS: usize = 10;
 /// The number of characters of the source line that are shown around an error.
 const EXCERPT_WIDTH: usize = 100;
-
-/// A position in a source file: file number, line and column, the latter two counted from 1. The default means no
-/// position.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SourcePosition {
-    pub(super) file: usize,
-    pub(super) line: usize,
-    pub(super) column: usize,
-}
 
 /// An error or warning at a source position.
 #[derive(Clone, Debug, PartialEq, Eq)]

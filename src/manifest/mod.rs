@@ -13,7 +13,6 @@ mod field_tests;
 mod fields;
 mod kubernetes;
 mod network_policy;
-mod reindent;
 mod relative_path;
 mod render;
 mod source_files;

@@ -3,31 +3,31 @@
 //! The engine lists only the names of its devices, and only from version 28.2 on. Which names mean the same hardware shows
 //! in the device nodes of the spec files.
 
-mod yaml;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::domain::container::device_request::DeviceRequest;
 use crate::domain::node::device::{Device, DeviceSource};
+use crate::yaml::{self, ParsedYamlFile, YamlNode, YamlValue};
 
 /// The maximum size of a spec file. NVIDIA's file for eight partitioned GPUs has a few hundred kilobytes.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// The parts of a CDI spec file that identify its devices.
 #[derive(Deserialize)]
-struct SpecFile {
+struct CdiSpecFile {
     kind: String,
-    devices: Vec<SpecDevice>,
+    devices: Vec<CdiDevice>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct SpecDevice {
+struct CdiDevice {
     name: String,
     container_edits: Option<ContainerEdits>,
 }
@@ -80,12 +80,12 @@ fn read_file(path: &Path) -> io::Result<Vec<Device>> {
     if u64::try_from(text.len()).unwrap_or(u64::MAX) > MAX_FILE_BYTES {
         return Err(io::Error::other("the file is larger than 4 MiB"));
     }
-    let spec: SpecFile = match extension {
+    let spec: CdiSpecFile = match extension {
         "json" => serde_json::from_str(&text)?,
-        _ => serde_json::from_value(yaml::parse(&text).map_err(io::Error::other)?)?,
+        _ => serde_json::from_value(parse_yaml(&text)?)?,
     };
-    let SpecFile { kind, devices } = spec;
-    let device = |it: SpecDevice| {
+    let CdiSpecFile { kind, devices } = spec;
+    let device = |it: CdiDevice| {
         DeviceRequest::named(kind.parse()?, &it.name)?;
         let nodes = it.container_edits.and_then(|edits| edits.device_nodes).unwrap_or_default();
         let host_paths: BTreeSet<String> = nodes
@@ -95,6 +95,27 @@ fn read_file(path: &Path) -> io::Result<Vec<Device>> {
         Ok(Device { source: DeviceSource::Cdi, kind: kind.clone(), name: it.name, host_paths })
     };
     devices.into_iter().map(device).collect::<Result<_, String>>().map_err(io::Error::other)
+}
+
+/// Parses the first document of a YAML file.
+fn parse_yaml(text: &str) -> io::Result<Value> {
+    let ParsedYamlFile { documents, errors } = yaml::parse(text, 0);
+    match errors.first() {
+        Some((at, message)) => Err(io::Error::other(format!("line {}: {message}", at.line))),
+        None => Ok(documents.first().map(json_with_string_scalars).unwrap_or_default()),
+    }
+}
+
+/// Converts a YAML tree to JSON. Scalars stay strings, because a device may be named `0` without quotes.
+fn json_with_string_scalars(node: &YamlNode<()>) -> Value {
+    match &node.value {
+        YamlValue::Null => Value::Null,
+        YamlValue::Text { text, .. } => text.as_str().into(),
+        YamlValue::List(items) => items.iter().map(json_with_string_scalars).collect(),
+        YamlValue::Map(map) => {
+            map.iter().map(|(key, it)| (key.clone(), json_with_string_scalars(&it.node))).collect()
+        }
+    }
 }
 
 #[cfg(test)]

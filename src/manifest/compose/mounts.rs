@@ -35,7 +35,7 @@ pub(super) fn read(
             resolve_volume(&mut mount, item, (service, objects, stack));
         }
         // A template is expanded on the node, so the source names a path of that node.
-        if let Some(path) = item.relative_source.as_deref().filter(|it| !it.name.contains("{{")) {
+        if let Some(path) = item.annotation.as_deref().filter(|it| !it.name.contains("{{")) {
             let (target, path) = (mount.target.clone(), path.clone());
             relative.push(RelativeMount { auxiliary: String::new(), target, path });
         }
@@ -86,7 +86,7 @@ fn read_short_syntax(
     item: &YamlNode,
     service: &YamlMappingReader<'_>,
 ) -> Result<Mount, String> {
-    let source = item.relative_source.as_ref().map(|it| it.local.display().to_string());
+    let source = item.annotation.as_ref().map(|it| it.local.display().to_string());
     match source.as_ref().and_then(|source| Some((source, text.strip_prefix(source.as_str())?))) {
         Some((source, rest)) if source.contains(':') || !source.starts_with('/') => {
             let mount = parse_short_syntax(&format!("/{rest}"), service)?;
@@ -221,7 +221,7 @@ fn read_long_syntax(
     }
     if mount.kind == MountKind::Bind
         && !mount.source.starts_with('/')
-        && item.relative_source.is_none()
+        && item.annotation.is_none()
     {
         let message = "invalid mount config for type \"bind\": field Source must not be empty";
         fields.error(

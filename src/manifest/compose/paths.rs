@@ -90,7 +90,7 @@ impl PathResolver<'_> {
             }
         };
         if is_relative {
-            mount.relative_source = Some(Box::new(RelativePath::new(local, self.project_dir)));
+            mount.annotation = Some(Box::new(RelativePath::new(local, self.project_dir)));
         }
     }
 

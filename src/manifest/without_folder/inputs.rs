@@ -80,13 +80,13 @@ impl<'a, 'b> FolderInputs<'a, 'b> {
 
     fn check_relative_paths(&self, key: &str, service: &YamlNode) {
         let mounts = self.before.services().flat_map(|(_, it)| it.items("volumes"));
-        let known: Vec<_> = mounts.filter_map(|it| it.relative_source.as_ref()).collect();
+        let known: Vec<_> = mounts.filter_map(|it| it.annotation.as_ref()).collect();
         let edited = self.after.at(&["services", key]).map_or(&[][..], |it| it.items("volumes"));
         for mount in service.items("volumes") {
             // The templates are compared, because the path may contain a variable.
             let template = edited.iter().find(|it| it.position == mount.position);
-            let template = template.and_then(|it| it.relative_source.as_ref());
-            if let Some((path, template)) = mount.relative_source.as_ref().zip(template)
+            let template = template.and_then(|it| it.annotation.as_ref());
+            if let Some((path, template)) = mount.annotation.as_ref().zip(template)
                 && known.iter().all(|it| it.name != template.name)
             {
                 let text = format!(
