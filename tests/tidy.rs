@@ -180,7 +180,8 @@ const NOT_LABELS: &[&str] =
     &["swarm.service\"", "swarm.invalid\"", "swarm.sock\"", "swarm.disk-usage=\""];
 
 /// Folders that may not use async, the clock, randomness or I/O.
-const PURE: &[&str] = &["domain", "state", "planner", "health", "api_types", "template", "yaml", "ui"];
+const PURE: &[&str] =
+    &["domain", "state", "planner", "health", "api_types", "template", "yaml", "ui"];
 const IMPURE_WORDS: &[&str] =
     &["async ", "tokio::", "SystemTime", "Instant", "std::fs", "std::net::Tcp", "std::process"];
 

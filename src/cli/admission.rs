@@ -18,7 +18,7 @@ use crate::domain::text::{duration, units};
 #[derive(Debug, Subcommand)]
 pub(crate) enum AdmissionCommand {
     /// Add an admission webhook, or replace all its settings
-    Set(SetWebhookArgs),
+    Set(SetAdmissionWebhookArgs),
     /// List admission webhooks
     #[command(visible_alias = "list", after_help = "Examples:\n  swarm admission ls")]
     Ls(ListArgs),
@@ -39,7 +39,7 @@ pub(crate) enum AdmissionCommand {
 
 The managers post each new spec of a service to the URL before they store it. Services that already
 run are not reviewed until they change.")]
-pub(crate) struct SetWebhookArgs {
+pub(crate) struct SetAdmissionWebhookArgs {
     /// Webhook name; mutating webhooks are called in the order of their names
     name: String,
     /// HTTPS URL of the webhook, which every manager must be able to reach
@@ -115,7 +115,7 @@ impl AdmissionCommand {
     }
 }
 
-impl SetWebhookArgs {
+impl SetAdmissionWebhookArgs {
     fn into_request(self) -> anyhow::Result<SetAdmissionWebhookRequest> {
         let kind = if self.mutating {
             AdmissionWebhookKind::Mutating

@@ -28,7 +28,8 @@ pub(crate) fn parse<A: Clone>(text: &str, file: usize) -> ParsedYamlFile<A> {
         }
     }
     outcome.unwrap_or_else(|error| {
-        let (ParseError::Syntax(position, message) | ParseError::Content(position, message)) = error;
+        let (ParseError::Syntax(position, message) | ParseError::Content(position, message)) =
+            error;
         ParsedYamlFile { documents: Vec::new(), errors: vec![(position, message)] }
     })
 }

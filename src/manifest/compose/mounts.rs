@@ -219,9 +219,7 @@ fn read_long_syntax(
     if mount.target.is_empty() {
         fields.error("target", "a mount must have a target");
     }
-    if mount.kind == MountKind::Bind
-        && !mount.source.starts_with('/')
-        && item.annotation.is_none()
+    if mount.kind == MountKind::Bind && !mount.source.starts_with('/') && item.annotation.is_none()
     {
         let message = "invalid mount config for type \"bind\": field Source must not be empty";
         fields.error(

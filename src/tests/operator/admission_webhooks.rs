@@ -25,7 +25,7 @@ const VARIABLE: &str = "REGION=eu";
 
 /// A command that sets an admission webhook, or that checks its effect.
 #[derive(Clone, Debug)]
-pub(super) enum WebhookCommand {
+pub(super) enum AdmissionWebhookCommand {
     /// Sets the mutating webhook.
     SetMutating,
     /// Deploys the unchanged file twice. The second deployment must replace no task.
@@ -70,13 +70,16 @@ fn is_automatic_rollback(service: &Service) -> bool {
 }
 
 impl Operator {
-    pub(super) async fn call_webhook_command(&self, command: &WebhookCommand) -> Result<(), Error> {
+    pub(super) async fn call_webhook_command(
+        &self,
+        command: &AdmissionWebhookCommand,
+    ) -> Result<(), Error> {
         let result = match command {
-            WebhookCommand::SetMutating => {
+            AdmissionWebhookCommand::SetMutating => {
                 self.set_webhook("region", AdmissionWebhookKind::Mutating).await
             }
-            WebhookCommand::RedeployTwice => self.redeploy_twice().await,
-            WebhookCommand::DuringOutage(kind, command) => {
+            AdmissionWebhookCommand::RedeployTwice => self.redeploy_twice().await,
+            AdmissionWebhookCommand::DuringOutage(kind, command) => {
                 self.call_during_outage(*kind, command).await
             }
         };
@@ -137,7 +140,7 @@ impl Operator {
 /// The ordinary sequence of a seed with a mutating webhook. Commands that store a spec are first tried during an outage.
 fn sequence_with_webhooks(seed: u64) -> Vec<Command> {
     let random = &mut Random(!seed);
-    let mut commands = vec![Command::Webhook(WebhookCommand::SetMutating)];
+    let mut commands = vec![Command::Webhook(AdmissionWebhookCommand::SetMutating)];
     for command in sequence(seed) {
         let kind = random.pick(&[AdmissionWebhookKind::Mutating, AdmissionWebhookKind::Validating]);
         let attempt = match &command {
@@ -148,10 +151,13 @@ fn sequence_with_webhooks(seed: u64) -> Vec<Command> {
             | Command::Canary(_) => command.clone(),
             _ => Command::RunLike(SERVICES[random.below(3)], OneOffClient::Stays),
         };
-        commands.push(Command::Webhook(WebhookCommand::DuringOutage(kind, Box::new(attempt))));
+        commands
+            .push(Command::Webhook(AdmissionWebhookCommand::DuringOutage(kind, Box::new(attempt))));
         let is_deployment = matches!(command, Command::Deploy(_) | Command::Redeploy);
         commands.push(command);
-        commands.extend(is_deployment.then_some(Command::Webhook(WebhookCommand::RedeployTwice)));
+        commands.extend(
+            is_deployment.then_some(Command::Webhook(AdmissionWebhookCommand::RedeployTwice)),
+        );
     }
     commands
 }

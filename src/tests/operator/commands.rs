@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::admission_webhooks::WebhookCommand;
+use super::admission_webhooks::AdmissionWebhookCommand;
 use super::hosts::HOSTS;
 use super::one_offs::OneOffClient;
 use super::stack::{
@@ -43,7 +43,7 @@ pub(super) enum Command {
     /// `swarm stack rollback --to`, with the index of a recorded deployment.
     RollbackTo(usize),
     /// `swarm admission`, or a command that meets an admission webhook.
-    Webhook(WebhookCommand),
+    Webhook(AdmissionWebhookCommand),
     RemoveStack,
     Update(&'static str, ServiceChange),
     Rollback(&'static str),

@@ -38,7 +38,7 @@ impl WebhookReply {
     }
 }
 
-struct ServerState {
+struct WebhookServerState {
     reply: fn(&Value) -> WebhookReply,
     /// The head and the body of each request.
     requests: Vec<(String, String)>,
@@ -48,7 +48,7 @@ struct ServerState {
 #[derive(Clone)]
 pub(super) struct WebhookServer {
     pub(super) url: String,
-    state: Arc<Mutex<ServerState>>,
+    state: Arc<Mutex<WebhookServerState>>,
 }
 
 impl WebhookServer {
@@ -66,7 +66,7 @@ impl WebhookServer {
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}/review", listener.local_addr().unwrap());
-        let state = Arc::new(Mutex::new(ServerState { reply, requests: Vec::new() }));
+        let state = Arc::new(Mutex::new(WebhookServerState { reply, requests: Vec::new() }));
         let server = Self { url, state };
         let serving = server.clone();
         scope.spawn("webhook", async move {
