@@ -16,8 +16,9 @@ use crate::domain::Node;
 use crate::domain::node::ManagerStatus;
 use crate::env::{AsyncTaskScope, Clock, Env, Instant};
 use crate::raft::Store;
-use crate::state::assignment::{NetworkWideAssignmentDiff, NetworkWideAssignments};
-use crate::state::endpoints::{self, EndpointIndex};
+use crate::state::assignment::{
+    AssignmentIndex, NetworkWideAssignmentDiff, NetworkWideAssignments,
+};
 use crate::state::{State, View};
 use crate::wire::assignment::encode_shared;
 use crate::wire::node::ManagerAddr;
@@ -43,10 +44,7 @@ const MAX_CACHED_DIFFS: usize = 32;
 /// to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StateFeedSnapshot {
-    pub(crate) view: View,
-    /// The service endpoints that are sent to all nodes along with their assignments. They are computed from this
-    /// snapshot of the cluster state or from a slightly older one.
-    pub(crate) shared: EndpointIndex,
+    pub(crate) index: AssignmentIndex,
     /// The managers an agent may connect to.
     pub(crate) managers: Arc<[ManagerAddr]>,
     diff_cache: Arc<Mutex<VecDeque<CachedEndpointDiff>>>,
@@ -96,11 +94,11 @@ impl StateFeedSnapshot {
         news
     }
 
-    fn next(&self, view: View, shared: EndpointIndex) -> Self {
-        let managers = managers(&view);
+    fn next(&self, index: AssignmentIndex) -> Self {
+        let managers = managers(index.view());
         let is_same = *self.managers == *managers;
         let managers = if is_same { Arc::clone(&self.managers) } else { managers.into() };
-        Self { view, shared, managers, diff_cache: Arc::clone(&self.diff_cache) }
+        Self { index, managers, diff_cache: Arc::clone(&self.diff_cache) }
     }
 }
 
@@ -121,8 +119,8 @@ impl ClusterStateFeed {
 pub(crate) fn start(store: &Store, env: &Env, scope: &AsyncTaskScope) -> ClusterStateFeed {
     let mut views = store.watch();
     let view = views.borrow_and_update().clone();
-    let shared = endpoints::all(&view, None);
-    let (sender, frames) = watch::channel(StateFeedSnapshot::default().next(view, shared));
+    let (sender, frames) =
+        watch::channel(StateFeedSnapshot::default().next(AssignmentIndex::new(&view)));
     scope.spawn("feed", follow(views, sender, Arc::clone(&env.clock)));
     ClusterStateFeed { frames }
 }
@@ -146,28 +144,27 @@ async fn follow(
         }
         let view = views.borrow_and_update().clone();
         let before = sender.borrow().clone();
+        let (mut index, shared) = (before.index.clone(), before.index.endpoints());
+        index.update_tasks(&view);
         let now = clock.instant();
         // The first task of a node in a network waits for that network's endpoints, so a new
         // network shortens the interval; with few sessions an update is cheap.
-        let grows = !view.network_nodes.differences(&before.shared.view.network_nodes).is_empty();
+        let grows = !view.network_nodes.differences(&shared.view.network_nodes).is_empty();
         let least = if grows { Duration::ZERO } else { MIN_ENDPOINT_INTERVAL };
         pace = MAX_ENDPOINT_INTERVAL.min(least.max(cooldown * 10));
         others_wait = now < updated_at.after(pace);
         let committed = *oldest.get_or_insert(now);
-        let shared = if others_wait {
-            before.shared.clone()
-        } else {
+        if !others_wait {
             oldest = None;
-            let shared = endpoints::all(&view, Some(&before.shared));
+            index.update_endpoints();
             // The commit before a task's shutdown often changes no endpoint.
-            if !shared.differences(&before.shared).is_empty() {
+            if !index.endpoints().differences(shared).is_empty() {
                 updated_at = now;
                 let waited = now.since(committed).as_micros();
                 tracing::debug!(index = view.position.index, waited, "endpoints have changed");
             }
-            shared
-        };
-        if sender.send(before.next(view, shared)).is_err() {
+        }
+        if sender.send(before.next(index)).is_err() {
             return;
         }
         cooldown = DELAY_PER_SESSION * u32::try_from(sender.receiver_count()).unwrap_or(u32::MAX);

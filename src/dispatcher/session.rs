@@ -190,7 +190,7 @@ impl AgentSession {
     ) -> Result<(), Status> {
         let known = hello.position.map(Position::from).unwrap_or_default();
         let mut has_leader = self.shared.reporter.has_leader();
-        let reached = frames.wait_for(|frame| frame.shared.view.position >= known);
+        let reached = frames.wait_for(|frame| frame.index.endpoints().view.position >= known);
         tokio::select! {
             biased;
             // The agent's lease is running out, so let the agent try another manager, which may have a leader.
@@ -398,7 +398,7 @@ impl AgentSession {
     /// Sends the agent everything that has changed since the last update.
     async fn update(&mut self, frame: &StateFeedSnapshot, acked: u64) -> Result<(), Status> {
         let node = self.peer.node;
-        if frame.view.cluster.is_some() && frame.view.node(node).is_none() {
+        if frame.index.view().cluster.is_some() && frame.index.view().node(node).is_none() {
             // Frames lag behind the store: a node that has just joined is in the next frame.
             return match self.shared.store.view().node(node) {
                 Some(_) => Ok(()),
@@ -414,17 +414,17 @@ impl AgentSession {
             self.acked = acked;
             self.send(ToAgent::Ack(ReportAck { reports: acked })).await?;
         }
-        self.sync_role(&frame.view).await?;
-        self.sync_trust(&frame.view).await
+        self.sync_role(frame.index.view()).await?;
+        self.sync_trust(frame.index.view()).await
     }
 
     /// Sends the agent the changes of its assignments.
     async fn assign(&mut self, frame: &StateFeedSnapshot) -> Result<(), Status> {
-        let (view, shared) = (&frame.view, &frame.shared);
-        let revision = Revision(shared.view.position.index);
+        let view = frame.index.view();
+        let revision = Revision(frame.index.endpoints().view.position.index);
         let next = match &self.sent {
-            Some(sent) => sent.updated(view, shared),
-            None => assignment::for_node(self.peer.node, view, shared),
+            Some(sent) => sent.updated(&frame.index),
+            None => assignment::for_node(self.peer.node, &frame.index),
         };
         let sent = self.sent.as_ref();
         let told = frame.endpoint_update(next.shared(), sent.map(Assignments::shared));

@@ -78,6 +78,18 @@ impl<K: Ord + Clone, V> Table<K, V> {
         self.rows.remove_cow(key)
     }
 
+    /// Stores or removes a row. A row that equals the stored one is not replaced, so that [`Self::differences`] skips it.
+    pub fn set(&mut self, key: K, row: Option<V>)
+    where
+        V: PartialEq,
+    {
+        match row {
+            Some(row) if self.get(&key).is_some_and(|known| **known == row) => {}
+            Some(row) => drop(self.insert(key, Arc::new(row))),
+            None => drop(self.remove(&key)),
+        }
+    }
+
     /// All rows in the order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &Arc<V>)> {
         (&self.rows).into_iter()

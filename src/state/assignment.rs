@@ -6,9 +6,13 @@
 //! Changes that do not matter to the node are left out, so that its own reports do not come back to
 //! it: a task is sent without revisions, and with the status `Assigned` until it has ended.
 
+mod index;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub use self::index::AssignmentIndex;
+use self::index::{Generation, NetworkMembership};
 use super::View;
 use super::endpoints::EndpointIndex;
 use crate::domain::backup::plan::BackupPlan;
@@ -26,8 +30,8 @@ pub struct Assignments {
     /// The Raft log position of the cluster state from which the node's assignments were computed, or of an earlier state
     /// that gave the same assignments.
     position: Position,
-    /// The state snapshot from which the node's tasks, secrets and configs were derived.
-    view: View,
+    /// The generation of the assignment index in which `own` last changed; `None` for a node without tasks.
+    generation: Option<Generation>,
     /// The node's tasks with their spec versions, secrets and configs.
     own: Arc<AssignmentSet>,
     shared: NetworkWideAssignments,
@@ -35,13 +39,10 @@ pub struct Assignments {
 
 /// The assignment items that a node shares with the other nodes of its networks, such as endpoints and peers. They may
 /// come from a slightly older state snapshot than the node's own tasks.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct NetworkWideAssignments {
-    /// The networks in which the node takes part, in order.
-    networks: Vec<NetworkId>,
-    /// Whether the node has a WireGuard key, and so can encrypt its traffic.
-    has_key: bool,
-    index: EndpointIndex,
+    membership: Arc<NetworkMembership>,
+    index: Arc<EndpointIndex>,
 }
 
 /// The changes to the assignment items that nodes share. The diff is the same for all nodes that are in the same networks
@@ -56,10 +57,10 @@ pub struct NetworkWideAssignmentDiff {
     pub endpoints: Vec<EndpointsChange>,
 }
 
-/// Computes a node's assignments from a state snapshot, and from the endpoint index of that snapshot or an earlier one.
+/// Computes a node's assignments.
 #[must_use]
-pub fn for_node(node: NodeId, view: &View, index: &EndpointIndex) -> Assignments {
-    Assignments::new(node, Arc::new(own(view, node)), view, index)
+pub fn for_node(node: NodeId, index: &AssignmentIndex) -> Assignments {
+    Assignments::new(node, Arc::new(own(index.view(), node)), index)
 }
 
 /// A node's tasks with their spec versions, configs and secrets, including the credentials for their volumes' backups.
@@ -93,31 +94,21 @@ impl View {
 }
 
 impl Assignments {
-    fn new(node: NodeId, own: Arc<AssignmentSet>, view: &View, index: &EndpointIndex) -> Self {
-        let parts = &index.view.network_nodes;
-        // A node of an older release would send an encrypted network's traffic in the clear.
-        let is_encrypted =
-            |network: &NetworkId| index.networks.get(network).is_some_and(|it| it.is_encrypted());
-        let has_key = index.peers.get(&node).is_some_and(|peer| peer.key.is_some());
-        let takes_part = |network: &NetworkId| {
-            parts.get(&(*network, node)).is_some() && (has_key || !is_encrypted(network))
-        };
-        let networks = index.view.networks.iter().map(|(id, _)| *id).filter(takes_part).collect();
-        let shared = NetworkWideAssignments { networks, has_key, index: index.clone() };
-        Self { node, position: view.position, view: view.clone(), own, shared }
+    fn new(node: NodeId, own: Arc<AssignmentSet>, index: &AssignmentIndex) -> Self {
+        let membership = index.membership_of(node);
+        let shared = NetworkWideAssignments { membership, index: Arc::clone(index.endpoints()) };
+        let (position, generation) = (index.view().position, index.generation_of(node));
+        Self { node, position, generation, own, shared }
     }
 
-    /// Recomputes the node's assignments for a later state snapshot and endpoint index.
+    /// Recomputes the node's assignments for a later version of the index from which they were computed.
     #[must_use]
-    pub fn updated(&self, view: &View, index: &EndpointIndex) -> Self {
-        let (before, now) = (&self.view, view);
-        let tasks = |view: &'_ View| view.tasks_on(self.node).map(Arc::as_ptr).collect::<Vec<_>>();
-        let is_same = before.specs.differences(&now.specs).is_empty()
-            && before.secrets.differences(&now.secrets).is_empty()
-            && before.configs.differences(&now.configs).is_empty()
-            && tasks(before) == tasks(now);
-        let own = if is_same { Arc::clone(&self.own) } else { Arc::new(own(now, self.node)) };
-        Self::new(self.node, own, view, index)
+    pub fn updated(&self, index: &AssignmentIndex) -> Self {
+        if self.generation == index.generation_of(self.node) {
+            Self::new(self.node, Arc::clone(&self.own), index)
+        } else {
+            for_node(self.node, index)
+        }
     }
 
     /// Returns the part of a node's assignments that is the same for other nodes in its networks, such as endpoints and
@@ -186,7 +177,7 @@ impl NetworkWideAssignments {
     /// Whether two nodes are in the same networks and have the same encryption support.
     #[must_use]
     pub fn is_of_same_networks(&self, other: &Self) -> bool {
-        (&self.networks, self.has_key) == (&other.networks, other.has_key)
+        self.membership == other.membership
     }
 
     /// Returns the changes since an earlier state to the assignment items that nodes share, such as endpoint sets and
@@ -194,9 +185,7 @@ impl NetworkWideAssignments {
     /// that incremental change.
     #[must_use]
     pub fn since(&self, earlier: Option<&Self>) -> NetworkWideAssignmentDiff {
-        let index = EndpointIndex::default();
-        let nothing = Self { networks: Vec::new(), has_key: false, index };
-        let earlier = earlier.unwrap_or(&nothing);
+        let Some(earlier) = earlier else { return self.since(Some(&Self::default())) };
         let mut diff = NetworkWideAssignmentDiff::default();
         for key in earlier.touched(self) {
             match (earlier.item(&key), self.item(&key)) {
@@ -217,15 +206,28 @@ impl NetworkWideAssignments {
 
     /// Returns the keys of the shared assignment items that may differ between this state snapshot and `next`.
     fn touched(&self, next: &Self) -> BTreeSet<AssignmentItemKey> {
-        if self.is_of_same_networks(next) {
-            return self.index.differences(&next.index);
+        let mut keys = self.index.differences(&next.index);
+        let (before, now, index) = (&self.membership, &next.membership, &next.index);
+        if before == now {
+            return keys;
         }
-        let nothing = EndpointIndex::default();
-        &self.index.differences(&nothing) | &next.index.differences(&nothing)
+        let [before_networks, now_networks] =
+            [before, now].map(|it| it.networks.iter().copied().collect::<BTreeSet<NetworkId>>());
+        for &network in before_networks.symmetric_difference(&now_networks) {
+            keys.insert(AssignmentItemKey::Network(network));
+            let gateways = index.view.nodes_in(network);
+            keys.extend(gateways.map(|it| AssignmentItemKey::NetworkNode(network, it.node)));
+            let sets = index.sets_in(network);
+            keys.extend(sets.map(|it| AssignmentItemKey::Endpoints(network, it.service)));
+        }
+        if (before.has_key, before.networks.is_empty()) != (now.has_key, now.networks.is_empty()) {
+            keys.extend(index.peers.iter().map(|(node, _)| AssignmentItemKey::Peer(*node)));
+        }
+        keys
     }
 
     fn item(&self, key: &AssignmentItemKey) -> Option<AssignmentItem> {
-        let Self { networks, has_key, index } = self;
+        let (NetworkMembership { networks, has_key }, index) = (&*self.membership, &self.index);
         let parts = &index.view.network_nodes;
         let has = |network: &NetworkId| networks.binary_search(network).is_ok();
         match key {

@@ -4,6 +4,7 @@
 
 mod dashboard;
 mod pages;
+mod peers;
 mod reachability;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,24 +14,22 @@ use std::sync::Arc;
 use self::reachability::{EndpointServingStatus, EndpointServingStatusResolver};
 use super::{Table, View};
 use crate::domain::certificate;
-use crate::domain::cluster::DATA_PATH_PORT;
 use crate::domain::cluster::stack_limits::StackLimits;
 use crate::domain::network::endpoint::{
     BalanceAlgorithm, Endpoint, EndpointSet, vip_port_mappings,
 };
-use crate::domain::network::nat::{self, NatEndpoint};
 use crate::domain::network::not_ready_names;
 use crate::domain::node::Reachability;
 use crate::domain::node::assignment::{AssignmentItemKey, OverlayPeer};
 use crate::domain::route::{ProxySpec, TraefikLabelOwner};
 use crate::domain::task::TaskAddress;
 use crate::domain::{
-    Config, ConfigId, Format, Labels, Meta, Network, NetworkId, Node, NodeId, Secret, SecretId,
-    Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
+    Config, ConfigId, Format, Labels, Meta, Network, NetworkId, NodeId, Secret, SecretId, Service,
+    ServiceId, ServiceSpec, Task, TaskId, TaskState,
 };
 
 /// An index of the data that managers send to several nodes' agents alike, such as service endpoints, networks and peer
-/// nodes. It is derived from one state snapshot. Cloning is O(1).
+/// nodes. It is derived from one state snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct EndpointIndex {
     /// The cluster state snapshot from which the endpoint index was computed.
@@ -45,6 +44,8 @@ pub struct EndpointIndex {
     pub proxy_secrets: Table<SecretId, Secret>,
     /// The configs with the reverse proxy's custom error pages.
     pub pages: Table<ConfigId, Config>,
+    /// The networks on which each service may have an endpoint set.
+    networks_by_service: Table<ServiceId, Vec<NetworkId>>,
     /// The services that have a custom error page.
     with_error_page: BTreeSet<ServiceId>,
     /// The services that run a Traefik.
@@ -79,27 +80,12 @@ pub fn all(view: &View, previous: Option<&EndpointIndex>) -> EndpointIndex {
     for id in changed {
         let network =
             view.networks.get(&id).map(|it| without_volatile_fields(&view.effective_network(it)));
-        set(&mut index.networks, id, network);
+        index.networks.set(id, network);
     }
-    let port = view.cluster.as_ref().map_or(DATA_PATH_PORT, |cluster| cluster.data_path_port);
-    let mut nodes: BTreeSet<_> =
-        view.nodes.differences(&before.nodes).into_iter().copied().collect();
-    if !nodes.is_empty() {
-        // Whether a lost node's address was taken over, and which relay a node uses, depends on the other nodes.
-        let depends = |node: &&Arc<Node>| is_lost(node) || nat_addr(node).is_some();
-        nodes.extend(view.nodes.values().filter(depends).map(|node| node.id));
-    }
-    if view.guards_hosts() != before.guards_hosts() {
-        nodes.extend(view.nodes.iter().map(|(id, _)| *id));
-    }
-    for id in nodes {
-        set(&mut index.peers, id, view.node(id).and_then(|node| peer(view, node, port)));
-    }
-    let networks: BTreeSet<_> =
-        before.networks.iter().chain(view.networks.iter()).map(|(id, _)| *id).collect();
+    peers::update(&mut index.peers, view, &before);
     for id in view.secrets.differences(&before.secrets) {
         let secret = view.secrets.get(id).filter(|it| certificate::is_needed_by_proxy(it));
-        set(&mut index.proxy_secrets, *id, secret.map(|it| Secret::clone(it)));
+        index.proxy_secrets.set(*id, secret.map(|it| Secret::clone(it)));
     }
     let (mut touched, traefik) = (touched(view, &before), index.traefik());
     for id in &touched {
@@ -116,16 +102,33 @@ pub fn all(view: &View, previous: Option<&EndpointIndex>) -> EndpointIndex {
     }
     for service in touched {
         let sets = view.service(service).map(|it| sets_of(view, it, index.traefik()));
-        let sets = sets.unwrap_or_default();
-        let mut sets: BTreeMap<_, _> = sets.into_iter().map(|it| (it.network, it)).collect();
-        for network in &networks {
-            set(&mut index.sets, (*network, service), sets.remove(network));
-        }
+        index.replace_sets(service, sets.unwrap_or_default());
     }
     index
 }
 
 impl EndpointIndex {
+    /// The endpoint sets of all services on a network.
+    pub fn sets_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
+        let [first, last] = [[0; 16], [0xff; 16]].map(|end| (network, ServiceId::from_bytes(end)));
+        self.sets.range(first..=last).map(|(_, set)| set)
+    }
+
+    /// Replaces all endpoint sets of a service. Networks that do not exist have none.
+    fn replace_sets(&mut self, service: ServiceId, sets: Vec<EndpointSet>) {
+        let networks: Vec<NetworkId> = sets.iter().map(|it| it.network).collect();
+        for former in self.networks_by_service.get(&service).into_iter().flat_map(|it| it.iter()) {
+            if !networks.contains(former) {
+                self.sets.remove(&(*former, service));
+            }
+        }
+        for set in sets {
+            let exists = self.view.networks.get(&set.network).is_some();
+            self.sets.set((set.network, service), exists.then_some(set));
+        }
+        self.networks_by_service.set(service, Some(networks).filter(|it| !it.is_empty()));
+    }
+
     /// Returns the sorted keys of the items, such as endpoint sets, networks and peer nodes, that may differ between two
     /// versions of the endpoint index.
     #[must_use]
@@ -148,16 +151,6 @@ impl EndpointIndex {
             sets.into_iter().map(|(network, id)| AssignmentItemKey::Endpoints(*network, *id)),
         );
         keys
-    }
-}
-
-/// Stores or removes a row. A row that equals the stored one is not replaced, so that its pointer
-/// stays the same.
-fn set<K: Ord + Clone, V: PartialEq>(table: &mut Table<K, V>, key: K, row: Option<V>) {
-    match row {
-        Some(row) if table.get(&key).is_some_and(|known| **known == row) => {}
-        Some(row) => drop(table.insert(key, Arc::new(row))),
-        None => drop(table.remove(&key)),
     }
 }
 
@@ -237,61 +230,6 @@ fn without_volatile_fields(network: &Network) -> Network {
     let revision = network.meta.spec_revision;
     let meta = Meta { revision, updated_at: network.meta.created_at, ..network.meta };
     Network { meta, cursor: 0, removing: false, ..network.clone() }
-}
-
-fn is_lost(node: &Node) -> bool {
-    node.status.reachability == Reachability::Unreachable
-}
-
-/// Returns the address at which other nodes' tunnels reach this node: its data path address, if it has one.
-fn tunnel_addr(node: &Node) -> Option<IpAddr> {
-    node.description.as_ref().and_then(|it| it.data_path_addr).or(node.status.addr)
-}
-
-fn nat_addr(node: &Node) -> Option<IpAddr> {
-    node.description.as_ref().and_then(|it| it.nat_addr)
-}
-
-/// Returns, for a node behind NAT, its tunnel endpoint and the node that relays its traffic.
-fn nat_endpoint(view: &View, node: &Node, lan: IpAddr) -> NatEndpoint {
-    let end = |node: &Node| node.description.as_ref().and_then(|it| it.tunnel.clone());
-    let relay = nat::select_relay(node.id, view.nodes.values().map(Arc::as_ref));
-    let seen = relay.and_then(end).and_then(|it| it.relay).zip(end(node));
-    let seen = seen.and_then(|(relay, own)| relay.seen.get(&own.key).copied());
-    NatEndpoint { lan, seen, relay: relay.map(|node| node.id) }
-}
-
-/// Builds a node's overlay network peer entry, which is sent to the other nodes.
-fn peer(view: &View, node: &Node, port: u16) -> Option<OverlayPeer> {
-    let described = node.description.as_ref();
-    let hostname = described.map(|it| it.hostname.clone()).unwrap_or_default();
-    let outer = tunnel_addr(node)?;
-    let nat = nat_addr(node).map(|_| nat_endpoint(view, node, outer));
-    let addr = if nat.is_some() { nat::tunnel_address(node.id, outer) } else { outer };
-    let others = described.into_iter().flat_map(|it| &it.addresses);
-    let others = others.copied().filter(|other| *other != addr).collect();
-    // A host that has rejoined has a new key, while its former node may still exist.
-    let takes_over = |other: &Node| {
-        !is_lost(other) && nat_addr(other).is_none() && tunnel_addr(other) == Some(addr)
-    };
-    let is_former = is_lost(node) && view.nodes.values().any(|other| takes_over(other));
-    let tunnel = described.and_then(|it| it.tunnel.as_ref());
-    let key = tunnel.map(|it| it.key).filter(|_| !is_former);
-    let next_key = tunnel.and_then(|it| it.next).filter(|_| !is_former);
-    let relay = tunnel.and_then(|it| it.relay.as_ref()).map(|it| it.key);
-    let guards = view.guards_hosts();
-    Some(OverlayPeer {
-        node: node.id,
-        hostname,
-        addr,
-        port,
-        others,
-        key,
-        next_key,
-        nat,
-        relay,
-        guards,
-    })
 }
 
 fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<EndpointSet> {

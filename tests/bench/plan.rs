@@ -19,7 +19,6 @@ use swarm::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
 use swarm::domain::container::Mount;
 use swarm::domain::container::resources::{Reservations, ResourceRequirements};
 use swarm::domain::network::{NetworkAttachmentSpec, Subnet};
-use swarm::domain::node::assignment::AssignmentDiff;
 use swarm::domain::node::usage::Usage;
 use swarm::domain::node::{Description, NodeStatus, Reachability, Role};
 use swarm::domain::secret::Sensitive;
@@ -33,9 +32,8 @@ use swarm::domain::{
 };
 use swarm::planner::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Plan, Planner};
 use swarm::state::assignment::{
-    Assignments, NetworkWideAssignmentDiff, NetworkWideAssignments, for_node,
+    AssignmentIndex, Assignments, NetworkWideAssignmentDiff, NetworkWideAssignments, for_node,
 };
-use swarm::state::endpoints::{self, EndpointIndex};
 use swarm::state::{Change, Command, Event, Object, ObjectKey, Precondition, State, View, apply};
 
 type AssignmentsByNode = BTreeMap<NodeId, Assignments>;
@@ -312,12 +310,14 @@ impl Rows {
 fn compute_assignments(
     rows: &mut Rows,
     state: &State,
-    before: Option<(EndpointIndex, AssignmentsByNode)>,
-) -> (EndpointIndex, AssignmentsByNode) {
+    before: Option<(AssignmentIndex, AssignmentsByNode)>,
+) -> (AssignmentIndex, AssignmentsByNode) {
     let view = View::new(state.clone());
     let (index, known) = before.unzip();
     let start = cpu_time();
-    let shared = endpoints::all(&view, index.as_ref());
+    let mut index = index.unwrap_or_default();
+    index.update_tasks(&view);
+    index.update_endpoints();
     let what = if known.is_some() {
         "the same, one task failed"
     } else {
@@ -325,30 +325,30 @@ fn compute_assignments(
     };
     rows.row(what, cpu_time() - start, "");
     let start = cpu_time();
-    let next: AssignmentsByNode =
-        state.nodes.values().map(|node| (node.id, for_node(node.id, &view, &shared))).collect();
-    let earlier = |node| known.as_ref().map(|known| &known[node]);
-    let items = |diff: &AssignmentDiff| diff.put.len() + diff.endpoints.len();
-    // One computation serves all nodes that are in the same networks.
-    let mut news: Vec<(&NetworkWideAssignments, NetworkWideAssignmentDiff)> = Vec::new();
-    let mut put = 0;
+    let earlier = |node: &NodeId| known.as_ref().map(|known| &known[node]);
+    let compute = |node: &NodeId| {
+        earlier(node).map_or_else(|| for_node(*node, &index), |earlier| earlier.updated(&index))
+    };
+    let next: AssignmentsByNode = state.nodes.iter().map(|(id, _)| (*id, compute(id))).collect();
+    // As in the dispatcher, all nodes that are in the same networks are sent one buffer with the shared items.
+    let mut groups: Vec<&NetworkWideAssignments> = Vec::new();
+    let (mut own, mut shared) = (0, 0);
     for (node, it) in &next {
-        let others = it.shared();
-        let known = news.iter().position(|(known, _)| known.is_of_same_networks(others));
-        let place = known.unwrap_or_else(|| {
-            news.push((others, others.since(earlier(node).map(Assignments::shared))));
-            news.len() - 1
-        });
-        put += items(&it.since(earlier(node), &news[place].1));
+        if !groups.iter().any(|group| group.is_of_same_networks(it.shared())) {
+            let diff = it.shared().since(earlier(node).map(Assignments::shared));
+            shared += diff.put.len() + diff.endpoints.len();
+            groups.push(it.shared());
+        }
+        own += it.since(earlier(node), &NetworkWideAssignmentDiff::default()).put.len();
     }
-    let note = format!("{} agents, {put} items", next.len());
+    let note = format!("{} agents, {own} items of their own, {shared} shared", next.len());
     let what = if known.is_some() {
         "the same, and the differences, one task failed"
     } else {
         "what each node is told"
     };
     rows.row(what, cpu_time() - start, &note);
-    (shared, next)
+    (index, next)
 }
 
 /// Measures passes over a cluster; `tenth` has the times for a tenth of it.

@@ -29,7 +29,9 @@ async fn newly_joined_node_is_not_mistaken_for_a_removed_one() {
     let mut session = AgentSession::new(Arc::clone(&shared), worker(node_id(1)), outbox);
     let before = shared.feed.watch().borrow().clone();
     put(&store, Object::Node(Arc::new(node(1)))).await;
-    assert!(before.view.cluster.is_some() && before.view.node(node_id(1)).is_none());
+    assert!(
+        before.index.view().cluster.is_some() && before.index.view().node(node_id(1)).is_none()
+    );
     session.update(&before, 0).await.unwrap();
 
     let delete = Change::Delete { key: ObjectKey::Node(node_id(1)), expect: Precondition::Any };

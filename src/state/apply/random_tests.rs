@@ -12,9 +12,9 @@ use crate::domain::container::SecretReference;
 use crate::domain::service::{EndpointSpec, PortConfig, PublishMode};
 use crate::domain::task::Slot;
 use crate::domain::{AssignmentSet, Service, ServiceSpec, Timestamp};
-use crate::state::assignment::{self, Assignments};
+use crate::state::assignment::{self, AssignmentIndex, Assignments};
 use crate::state::fixtures::*;
-use crate::state::{IpAddressOwner, Table, View, endpoints};
+use crate::state::{IpAddressOwner, Table, View};
 
 fn spec(kind: u8) -> ServiceSpec {
     let mut spec = ServiceSpec::default();
@@ -51,9 +51,9 @@ fn any_object() -> impl Strategy<Value = Object> {
         let (id, current, removing, name) = it;
         Object::from(Service { removing, name: format!("n{name}"), ..service(id, current) })
     });
-    let part = (1..4u8, 1..3u8).prop_map(|(node, addr)| {
-        let gateway = std::net::Ipv4Addr::new(10, 1, 0, addr);
-        Object::from(crate::domain::NetworkNode { gateway, ..part(1, node) })
+    let part = (1..3u8, 1..4u8, 1..3u8).prop_map(|(network, node, addr)| {
+        let gateway = std::net::Ipv4Addr::new(10, network, 0, addr);
+        Object::from(crate::domain::NetworkNode { gateway, ..part(network, node) })
     });
     prop_oneof![
         4 => any_task().prop_map(Object::from),
@@ -179,26 +179,29 @@ proptest! {
     fn assignment_diffs_converge_on_the_state(log in vec(vec(any_change(), 1..4), 1..25)) {
         let mut state = small();
         let view = View::new(state.clone());
-        let mut index = endpoints::all(&view, None);
+        let mut index = AssignmentIndex::new(&view);
         let nodes = [1, 2, 3].map(node_id);
-        let mut known = nodes.map(|node| assignment::for_node(node, &view, &index));
+        let mut known = nodes.map(|node| assignment::for_node(node, &index));
         let received = |all: &Assignments| {
             let whole = all.since(None, &all.shared().since(None));
             AssignmentSet::default().after(whole).unwrap()
         };
         let mut agents = known.each_ref().map(received);
-        for changes in log {
+        for (step, changes) in log.into_iter().enumerate() {
             if commit(&mut state, changes).0.is_err() {
                 continue;
             }
             let view = View::new(state.clone());
-            let anew = endpoints::all(&view, None);
-            index = endpoints::all(&view, Some(&index));
-            prop_assert_eq!(rows(&index.sets), rows(&anew.sets));
-            prop_assert_eq!(rows(&index.networks), rows(&anew.networks));
-            prop_assert_eq!(rows(&index.peers), rows(&anew.peers));
-            for (at, node) in nodes.into_iter().enumerate() {
-                let next = known[at].updated(&view, &index);
+            let anew = AssignmentIndex::new(&view);
+            index.update_tasks(&view);
+            index.update_endpoints();
+            let (updated, fresh) = (index.endpoints(), anew.endpoints());
+            prop_assert_eq!(rows(&updated.sets), rows(&fresh.sets));
+            prop_assert_eq!(rows(&updated.networks), rows(&fresh.networks));
+            prop_assert_eq!(rows(&updated.peers), rows(&fresh.peers));
+            // Slow sessions skip versions of the index.
+            for (at, node) in nodes.into_iter().enumerate().filter(|(at, _)| step % (at + 1) == 0) {
+                let next = known[at].updated(&index);
                 let changes_to_shared = next.shared().since(Some(known[at].shared()));
                 let diff = next.since(Some(&known[at]), &changes_to_shared);
                 if diff.is_empty() {
@@ -207,7 +210,7 @@ proptest! {
                     agents[at].apply(diff).unwrap();
                     known[at] = next;
                 }
-                let whole = received(&assignment::for_node(node, &view, &anew));
+                let whole = received(&assignment::for_node(node, &anew));
                 let agent = &agents[at];
                 prop_assert_eq!(&agent.items, &whole.items);
                 prop_assert_eq!(rows(&agent.endpoints), rows(&whole.endpoints));

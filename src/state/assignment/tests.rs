@@ -24,7 +24,7 @@ fn done(state: &mut State, changes: Vec<Change>) {
 
 fn world(state: &State, node: u8) -> AssignmentSet {
     let view = View::new(state.clone());
-    let all = for_node(node_id(node), &view, &endpoints::all(&view, None));
+    let all = for_node(node_id(node), &AssignmentIndex::new(&view));
     AssignmentSet::default().after(all.since(None, &all.shared().since(None))).unwrap()
 }
 
@@ -303,6 +303,28 @@ fn a_nodes_own_reports_do_not_come_back() {
     let report = Change::ReportTask { task: task_id(1), node: node_id(1), status: status.into() };
     done(&mut state, vec![report]);
     assert!(before.diff(&world(&state, 1)).is_empty());
+}
+
+#[test]
+fn a_change_recomputes_only_the_nodes_that_it_concerns() {
+    let mut state = small();
+    done(&mut state, vec![create(service(2, 1)), create(version(2, 1, ServiceSpec::default()))]);
+    let running = |number| create(placed(number, number, number, TaskState::Running));
+    done(&mut state, vec![running(1), running(2)]);
+    let mut index = AssignmentIndex::new(&View::new(state.clone()));
+    let mut known = [1, 2].map(|node| for_node(node_id(node), &index));
+    let mut recomputed = |change| {
+        done(&mut state, vec![change]);
+        index.update_tasks(&View::new(state.clone()));
+        known.each_mut().map(|known| {
+            let earlier = std::mem::replace(known, known.updated(&index));
+            !Arc::ptr_eq(&earlier.own, &known.own)
+        })
+    };
+    assert_eq!(recomputed(create(placed(3, 2, 1, TaskState::Running))), [true, false]);
+    assert_eq!(recomputed(create(version(1, 2, ServiceSpec::default()))), [true, false]);
+    assert_eq!(recomputed(create(node(9))), [false, false]);
+    assert_eq!(recomputed(create(secret(1))), [true, true]);
 }
 
 fn item() -> impl Strategy<Value = AssignmentItem> {

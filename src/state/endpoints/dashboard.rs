@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{EndpointIndex, add_proxy_settings, set};
+use super::{EndpointIndex, add_proxy_settings};
 use crate::domain::ServiceId;
 use crate::domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
 use crate::domain::route::dashboard::DASHBOARD_SERVICE;
@@ -18,7 +18,7 @@ pub(super) fn update(index: &mut EndpointIndex, before: &View) {
     let network_of = |view: &View| view.cluster.as_ref().map(|cluster| cluster.default_network);
     let current = network_of(&index.view);
     if let Some(former) = network_of(before).filter(|former| Some(*former) != current) {
-        set(&mut index.sets, (former, DASHBOARD_ID), None);
+        index.sets.set((former, DASHBOARD_ID), None);
     }
     let Some(network) = current else { return };
     let endpoint_set = index.view.dashboard_labels().map(|mut routes| {
@@ -40,5 +40,5 @@ pub(super) fn update(index: &mut EndpointIndex, before: &View) {
             rules: Vec::new(),
         }
     });
-    set(&mut index.sets, (network, DASHBOARD_ID), endpoint_set);
+    index.sets.set((network, DASHBOARD_ID), endpoint_set);
 }

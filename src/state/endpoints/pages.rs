@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{EndpointIndex, set};
+use super::EndpointIndex;
 use crate::domain::route::{ROUTE_PAGE, candidate_names};
 use crate::domain::{Config, ConfigId, ServiceId};
 use crate::state::View;
@@ -34,7 +34,7 @@ pub(super) fn update(index: &mut EndpointIndex, before: &View, touched: &BTreeSe
     let former: Vec<ConfigId> = index.pages.iter().map(|(id, _)| *id).collect();
     for id in former.into_iter().chain(found.iter().copied()) {
         let config = view.configs.get(&id).filter(|_| found.contains(&id));
-        set(&mut index.pages, id, config.map(|it| Config::clone(it)));
+        index.pages.set(id, config.map(|it| Config::clone(it)));
     }
 }
 
