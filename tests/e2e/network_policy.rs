@@ -59,8 +59,11 @@ pub(crate) fn check_enforcement(lab: &Lab) {
     assert_eq!(net("test api db:5432").out, "yes: allow api --to db:5432");
     let no = net("test shop db:5432");
     assert!(!no.ok && no.err.contains("no: not matched by any allow rule"), "{no:?}");
-    let refused = net("refused").out;
-    assert!(refused.contains("shop") && refused.contains("db:5432/tcp"), "{refused}");
+    // A node that is too busy to respond within a second is missing from the list.
+    lab.until("the denied connection is listed", || {
+        let refused = net("refused").out;
+        refused.contains("shop") && refused.contains("db:5432/tcp")
+    });
     done("deny outside --to db");
     lab.until("visitors are refused", || visitor().is_empty());
 

@@ -68,7 +68,7 @@ browserTest("an edit respects a concurrent change, and a failed one is rolled ba
   await act(page, "Roll back to the previous version", "+ Env.MODE: blue");
   await page.getByText("rolled back", { exact: true }).waitFor();
   await screenshot(page, "service-rolled-back");
-  assert.equal(await page.locator("#content .badge.bad").count(), 0);
+  await until("no failure is shown", async () => (await page.locator("#content .badge.bad").count()) === 0);
   assert.equal((await inspect(name)).Spec.Labels.team, "a");
 });
 
