@@ -3,7 +3,7 @@
 
 mod staying;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use staying::{RebalanceObstacle, UnmovedTasks};
 
@@ -16,7 +16,7 @@ use crate::domain::service::placement::spread::{self, SpreadConstraint};
 use crate::domain::service::policy::RestartCondition;
 use crate::domain::task::Slot;
 use crate::domain::volume::mount::VolumeAffinity;
-use crate::domain::{Node, NodeId, Service, ServiceId};
+use crate::domain::{Node, NodeId, Service, ServiceId, ServiceSpec};
 
 /// A proposed move of a task to another node, to balance the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl<'a> TaskDistribution<'a> {
             let Some(node) = task.node else { continue };
             slots.entry(node).or_default().push((task.meta.created_at, task.slot));
         }
-        let levels = spread::levels(spec, &SpreadConstraint::all_of(spec).unwrap_or_default());
+        let levels = spread_levels(spec);
         let rows = state.nodes.values().map(|node| {
             let mut slots = slots.remove(&node.id).unwrap_or_default();
             slots.sort_unstable();
@@ -166,6 +166,11 @@ impl<'a> TaskDistribution<'a> {
     }
 }
 
+/// The node labels by which a service's tasks are spread, outermost first.
+fn spread_levels(spec: &ServiceSpec) -> Vec<String> {
+    spread::levels(spec, &SpreadConstraint::all_of(spec).unwrap_or_default())
+}
+
 /// The outcome of planning a rebalance.
 struct RebalancePlan<'a> {
     moves: Vec<TaskMove>,
@@ -180,10 +185,21 @@ impl State {
     /// The first move that would make a service's spread more even.
     #[must_use]
     pub fn first_rebalancing_move(&self, service: &Service) -> Option<TaskMove> {
-        if self.rebalance_obstacle(service).is_some() {
+        if self.rebalance_obstacle(service).is_some() || self.has_at_most_one_task_per_node(service)
+        {
             return None;
         }
         TaskDistribution::new(self, service, &BTreeMap::new())?.spread()
+    }
+
+    /// Whether a service is spread over single nodes, of which none has two of its tasks. No move can improve that, and
+    /// finding it out takes no look at the other nodes.
+    fn has_at_most_one_task_per_node(&self, service: &Service) -> bool {
+        let Some(spec) = self.current_spec(service) else { return false };
+        let mut used = BTreeSet::new();
+        let mut nodes =
+            self.tasks_of(service.id).filter(|it| it.is_live()).filter_map(|it| it.node);
+        spread_levels(spec).is_empty() && nodes.all(|node| used.insert(node))
     }
 
     /// All moves that balance the cluster: first those that even out each service's spread, then those that fill nodes
