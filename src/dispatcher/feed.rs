@@ -5,22 +5,19 @@
 //! nodes with every task that starts or ends, so their updates are rate-limited, and each diff is computed once for all
 //! sessions that need it.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
 
+use super::shared_diffs::EncodedSharedDiffs;
 use crate::domain::Node;
 use crate::domain::node::ManagerStatus;
 use crate::env::{AsyncTaskScope, Clock, Env, Instant};
 use crate::raft::Store;
-use crate::state::assignment::{
-    AssignmentIndex, NetworkWideAssignmentDiff, NetworkWideAssignments,
-};
+use crate::state::assignment::AssignmentIndex;
 use crate::state::{State, View};
-use crate::wire::assignment::encode_shared;
 use crate::wire::node::ManagerAddr;
 
 /// Maximum interval between two updates of the service endpoints that are sent to all nodes. It is short enough that the
@@ -33,12 +30,6 @@ const MIN_ENDPOINT_INTERVAL: Duration = Duration::from_millis(20);
 /// multiplied by the number of open sessions. Each snapshot wakes all sessions, so the delay leaves CPU time for Raft and
 /// lets further commits be batched.
 const DELAY_PER_SESSION: Duration = Duration::from_micros(100);
-/// Number of service endpoint diffs that are cached for each group of nodes with the same networks. More than one is
-/// kept, because new agent sessions and one or two lagging sessions need diffs from other starting points.
-const MAX_DIFFS_PER_NETWORK_SET: usize = 4;
-/// Total number of cached endpoint diffs. It is limited because each diff keeps the state snapshots from which it was
-/// computed in memory.
-const MAX_CACHED_DIFFS: usize = 32;
 
 /// A snapshot of the cluster state, with the service endpoints and manager addresses that all agent sessions need. Cheap
 /// to clone.
@@ -47,58 +38,18 @@ pub(crate) struct StateFeedSnapshot {
     pub(crate) index: AssignmentIndex,
     /// The managers an agent may connect to.
     pub(crate) managers: Arc<[ManagerAddr]>,
-    diff_cache: Arc<Mutex<VecDeque<CachedEndpointDiff>>>,
-}
-
-/// A diff of service endpoints that was computed for one agent session and is cached for the others.
-#[derive(Debug)]
-struct CachedEndpointDiff {
-    since: Option<NetworkWideAssignments>,
-    others: NetworkWideAssignments,
-    news: Arc<EndpointUpdate>,
-}
-
-/// A diff of the service endpoints that are sent to agents, with its encoded form.
-#[derive(Debug)]
-pub(crate) struct EndpointUpdate {
-    pub(crate) news: NetworkWideAssignmentDiff,
-    pub(crate) encoded: Bytes,
+    pub(super) shared_diffs: Arc<EncodedSharedDiffs>,
 }
 
 impl StateFeedSnapshot {
-    /// Returns the diff between the service endpoints that an agent session has already sent (`since`) and the current
-    /// ones (`others`). The result is cached for other sessions.
-    pub(crate) fn endpoint_update(
-        &self,
-        others: &NetworkWideAssignments,
-        since: Option<&NetworkWideAssignments>,
-    ) -> Arc<EndpointUpdate> {
-        // Sessions that need the diff during its computation wait for the lock instead of computing it again.
-        let mut diff_cache = self.diff_cache.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = diff_cache.iter().find(|it| it.others == *others && it.since.as_ref() == since);
-        if let Some(cached) = known {
-            return Arc::clone(&cached.news);
-        }
-        let news = others.since(since);
-        let encoded = encode_shared(&news);
-        let news = Arc::new(EndpointUpdate { news, encoded });
-        let (others, since) = (others.clone(), since.cloned());
-        let mut alike = 0;
-        diff_cache.retain(|it| {
-            let is_alike = it.others.is_of_same_networks(&others);
-            alike += usize::from(is_alike);
-            !is_alike || alike < MAX_DIFFS_PER_NETWORK_SET
-        });
-        diff_cache.truncate(MAX_CACHED_DIFFS - 1);
-        diff_cache.push_front(CachedEndpointDiff { since, others, news: Arc::clone(&news) });
-        news
-    }
-
     fn next(&self, index: AssignmentIndex) -> Self {
         let managers = managers(index.view());
         let is_same = *self.managers == *managers;
         let managers = if is_same { Arc::clone(&self.managers) } else { managers.into() };
-        Self { index, managers, diff_cache: Arc::clone(&self.diff_cache) }
+        let has_same_endpoints = Arc::ptr_eq(index.endpoints(), self.index.endpoints());
+        let shared_diffs =
+            if has_same_endpoints { Arc::clone(&self.shared_diffs) } else { Arc::default() };
+        Self { index, managers, shared_diffs }
     }
 }
 

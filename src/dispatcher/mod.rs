@@ -25,6 +25,7 @@ mod logs;
 mod node_report;
 mod pulled_images;
 mod session;
+mod shared_diffs;
 mod status;
 mod trust;
 mod tunnel_port;

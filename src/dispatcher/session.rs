@@ -427,18 +427,18 @@ impl AgentSession {
             None => assignment::for_node(self.peer.node, &frame.index),
         };
         let sent = self.sent.as_ref();
-        let told = frame.endpoint_update(next.shared(), sent.map(Assignments::shared));
+        let sent_shared = sent.map(Assignments::shared);
         let message = if self.takes_shared
             && !self.shared.env.faults.has(InjectedBug::EndpointsKept)
         {
             let own = self
                 .with_injected_bugs(next.since(sent, &NetworkWideAssignmentDiff::default()), view);
-            let is_news = !own.is_empty() || !told.encoded.is_empty();
-            let shared = told.encoded.clone();
+            let shared = frame.shared_diffs.between(sent_shared, next.shared());
+            let is_news = !own.is_empty() || !shared.is_empty();
             is_news.then(|| types::AssignmentDiff { shared, ..(&own).into() })
         } else {
             let diff = next.with_full_endpoint_sets(
-                self.with_injected_bugs(next.since(sent, &told.news), view),
+                self.with_injected_bugs(next.since(sent, &next.shared().since(sent_shared)), view),
             );
             (!diff.is_empty()).then(|| (&diff).into())
         };

@@ -7,19 +7,18 @@
 //! it: a task is sent without revisions, and with the status `Assigned` until it has ended.
 
 mod index;
+mod shared;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use self::index::AssignmentIndex;
-use self::index::{Generation, NetworkMembership};
+use self::index::Generation;
+pub use self::shared::{NetworkWideAssignmentDiff, NetworkWideAssignments, SectionDiffCache};
 use super::View;
-use super::endpoints::EndpointIndex;
 use crate::domain::backup::plan::BackupPlan;
-use crate::domain::network::endpoint::EndpointsChange;
 use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
 use crate::domain::{
-    AssignmentSet, Meta, NetworkId, NodeId, Position, SpecVersion, Task, TaskState, TaskStatus,
+    AssignmentSet, Meta, NodeId, Position, SpecVersion, Task, TaskState, TaskStatus,
 };
 
 /// Everything that the managers send to one node's agent, such as its tasks, secrets and network endpoints, derived from
@@ -35,26 +34,6 @@ pub struct Assignments {
     /// The node's tasks with their spec versions, secrets and configs.
     own: Arc<AssignmentSet>,
     shared: NetworkWideAssignments,
-}
-
-/// The assignment items that a node shares with the other nodes of its networks, such as endpoints and peers. They may
-/// come from a slightly older state snapshot than the node's own tasks.
-#[derive(Clone, Debug, Default)]
-pub struct NetworkWideAssignments {
-    membership: Arc<NetworkMembership>,
-    index: Arc<EndpointIndex>,
-}
-
-/// The changes to the assignment items that nodes share. The diff is the same for all nodes that are in the same networks
-/// and last received the same state.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct NetworkWideAssignmentDiff {
-    /// The shared assignment items, such as endpoint sets and peer nodes, that are new or have changed.
-    pub put: Vec<AssignmentItem>,
-    /// The keys of the shared assignment items, such as endpoint sets and peer nodes, that were removed.
-    pub remove: Vec<AssignmentItemKey>,
-    /// Incremental changes to services' endpoint sets in which only the member tasks have changed.
-    pub endpoints: Vec<EndpointsChange>,
 }
 
 /// Computes a node's assignments.
@@ -131,6 +110,14 @@ impl Assignments {
             Some(earlier) => earlier.own.diff(&self.own),
             None => self.own.complete(),
         };
+        // The shared diff is the same for many nodes, so it may remove a secret or config that a task of this one still needs.
+        // Agents apply removals first.
+        let was_shared = |it: &AssignmentItem| {
+            earlier.is_some_and(|earlier| earlier.shares(&it.key())) && !self.shares(&it.key())
+        };
+        let secrets = self.own.secrets().cloned().map(AssignmentItem::Secret);
+        let configs = self.own.configs().cloned().map(AssignmentItem::Config);
+        diff.put.extend(secrets.chain(configs).filter(was_shared));
         diff.put.extend_from_slice(&others.put);
         diff.remove.extend_from_slice(&others.remove);
         diff.endpoints.extend_from_slice(&others.endpoints);
@@ -161,100 +148,6 @@ impl Assignments {
     #[must_use]
     pub fn shares(&self, key: &AssignmentItemKey) -> bool {
         self.shared.item(key).is_some()
-    }
-}
-
-/// Two values are equal if they have the same networks and encryption support, and their state snapshots have the same
-/// Raft log position.
-impl PartialEq for NetworkWideAssignments {
-    fn eq(&self, other: &Self) -> bool {
-        let position = |it: &Self| it.index.view.position;
-        position(self) == position(other) && self.is_of_same_networks(other)
-    }
-}
-
-impl NetworkWideAssignments {
-    /// Whether two nodes are in the same networks and have the same encryption support.
-    #[must_use]
-    pub fn is_of_same_networks(&self, other: &Self) -> bool {
-        self.membership == other.membership
-    }
-
-    /// Returns the changes since an earlier state to the assignment items that nodes share, such as endpoint sets and
-    /// peers; all items if there is no earlier state. If only the tasks of an endpoint set changed, the diff holds just
-    /// that incremental change.
-    #[must_use]
-    pub fn since(&self, earlier: Option<&Self>) -> NetworkWideAssignmentDiff {
-        let Some(earlier) = earlier else { return self.since(Some(&Self::default())) };
-        let mut diff = NetworkWideAssignmentDiff::default();
-        for key in earlier.touched(self) {
-            match (earlier.item(&key), self.item(&key)) {
-                (Some(item), Some(new)) if item.same(&new) => {}
-                (Some(AssignmentItem::Endpoints(set)), Some(AssignmentItem::Endpoints(new))) => {
-                    match set.change(&new) {
-                        Some(change) => diff.endpoints.push(change),
-                        None => diff.put.push(AssignmentItem::Endpoints(new)),
-                    }
-                }
-                (_, Some(new)) => diff.put.push(new),
-                (Some(_), None) => diff.remove.push(key),
-                (None, None) => {}
-            }
-        }
-        diff
-    }
-
-    /// Returns the keys of the shared assignment items that may differ between this state snapshot and `next`.
-    fn touched(&self, next: &Self) -> BTreeSet<AssignmentItemKey> {
-        let mut keys = self.index.differences(&next.index);
-        let (before, now, index) = (&self.membership, &next.membership, &next.index);
-        if before == now {
-            return keys;
-        }
-        let [before_networks, now_networks] =
-            [before, now].map(|it| it.networks.iter().copied().collect::<BTreeSet<NetworkId>>());
-        for &network in before_networks.symmetric_difference(&now_networks) {
-            keys.insert(AssignmentItemKey::Network(network));
-            let gateways = index.view.nodes_in(network);
-            keys.extend(gateways.map(|it| AssignmentItemKey::NetworkNode(network, it.node)));
-            let sets = index.sets_in(network);
-            keys.extend(sets.map(|it| AssignmentItemKey::Endpoints(network, it.service)));
-        }
-        if (before.has_key, before.networks.is_empty()) != (now.has_key, now.networks.is_empty()) {
-            keys.extend(index.peers.iter().map(|(node, _)| AssignmentItemKey::Peer(*node)));
-        }
-        keys
-    }
-
-    fn item(&self, key: &AssignmentItemKey) -> Option<AssignmentItem> {
-        let (NetworkMembership { networks, has_key }, index) = (&*self.membership, &self.index);
-        let parts = &index.view.network_nodes;
-        let has = |network: &NetworkId| networks.binary_search(network).is_ok();
-        match key {
-            AssignmentItemKey::Network(id) if has(id) => {
-                index.networks.get(id).cloned().map(AssignmentItem::Network)
-            }
-            AssignmentItemKey::NetworkNode(network, node) if has(network) => {
-                parts.get(&(*network, *node)).cloned().map(AssignmentItem::NetworkNode)
-            }
-            // Every node is a peer, so that the network policy can distinguish hosts from external addresses. But a node
-            // of an older release would send in the clear to peers behind NAT.
-            AssignmentItemKey::Peer(node) if !networks.is_empty() => {
-                let peer = index.peers.get(node);
-                let peer = peer.filter(|it| *has_key || it.nat.is_none() || it.key.is_none());
-                peer.cloned().map(AssignmentItem::Peer)
-            }
-            AssignmentItemKey::Endpoints(network, service) if has(network) => {
-                index.sets.get(&(*network, *service)).cloned().map(AssignmentItem::Endpoints)
-            }
-            AssignmentItemKey::Secret(id) => {
-                index.proxy_secrets.get(id).cloned().map(AssignmentItem::Secret)
-            }
-            AssignmentItemKey::Config(id) => {
-                index.pages.get(id).cloned().map(AssignmentItem::Config)
-            }
-            _ => None,
-        }
     }
 }
 

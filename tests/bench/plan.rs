@@ -8,6 +8,7 @@
     reason = "a benchmark measures real time and prints"
 )]
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -30,9 +31,10 @@ use swarm::domain::{
     Cluster, ClusterId, Format, Meta, Network, NetworkId, Node, NodeId, Position, Service,
     ServiceId, ServiceSpec, Task, TaskState, TaskStatus, Timestamp,
 };
+use swarm::health::{self, HealthInputs, LocalNodeStatus};
 use swarm::planner::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Plan, Planner};
 use swarm::state::assignment::{
-    AssignmentIndex, Assignments, NetworkWideAssignmentDiff, NetworkWideAssignments, for_node,
+    AssignmentIndex, Assignments, NetworkWideAssignmentDiff, SectionDiffCache, for_node,
 };
 use swarm::state::{Change, Command, Event, Object, ObjectKey, Precondition, State, View, apply};
 
@@ -330,18 +332,16 @@ fn compute_assignments(
         earlier(node).map_or_else(|| for_node(*node, &index), |earlier| earlier.updated(&index))
     };
     let next: AssignmentsByNode = state.nodes.iter().map(|(id, _)| (*id, compute(id))).collect();
-    // As in the dispatcher, all nodes that are in the same networks are sent one buffer with the shared items.
-    let mut groups: Vec<&NetworkWideAssignments> = Vec::new();
-    let (mut own, mut shared) = (0, 0);
+    // As in the dispatcher, each section of the shared items is computed once.
+    let (mut sections, shared, mut own) = (SectionDiffCache::default(), Cell::new(0), 0);
+    let count = |diff: NetworkWideAssignmentDiff| {
+        shared.set(shared.get() + diff.put.len() + diff.endpoints.len());
+    };
     for (node, it) in &next {
-        if !groups.iter().any(|group| group.is_of_same_networks(it.shared())) {
-            let diff = it.shared().since(earlier(node).map(Assignments::shared));
-            shared += diff.put.len() + diff.endpoints.len();
-            groups.push(it.shared());
-        }
+        sections.diffs(it.shared(), earlier(node).map(Assignments::shared), count);
         own += it.since(earlier(node), &NetworkWideAssignmentDiff::default()).put.len();
     }
-    let note = format!("{} agents, {own} items of their own, {shared} shared", next.len());
+    let note = format!("{} agents, {own} items of their own, {} shared", next.len(), shared.get());
     let what = if known.is_some() {
         "the same, and the differences, one task failed"
     } else {
@@ -373,19 +373,48 @@ fn measure(size: &Size, tenth: Option<Times>) -> Times {
     let before = compute_assignments(&mut rows, &state, None);
     let (one, time) = fail_one(&mut planner, &mut state);
     rows.row("dirty pass, one task failed", time, &format!("{} changes", count(&one)));
-    compute_assignments(&mut rows, &state, Some(before));
+    let (index, _) = compute_assignments(&mut rows, &state, Some(before));
     run_all(&mut state, one);
 
-    let lost = state.nodes.values().next().unwrap().id;
-    let mut facts = observed(&state, 5);
+    check_health(&mut rows, &state);
+
+    let (plan, time) = lose_nodes(&mut planner.clone(), &state, 1);
+    rows.row("a node is lost, its tasks are replaced", time, &format!("{} changes", count(&plan)));
+    let tenth = state.nodes.len().div_ceil(10);
+    let (plan, time) = lose_nodes(&mut planner, &state, tenth);
+    rows.row("a tenth of the nodes is lost", time, &format!("{} changes", count(&plan)));
+    let (mut index, start) = (index, cpu_time());
+    let applying = run_all(&mut state, plan);
+    index.update_tasks(&View::new(state));
+    index.update_endpoints();
+    rows.row("apply that plan, too", applying, "");
+    rows.row("what all nodes share after that", cpu_time() - start - applying, "");
+    rows.times
+}
+
+/// Plans after the leases of some nodes have expired.
+fn lose_nodes(planner: &mut Planner, state: &State, count: usize) -> (Plan, Duration) {
+    let mut facts = observed(state, 5);
     facts.now = facts.now.after(Duration::from_secs(10));
     facts.leases.values_mut().for_each(|lease| lease.renewed_at = facts.now);
-    facts.leases.remove(&lost);
     let mut dirty = ObjectsToReplan::none();
-    dirty.mark(ObjectKey::Node(lost));
-    let (plan, time) = timed(&mut planner, &state, &facts, &dirty);
-    rows.row("a node is lost, its tasks are replaced", time, &format!("{} changes", count(&plan)));
-    rows.times
+    for (lost, _) in state.nodes.iter().take(count) {
+        facts.leases.remove(lost);
+        dirty.mark(ObjectKey::Node(*lost));
+    }
+    timed(planner, state, &facts, &dirty)
+}
+
+/// Measures the alarms, which every manager evaluates periodically, and the report of `swarm status`.
+fn check_health(rows: &mut Rows, state: &State) {
+    let local = LocalNodeStatus::default();
+    let inputs = HealthInputs { now: state.clock, local: &local, state: Some(state) };
+    let start = cpu_time();
+    let alarms = health::alarms(&inputs);
+    rows.row("evaluate the alarms", cpu_time() - start, &format!("{} alarms", alarms.len()));
+    let start = cpu_time();
+    let report = health::report(&inputs, &[]);
+    rows.row("the report of `swarm status`", cpu_time() - start, &report.verdict);
 }
 
 impl Size {
@@ -569,10 +598,15 @@ fn main() {
     for size in all.iter().filter(|size| is_wanted(&size.title())) {
         measure(size, None);
     }
-    let large = plain(5_000, 1_000, 100);
-    if is_wanted(&large.title()) {
-        let tenth = measure(&plain(500, 100, 100), None);
-        measure(&large, Some(tenth));
+    let with_networks = |networks, size| Size { networks, ..size };
+    for (tenth, large) in [
+        (plain(500, 100, 100), plain(5_000, 1_000, 100)),
+        (with_networks(20, plain(500, 500, 30)), with_networks(200, plain(5_000, 5_000, 30))),
+    ] {
+        if is_wanted(&large.title()) {
+            let tenth = measure(&tenth, None);
+            measure(&large, Some(tenth));
+        }
     }
     for (title, run) in [("rates", rates as fn()), ("change", one_change), ("evictions", evictions)]
     {

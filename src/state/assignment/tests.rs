@@ -14,7 +14,7 @@ use crate::domain::service::EndpointMode;
 use crate::domain::{
     Cluster, Node, Position, Revision, Service, ServiceSpec, TaskStatus, Timestamp,
 };
-use crate::state::endpoints;
+use crate::state::endpoints::{self, EndpointIndex};
 use crate::state::fixtures::*;
 use crate::state::{Change, Precondition, State};
 
@@ -107,6 +107,30 @@ fn the_page_of_a_route_goes_to_all_nodes_as_soon_as_it_is_there() {
     assert_eq!(after.pages.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [config_id(2)]);
     let set = world(&state, 3);
     assert_eq!(set.configs().map(|it| it.id).collect::<Vec<_>>(), [config_id(2)]);
+}
+
+#[test]
+fn a_task_keeps_its_config_when_the_reverse_proxy_stops_using_it() {
+    let mut state = small();
+    let labels = [(ROUTE_PAGE.to_owned(), "config1".to_owned())].into();
+    let mut spec = ServiceSpec::default();
+    let mounted =
+        ConfigReference { file: None, config_id: config_id(1), config_name: String::new() };
+    spec.task_template.container_spec.configs.push(mounted);
+    let with_page = version(2, 1, ServiceSpec { labels, ..spec.clone() });
+    done(&mut state, vec![create(config(1)), create(service(2, 1)), create(with_page)]);
+    done(&mut state, vec![create(placed(1, 2, 1, TaskState::Running))]);
+    let assignments =
+        |state: &State| for_node(node_id(1), &AssignmentIndex::new(&View::new(state.clone())));
+    let (before, mut agent) = (assignments(&state), world(&state, 1));
+    done(&mut state, vec![create(version(2, 2, spec)), put(service(2, 2), Precondition::Present)]);
+    let after = assignments(&state);
+    // The agent joins its own diff and the shared one, which it receives side by side.
+    let mut diff = after.since(Some(&before), &NetworkWideAssignmentDiff::default());
+    diff.remove.extend(after.shared().since(Some(before.shared())).remove);
+    assert_eq!(diff.remove, [AssignmentItemKey::Config(config_id(1))]);
+    agent.apply(diff).unwrap();
+    assert!(agent.config(config_id(1)).is_some());
 }
 
 #[test]

@@ -1,0 +1,234 @@
+//! The assignment items that several nodes share. They are divided into sections, such as one for each network, so that a
+//! change is compared and encoded once, whichever combinations of networks the nodes are in.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::index::NetworkMembership;
+use crate::domain::network::endpoint::EndpointsChange;
+use crate::domain::node::assignment::{AssignmentItem, AssignmentItemKey};
+use crate::domain::{NetworkId, Position};
+use crate::state::endpoints::EndpointIndex;
+
+/// The assignment items that a node shares with the other nodes of its networks, such as endpoints and peers. They may
+/// come from a slightly older state snapshot than the node's own tasks.
+#[derive(Clone, Debug)]
+pub struct NetworkWideAssignments {
+    pub(super) membership: Arc<NetworkMembership>,
+    pub(super) index: Arc<EndpointIndex>,
+}
+
+/// Changes to the assignment items that nodes share.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NetworkWideAssignmentDiff {
+    /// The shared assignment items, such as endpoint sets and peer nodes, that are new or have changed.
+    pub put: Vec<AssignmentItem>,
+    /// The keys of the shared assignment items, such as endpoint sets and peer nodes, that were removed.
+    pub remove: Vec<AssignmentItemKey>,
+    /// Incremental changes to services' endpoint sets in which only the member tasks have changed.
+    pub endpoints: Vec<EndpointsChange>,
+}
+
+/// The diffs that lead to one version of the endpoint index, each in its encoded form `E`.
+#[derive(Debug, Default)]
+pub struct SectionDiffCache<E> {
+    /// The position of that version of the endpoint index.
+    position: Position,
+    /// All items of the sections that are new to some node.
+    complete: BTreeMap<AssignmentSection, E>,
+    /// The sections that have changed, by the position of the earlier version.
+    changes: BTreeMap<Position, BTreeMap<AssignmentSection, E>>,
+}
+
+/// A part of the shared assignment items that a node gets either whole or not at all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum AssignmentSection {
+    /// The reverse proxy's secrets and error pages.
+    ReverseProxy,
+    /// All nodes, so that the network policy can distinguish hosts from external addresses.
+    Peers,
+    /// The peers of a node without a WireGuard key. It is of an older release, and would send in the clear to nodes behind NAT.
+    PeersWithoutNat,
+    /// A network with its gateways and endpoint sets.
+    Network(NetworkId),
+}
+
+impl<E: Clone> SectionDiffCache<E> {
+    /// Returns the encoded diffs that together turn a node's `earlier` shared items into those of `now`.
+    pub fn diffs(
+        &mut self,
+        now: &NetworkWideAssignments,
+        earlier: Option<&NetworkWideAssignments>,
+        encode: impl Fn(NetworkWideAssignmentDiff) -> E,
+    ) -> Vec<E> {
+        if self.position != now.position() {
+            let (complete, changes) = (BTreeMap::new(), BTreeMap::new());
+            *self = Self { position: now.position(), complete, changes };
+        }
+        let mut diffs = Vec::new();
+        if let Some(earlier) = earlier {
+            let changes = self.changes.entry(earlier.position()).or_insert_with(|| {
+                let changes = changes_by_section(&earlier.index, &now.index).into_iter();
+                changes.map(|(section, diff)| (section, encode(diff))).collect()
+            });
+            let kept = now.sections().filter(|it| earlier.has(*it));
+            diffs.extend(kept.filter_map(|section| changes.get(&section).cloned()));
+            let left = earlier.sections().filter(|it| !now.has(*it));
+            let keys = left.flat_map(|section| section.items(&earlier.index)).map(|it| it.key());
+            let remove: Vec<_> = keys.filter(|key| now.item(key).is_none()).collect();
+            if !remove.is_empty() {
+                diffs.push(encode(NetworkWideAssignmentDiff { remove, ..Default::default() }));
+            }
+        }
+        for section in now.sections().filter(|it| earlier.is_none_or(|earlier| !earlier.has(*it))) {
+            let complete = self.complete.entry(section).or_insert_with(|| {
+                encode(NetworkWideAssignmentDiff {
+                    put: section.items(&now.index),
+                    ..Default::default()
+                })
+            });
+            diffs.push(complete.clone());
+        }
+        diffs
+    }
+}
+
+/// Two values are equal if they have the same sections, and their state snapshots have the same Raft log position.
+impl PartialEq for NetworkWideAssignments {
+    fn eq(&self, other: &Self) -> bool {
+        self.position() == other.position() && self.membership == other.membership
+    }
+}
+
+impl NetworkWideAssignments {
+    /// Returns the changes since an earlier state in one diff, without a cache; all items if there is no earlier state.
+    #[must_use]
+    pub fn since(&self, earlier: Option<&Self>) -> NetworkWideAssignmentDiff {
+        let mut all = NetworkWideAssignmentDiff::default();
+        for diff in SectionDiffCache::default().diffs(self, earlier, |diff| diff) {
+            all.put.extend(diff.put);
+            all.remove.extend(diff.remove);
+            all.endpoints.extend(diff.endpoints);
+        }
+        all
+    }
+
+    pub(super) fn item(&self, key: &AssignmentItemKey) -> Option<AssignmentItem> {
+        AssignmentSection::of(key).find(|it| self.has(*it))?.item(&self.index, key)
+    }
+
+    fn position(&self) -> Position {
+        self.index.view.position
+    }
+
+    fn sections(&self) -> impl Iterator<Item = AssignmentSection> {
+        use AssignmentSection::{Network, Peers, PeersWithoutNat, ReverseProxy};
+        let common = [ReverseProxy, Peers, PeersWithoutNat].into_iter().filter(|it| self.has(*it));
+        common.chain(self.membership.networks.iter().copied().map(Network))
+    }
+
+    fn has(&self, section: AssignmentSection) -> bool {
+        let NetworkMembership { networks, has_key } = &*self.membership;
+        match section {
+            AssignmentSection::ReverseProxy => true,
+            AssignmentSection::Peers => !networks.is_empty() && *has_key,
+            AssignmentSection::PeersWithoutNat => !networks.is_empty() && !has_key,
+            AssignmentSection::Network(id) => networks.binary_search(&id).is_ok(),
+        }
+    }
+}
+
+impl AssignmentSection {
+    /// The sections that may have an item with this key. A node gets at most one of them.
+    fn of(key: &AssignmentItemKey) -> impl Iterator<Item = Self> {
+        let sections = match *key {
+            AssignmentItemKey::Task(_) | AssignmentItemKey::SpecVersion(..) => [None, None],
+            AssignmentItemKey::Secret(_) | AssignmentItemKey::Config(_) => {
+                [Some(Self::ReverseProxy), None]
+            }
+            AssignmentItemKey::Peer(_) => [Some(Self::Peers), Some(Self::PeersWithoutNat)],
+            AssignmentItemKey::Network(id)
+            | AssignmentItemKey::NetworkNode(id, _)
+            | AssignmentItemKey::Endpoints(id, _) => [Some(Self::Network(id)), None],
+        };
+        sections.into_iter().flatten()
+    }
+
+    /// Looks up an item by one of this section's keys.
+    fn item(self, index: &EndpointIndex, key: &AssignmentItemKey) -> Option<AssignmentItem> {
+        let item = match *key {
+            AssignmentItemKey::Task(_) | AssignmentItemKey::SpecVersion(..) => None,
+            AssignmentItemKey::Secret(id) => {
+                index.proxy_secrets.get(&id).cloned().map(AssignmentItem::Secret)
+            }
+            AssignmentItemKey::Config(id) => {
+                index.pages.get(&id).cloned().map(AssignmentItem::Config)
+            }
+            AssignmentItemKey::Peer(id) => index.peers.get(&id).cloned().map(AssignmentItem::Peer),
+            AssignmentItemKey::Network(id) => {
+                index.networks.get(&id).cloned().map(AssignmentItem::Network)
+            }
+            AssignmentItemKey::NetworkNode(network, node) => index
+                .view
+                .network_nodes
+                .get(&(network, node))
+                .cloned()
+                .map(AssignmentItem::NetworkNode),
+            AssignmentItemKey::Endpoints(network, service) => {
+                index.sets.get(&(network, service)).cloned().map(AssignmentItem::Endpoints)
+            }
+        };
+        item.filter(|item| !self.hides(item))
+    }
+
+    fn items(self, index: &EndpointIndex) -> Vec<AssignmentItem> {
+        match self {
+            Self::ReverseProxy => {
+                let secrets = index.proxy_secrets.values().cloned().map(AssignmentItem::Secret);
+                secrets.chain(index.pages.values().cloned().map(AssignmentItem::Config)).collect()
+            }
+            Self::Peers | Self::PeersWithoutNat => {
+                let peers = index.peers.values().cloned().map(AssignmentItem::Peer);
+                peers.filter(|peer| !self.hides(peer)).collect()
+            }
+            Self::Network(id) => {
+                let network = index.networks.get(&id).cloned().map(AssignmentItem::Network);
+                let gateways = index.view.nodes_in(id).cloned().map(AssignmentItem::NetworkNode);
+                let sets = index.sets_in(id).cloned().map(AssignmentItem::Endpoints);
+                network.into_iter().chain(gateways).chain(sets).collect()
+            }
+        }
+    }
+
+    fn hides(self, item: &AssignmentItem) -> bool {
+        self == Self::PeersWithoutNat
+            && matches!(item, AssignmentItem::Peer(it) if it.nat.is_some() && it.key.is_some())
+    }
+}
+
+/// Compares two versions of the endpoint index. Sections without changes are left out. If only the tasks of an endpoint set
+/// changed, the diff holds just that incremental change.
+fn changes_by_section(
+    before: &EndpointIndex,
+    now: &EndpointIndex,
+) -> BTreeMap<AssignmentSection, NetworkWideAssignmentDiff> {
+    let mut diffs: BTreeMap<_, NetworkWideAssignmentDiff> = BTreeMap::new();
+    for key in before.differences(now) {
+        for section in AssignmentSection::of(&key) {
+            let diff = diffs.entry(section);
+            match (section.item(before, &key), section.item(now, &key)) {
+                (Some(item), Some(new)) if item.same(&new) => {}
+                (Some(AssignmentItem::Endpoints(set)), Some(AssignmentItem::Endpoints(new))) => {
+                    match set.change(&new) {
+                        Some(change) => diff.or_default().endpoints.push(change),
+                        None => diff.or_default().put.push(AssignmentItem::Endpoints(new)),
+                    }
+                }
+                (_, Some(new)) => diff.or_default().put.push(new),
+                (Some(_), None) => diff.or_default().remove.push(key),
+                (None, None) => {}
+            }
+        }
+    }
+    diffs
+}
