@@ -15,8 +15,11 @@ cp "$(command -v busybox)" "$tree/bin/busybox"
 printf 'root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n' >"$tree/etc/passwd"
 printf 'root:x:0:\nnogroup:x:65534:\n' >"$tree/etc/group"
 if [ $# -gt 0 ]; then
-    # The packages' services must not start.
-    dpkg -L "$@" >/dev/null 2>&1 || RUNLEVEL=1 apt-get install --yes --quiet --no-install-recommends "$@" >&2
+    # Tests run side by side, and dpkg lists a package's files before they are all there. The packages' services must not start.
+    {
+        flock 9
+        dpkg -L "$@" >/dev/null 2>&1 || RUNLEVEL=1 apt-get install --yes --quiet --no-install-recommends "$@" >&2 9>&-
+    } 9>/run/lock/swarm-make-image
     dpkg -L "$@" | grep '^/' | grep -Ev '/(doc|man|locale|bitcode)/|llvm' | while read -r file; do
         [ -d "$file" ] || echo "$file"
     done | xargs cp --no-dereference --parents --target-directory="$tree"
