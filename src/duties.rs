@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use crate::app::cluster_volumes::reconciler;
 use crate::app::git_sources::job::GitJobRunner;
 use crate::app::git_sources::poller;
 use crate::app::volumes::{maintenance, standby};
@@ -65,10 +66,11 @@ pub fn start_use_cases(use_cases: UseCases) {
     app.scope.spawn("full-disks", full_disks::collect_garbage(app.clone(), usage));
 }
 
-/// Starts the duties that update standby copies and finish the volume operations of lost managers.
+/// Starts the duties that update standby copies, finish the volume operations of lost managers, and call CSI plugins.
 pub(crate) fn start_volumes(app: &App) {
     app.scope.spawn("standby-copies", standby::run(app.clone()));
     app.scope.spawn("volume-maintenance", maintenance::run(app.clone()));
+    app.scope.spawn("cluster-volumes", reconciler::run(app.clone()));
 }
 
 /// Starts the duty that decides the outcome of stack deployments, and records changes that were made without one.

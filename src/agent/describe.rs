@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::csi::CsiReport;
 use super::shared_state::{NetworkStatus, SharedState};
 use crate::domain::Format;
 use crate::domain::container::resources::Resources;
@@ -31,7 +32,7 @@ pub(super) async fn run(
 ) {
     let mut engine = shared.engine.subscribe();
     let mut networks = shared.networks.subscribe();
-    let mut volumes = shared.volumes.subscribe();
+    let (mut volumes, mut csi) = (shared.volumes.subscribe(), shared.csi.subscribe());
     let mut prefetches = shared.image_prefetches.subscribe();
     let (mut node_problem, mut journal_error) =
         (shared.node_problem.subscribe(), shared.journal_error.subscribe());
@@ -58,7 +59,10 @@ pub(super) async fn run(
             ];
             let problem = problems.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
             let NetworkStatus { taken, shut, addresses, tunnel, .. } = networks.borrow().clone();
+            let CsiReport { plugins, mounted } = csi.borrow_and_update().clone();
             let whole = Description {
+                csi_plugins: plugins.into_values().collect(),
+                mounted_cluster_volumes: mounted,
                 taken_ports: taken,
                 shut,
                 addresses,
@@ -85,6 +89,7 @@ pub(super) async fn run(
                 changed = node_problem.changed() => if changed.is_err() { return },
                 changed = volumes.changed() => if changed.is_err() { return },
                 changed = journal_error.changed() => if changed.is_err() { return },
+                changed = csi.changed() => if changed.is_err() { return },
                 changed = images.changed() => if changed.is_err() { return },
                 changed = image_volumes.changed() => if changed.is_err() { return },
                 changed = prefetches.changed() => if changed.is_err() { return },

@@ -35,7 +35,10 @@ pub(super) struct LeaderContact {
 /// Whether this node is assigned an at-most-once task: one that must never run at the same time as its replacement, even
 /// during a network partition.
 pub(super) fn has_at_most_once_task(set: &AssignmentSet) -> bool {
-    set.tasks().any(|task| set.spec(task.service, task.spec).is_some_and(|it| it.spec.is_once()))
+    set.tasks().any(|task| {
+        task.has_self_fencing_volume()
+            || set.spec(task.service, task.spec).is_some_and(|it| it.spec.is_once())
+    })
 }
 
 /// Converts an instant to the milliseconds that heartbeats carry; never zero.

@@ -161,6 +161,7 @@ mod tests {
             paused: false,
             eviction: None,
             devices: Vec::new(),
+            cluster_volumes: Vec::new(),
             run: 0,
             volumes: Vec::new(),
             status: TaskStatus::default(),

@@ -76,6 +76,7 @@ impl AgentHandle {
             warn_cleanup_failed(&error);
         }
         remove_files(&self.settings.run_dir);
+        self.csi.unmount_all().await;
         // A container that could not be removed may still have an image mounted.
         if left.is_empty()
             && let Err(error) = ImageMountStore::new(&self.settings.data_dir).remove_all()

@@ -18,6 +18,7 @@ mod blobs;
 mod codec;
 mod connectivity;
 mod connector;
+mod csi;
 mod describe;
 mod directories;
 mod drain;
@@ -117,6 +118,8 @@ pub struct AgentSettings {
     pub timing: Timing,
     /// Policy of this node for mounts and privileges of containers.
     pub node_policy: NodeAdmissionPolicyEnforcer,
+    /// The sockets of the CSI plugins on this node, by the plugins' names.
+    pub csi_plugins: BTreeMap<String, PathBuf>,
 }
 
 /// The agent's dependencies: the host environment, the container engine, the manager connections and the overlay network.
@@ -155,6 +158,7 @@ pub struct AgentHandle {
     settings: Arc<AgentSettings>,
     deps: AgentDependencies,
     images: blobs::ClusterImageFetcher,
+    csi: Arc<csi::CsiPlugins>,
     scope: AsyncTaskScope,
     /// Cancellation scope of the async tasks that manage this node's containers, networks and volumes; a child of the
     /// agent's overall scope. The session with the manager runs outside of it.
@@ -188,6 +192,7 @@ pub async fn start(
     let blobs = blobs::BlobService::start(&deps, &shared, &settings.data_dir, &scope);
     let handle = AgentHandle {
         images: blobs::ClusterImageFetcher::start(blobs),
+        csi: csi::CsiPlugins::start(&deps.env, &shared, &settings, &scope),
         shared: Arc::clone(&shared),
         settings: Arc::new(settings),
         deps,
@@ -251,6 +256,7 @@ impl AgentHandle {
                 link: Arc::clone(&link),
                 scope: self.scope.child("tunnels"),
                 permits: tunnels::permits(),
+                csi: Arc::clone(&self.csi),
             },
             link,
             node: settings.node,

@@ -8,6 +8,7 @@
 mod api_socket;
 mod at_most_once;
 mod auxiliary_containers;
+mod cluster_volumes;
 mod image_mounts;
 mod lifecycle_hooks;
 mod operations;
@@ -269,7 +270,7 @@ impl TaskRunner {
             TaskRunnerOperation::Drain => {
                 let TaskRunnerContext { shared, env, timing, .. } = &*self.context;
                 // A task that runs at most once does not wait for the end of long requests.
-                let inputs = wanted.inputs.as_ref().filter(|it| !it.spec.is_once());
+                let inputs = wanted.inputs.as_ref().filter(|_| !wanted.is_once());
                 let service = inputs.map(|it| it.task.service).unwrap_or_default();
                 drain::wait(shared, env, timing, service).await;
                 self.drained = true;

@@ -151,6 +151,8 @@ pub(super) struct SharedState {
     pub(super) usage: watch::Sender<Arc<BTreeMap<String, Usage>>>,
     /// The last measurement of the file systems that hold the data directories of the node.
     pub(super) directories: watch::Sender<Vec<DirectoryDiskSpace>>,
+    /// The state of the CSI plugins, and the cluster volumes that they have mounted.
+    pub(super) csi: watch::Sender<super::csi::CsiReport>,
     /// Why the journal cannot be written; empty if it can be written.
     pub(super) journal_error: watch::Sender<String>,
     /// Wakes the session with the manager when a task status is waiting to be sent.
@@ -230,6 +232,7 @@ impl SharedState {
             task_changes: watch::Sender::default(),
             usage: watch::Sender::default(),
             directories: watch::Sender::default(),
+            csi: watch::Sender::default(),
             journal_error,
             to_send: Notify::new(),
             statuses: Mutex::new(TaskStatuses { latest: statuses, ..TaskStatuses::default() }),

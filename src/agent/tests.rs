@@ -47,6 +47,7 @@ fn task(number: u8, desired: TaskState) -> Task {
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

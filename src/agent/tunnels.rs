@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use super::connectivity::tunnel_port;
+use super::csi::CsiPlugins;
 use super::images;
 use super::ports;
 use super::volume::VolumeManager;
@@ -29,6 +30,7 @@ pub(super) struct TunnelServer {
     pub(super) link: Arc<dyn ManagerLink>,
     pub(super) scope: AsyncTaskScope,
     pub(super) permits: Arc<Semaphore>,
+    pub(super) csi: Arc<CsiPlugins>,
 }
 
 /// Creates the semaphore that limits the number of concurrent tunnels.
@@ -89,6 +91,7 @@ impl TunnelServer {
             Some(Kind::PulledImages(_)) => {
                 images::send_pulled(&*self.volumes.runtime, tunnel).await
             }
+            Some(Kind::CsiPlugin(request)) => self.csi.serve(request, tunnel).await,
             Some(Kind::Blobs(_)) => self.volumes.images.blobs.serve(tunnel).await,
             Some(Kind::VolumeSource(options)) => self.volumes.send_volume(options, tunnel).await,
             Some(Kind::VolumeTarget(options)) => self.volumes.receive_volume(options, tunnel).await,

@@ -59,9 +59,11 @@ pub(super) struct TaskAssignment {
 
 impl TaskAssignment {
     /// Whether this is an at-most-once task: one that must never run at the same time as its replacement, even during a
-    /// network partition.
+    /// network partition. That includes a task whose cluster volume moves to its replacement.
     pub(super) fn is_once(&self) -> bool {
-        self.inputs.as_ref().is_some_and(|it| it.spec.is_once())
+        self.inputs
+            .as_ref()
+            .is_some_and(|it| it.spec.is_once() || it.task.has_self_fencing_volume())
     }
 
     /// Whether the task must not start now, even if it was allowed to before.

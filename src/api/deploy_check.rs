@@ -20,7 +20,7 @@ use crate::app::payloads::{
     create_config, create_secret, update_config_labels, update_secret_labels,
 };
 use crate::app::services::{self, PullCredentials, ServiceUpdate};
-use crate::app::{App, ChangeOrigin, networks, scaling};
+use crate::app::{App, ChangeOrigin, cluster_volumes, networks, scaling};
 use crate::domain::ServiceSpec;
 use crate::state::View;
 
@@ -66,6 +66,9 @@ async fn try_step(app: &App, by: &ChangeOrigin, step: &DeployStep) -> Result<(),
             if network_spec::is_cluster_network(&body) {
                 networks::create(app, by, network_spec::read(body)?).await?;
             }
+        }
+        DeployChange::CreateClusterVolume(body) => {
+            cluster_volumes::create(app, by, &extract::typed(body.clone())?).await?;
         }
         DeployChange::CreateSecret(body) => {
             create_secret(app, by, payload(body)?).await?;

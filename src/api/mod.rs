@@ -23,6 +23,7 @@ mod autoscale;
 mod backups;
 mod capacity;
 mod cluster_images;
+mod cluster_volumes;
 mod container_list;
 mod context;
 mod convert;

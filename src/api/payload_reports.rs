@@ -116,6 +116,7 @@ fn consumer(consumer: &SecretOrConfigConsumer) -> SecretOrConfigConsumerResponse
             (Kind::Certificate, host.as_str())
         }
         Consumer::AcmeDns | Consumer::AcmeBinding | Consumer::AcmeAccount => (Kind::Acme, ""),
+        Consumer::ClusterVolume(name) => (Kind::ClusterVolume, name.as_str()),
         Consumer::GitSource(stack) => (Kind::GitSource, stack.as_str()),
     };
     SecretOrConfigConsumerResponse { kind, name: name.to_owned(), current: consumer.is_current() }

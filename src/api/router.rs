@@ -20,7 +20,7 @@ use super::error::Error;
 use super::extract::BODY_BYTES_MAX;
 use super::route_entry::ApiRoute;
 use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN, split_prefix};
-use super::{access, secret_masking, table, task_containers, websocket};
+use super::{access, cluster_volumes, secret_masking, table, task_containers, websocket};
 use crate::app::Caller;
 use crate::env::{ApiRequestClass, Env, StatusClass};
 
@@ -182,6 +182,9 @@ async fn pass_through(
     }
     if let Some(wanted) = TaskContainerQuery::from_request(&ctx, &request) {
         return wanted?.list(&ctx).await;
+    }
+    if caller.is_admin() && cluster_volumes::docker::is_volume_path(request.uri().path()) {
+        return Box::pin(cluster_volumes::docker::serve(ctx, request, version)).await;
     }
     let is_inspect = secret_masking::is_container_inspect(&request);
     let exec = ctx.execs.before(&mut request)?;

@@ -19,6 +19,17 @@ pub(super) const IMAGE_REMOVAL: Schema = &[("Node", Leaf), ("Image", Leaf)];
 /// The schema of a request to create a volume.
 pub(super) const VOLUME_CREATION: Schema =
     &[("Node", Text), ("Driver", Text), ("DriverOpts", Texts), ("Labels", Texts)];
+/// The schema of a request to create a cluster volume.
+pub(super) const CLUSTER_VOLUME: Schema = &[
+    ("Name", Text),
+    ("Driver", Text),
+    ("DriverOpts", Texts),
+    ("Labels", Texts),
+    ("ClusterVolumeSpec", Leaf),
+    ("FromSnapshot", Leaf),
+];
+/// The schema of a request to update a cluster volume: Docker's has `Spec`, and our own has `Availability`.
+pub(super) const CLUSTER_VOLUME_UPDATE: Schema = &[("Spec", Leaf), ("Availability", Text)];
 /// The schema of a request to remove a volume.
 pub(super) const VOLUME_REMOVAL: Schema = &[("Volume", Leaf), ("Force", Leaf)];
 /// The schema of an autoscaling policy (`Autoscale`), optionally with the name of its service.

@@ -12,12 +12,12 @@ use super::rest::{self, containers, document, example, policies};
 use super::route_entry::{ApiRoute, RouteAccessRule, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
-    admission_webhooks, attachments, autoscale, backups, capacity, cluster_images, dashboard,
-    deploy_check, events, explain, git_builds, git_sources, images, instances, log_stream, map,
-    metrics, network_rules, networks, nodes, one_off, payload_reports, payloads, ports, rebalance,
-    recent_events, recovery, registry_auth, remote, routes, service_actions, service_detail,
-    service_logs, services, stack_changes, stack_history, status, swarm, system, task_details,
-    tasks, terminal, usage,
+    admission_webhooks, attachments, autoscale, backups, capacity, cluster_images, cluster_volumes,
+    dashboard, deploy_check, events, explain, git_builds, git_sources, images, instances,
+    log_stream, map, metrics, network_rules, networks, nodes, one_off, payload_reports, payloads,
+    ports, rebalance, recent_events, recovery, registry_auth, remote, routes, service_actions,
+    service_detail, service_logs, services, stack_changes, stack_history, status, swarm, system,
+    task_details, tasks, terminal, usage,
 };
 use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
 use crate::api_types::stack_jobs::MAX_STACK_CHANGE_BYTES;
@@ -118,6 +118,25 @@ const ROUTES: &[ApiRoute] = &[
         Filtered
     ),
     route!(PUT, "/x/v1/repositories/uploads/{digest}", cluster_images::upload, Deploy, Filtered),
+    route!(GET, "/x/v1/cluster-volumes", cluster_volumes::list, See, Filtered),
+    route!(POST, "/x/v1/cluster-volumes", cluster_volumes::create, Deploy, Filtered),
+    route!(GET, "/x/v1/cluster-volumes/{name}", cluster_volumes::inspect, See, Filtered),
+    route!(DELETE, "/x/v1/cluster-volumes/{name}", cluster_volumes::remove, Deploy, Filtered),
+    route!(POST, "/x/v1/cluster-volumes/{name}/update", cluster_volumes::update, Deploy, Filtered),
+    route!(
+        POST,
+        "/x/v1/cluster-volumes/{name}/snapshots/{snapshot}",
+        cluster_volumes::create_snapshot,
+        Deploy,
+        Filtered
+    ),
+    route!(
+        DELETE,
+        "/x/v1/cluster-volumes/{name}/snapshots/{snapshot}",
+        cluster_volumes::remove_snapshot,
+        Deploy,
+        Filtered
+    ),
     route!(GET, "/x/v1/volumes", volumes::list, See, Filtered),
     route!(GET, "/x/v1/volumes/unused", volumes::unused, See, Filtered),
     route!(GET, "/x/v1/volumes/{name}/details", volumes::details, See, Volume(ListBackups)),

@@ -9,6 +9,7 @@ pub(crate) mod audit;
 pub(crate) mod browser;
 pub(crate) mod cluster_backups;
 pub(crate) mod cluster_images;
+pub(crate) mod cluster_volumes;
 pub(crate) mod events;
 pub(crate) mod git_sources;
 pub(crate) mod images;

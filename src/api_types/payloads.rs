@@ -98,4 +98,6 @@ pub(crate) enum SecretOrConfigConsumerKind {
     Acme,
     /// The secret has the credentials of the git repository that a stack follows.
     GitSource,
+    /// The CSI plugin of a cluster volume gets the secret.
+    ClusterVolume,
 }

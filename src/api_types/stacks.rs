@@ -31,6 +31,7 @@ pub(crate) struct DeployStep {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum DeployChange {
     CreateNetwork(Value),
+    CreateClusterVolume(Value),
     CreateSecret(Value),
     UpdateSecret(Value),
     CreateConfig(Value),

@@ -2,7 +2,7 @@
 //! the cluster's policy must permit the spec.
 
 use super::error::{Error, GrpcStatusCode};
-use super::{App, canaries, lookup, volumes};
+use super::{App, canaries, cluster_volumes, lookup, volumes};
 use crate::domain::admission::{AllowedMountPaths, SpecPolicy};
 use crate::domain::container::{PullOptions, RegistryAuth};
 use crate::domain::route::check_route_labels;
@@ -212,6 +212,7 @@ pub(super) fn admit(
 ) -> Result<AllowedMountPaths, Error> {
     canaries::check(state, spec, current.map(|it| &*it.spec))?;
     volumes::admission::check(state, spec, current.map(|it| &*it.spec))?;
+    cluster_volumes::admission::check(state, spec, current.map(|it| &*it.spec))?;
     if let Some(current) =
         current.filter(|current| has_same_containers_and_networks(&current.spec, spec))
     {

@@ -17,6 +17,7 @@ mod caller;
 mod canaries;
 pub(crate) mod cluster;
 pub(crate) mod cluster_images;
+pub(crate) mod cluster_volumes;
 pub(crate) mod credentials;
 pub(crate) mod dashboard_route;
 mod dry_run;

@@ -70,6 +70,9 @@ impl Caller {
                 };
                 self.authorize_account(in_stack).is_ok()
             }
+            SecretOrConfigConsumer::ClusterVolume(name) => {
+                state.cluster_volume_named(name).is_some_and(|it| self.sees(&it.spec.labels))
+            }
             SecretOrConfigConsumer::DefaultErrorPage
             | SecretOrConfigConsumer::Certificate(_)
             | SecretOrConfigConsumer::RedundantCertificate(_)

@@ -1,6 +1,7 @@
 //! The daemon's settings: flags, then `/etc/swarm/config.toml`, then defaults; validated once at
 //! the start.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use serde::Deserialize;
 use super::guarded;
 use crate::domain::SpecPolicy;
 use crate::domain::cluster::timing::Timing;
+use crate::domain::cluster_volume::spec::check_name;
 use crate::domain::network::rule::ProtectedDestinations;
 use crate::domain::text::duration::DurationSyntax;
 use crate::env::disk::LogStorageFormat;
@@ -128,6 +130,7 @@ struct SettingsFile {
     policy: PolicySection,
     format_hold: Option<DurationSetting>,
     backup: Option<BackupSettingsSection>,
+    csi_plugins: BTreeMap<String, PathBuf>,
 }
 
 /// The `[policy]` section of the settings file: the privileged container options that this node refuses even if the
@@ -251,6 +254,8 @@ pub struct Settings {
     pub format_hold: Duration,
     /// The schedule of the backups that this node writes while it is a manager.
     pub backup: Option<BackupSchedule>,
+    /// The sockets of the CSI plugins on this node, by the plugins' names.
+    pub csi_plugins: BTreeMap<String, PathBuf>,
 }
 
 impl Settings {
@@ -281,7 +286,16 @@ impl Settings {
             policy: file.policy.policy()?,
             format_hold: file.format_hold.map_or(Timing::DEFAULT.format_hold, |hold| hold.0),
             backup: file.backup.map(BackupSettingsSection::validate).transpose()?,
+            csi_plugins: file.csi_plugins,
         };
+        for (name, socket) in &settings.csi_plugins {
+            check_name("csi-plugins", name).map_err(anyhow::Error::msg)?;
+            if name == "local" || !socket.is_absolute() {
+                bail!(
+                    "csi-plugins.{name}: expected a name other than local, and the absolute path of a socket"
+                );
+            }
+        }
         for (name, path) in [
             ("state-dir", &settings.state_dir),
             ("run-dir", &settings.run_dir),
@@ -309,6 +323,7 @@ impl Settings {
             policy: self.policy.clone(),
             format_hold: self.format_hold,
             backup: self.backup.clone(),
+            csi_plugins: self.csi_plugins.clone(),
         }
     }
 }

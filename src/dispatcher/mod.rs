@@ -15,6 +15,7 @@ mod audit;
 mod backups;
 mod blobs;
 mod confirmations;
+mod csi;
 mod feed;
 #[cfg(test)]
 pub(crate) mod fuzz;

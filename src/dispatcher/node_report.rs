@@ -129,6 +129,10 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::DEVICE_ASSIGNMENTS) {
         known.devices.clear();
     }
+    if !format.has(Format::CLUSTER_VOLUMES) {
+        known.csi_plugins.clear();
+        known.mounted_cluster_volumes.clear();
+    }
     known
 }
 
@@ -161,6 +165,9 @@ pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     description.connectivity.peers.truncate(ConnectivityFailures::MAX_PEERS);
     let prefetches = description.image_prefetches.iter_mut().flat_map(|it| it.values_mut());
     prefetches.filter_map(|it| it.error.as_mut()).for_each(|it| sanitize(it, MAX_TEXT_BYTES));
+    description.csi_plugins.retain(|it| is_clean(&it.plugin_name) && is_clean(&it.node_id));
+    let errors = description.csi_plugins.iter_mut().filter_map(|it| it.error.as_mut());
+    errors.for_each(|it| sanitize(it, MAX_TEXT_BYTES));
     description.alarms.truncate(MAX_ALARMS);
     for alarm in &mut description.alarms {
         sanitize(&mut alarm.subject, MAX_HOSTNAME_BYTES);

@@ -157,10 +157,10 @@ impl fmt::Debug for RegistryAuth {
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Mount {
-    /// `bind`, `volume`, `tmpfs`, or `cluster` for an image mount.
+    /// `bind`, `volume`, `tmpfs`, or `cluster` for a cluster volume or an image mount.
     #[serde(rename = "Type")]
     pub kind: MountKind,
-    /// Host path, volume name or cluster image; empty for tmpfs and anonymous volumes.
+    /// Host path, volume name, `group:NAME` or cluster image; empty for tmpfs and anonymous volumes.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub source: String,
     /// Absolute path in the container.
@@ -186,8 +186,7 @@ pub enum MountKind {
     Tmpfs,
     /// A named pipe (Windows): refused by validation.
     Npipe,
-    /// The files of a cluster image, read-only; Docker's type `image` is read as this kind. Validation rejects other
-    /// sources, such as Docker's cluster (CSI) volumes.
+    /// A cluster volume, or the files of a cluster image: Docker's type `image` is read as this kind.
     #[serde(alias = "image")]
     Cluster,
 }

@@ -117,6 +117,8 @@ ids! {
     ClusterId;
     /// The ID of the record of a cluster image. It is derived from the image's repository and digest.
     ClusterImageId;
+    /// The ID of a cluster volume.
+    ClusterVolumeId;
     /// The ID of a config.
     ConfigId;
     /// The ID of a git source. It is derived from the name of the stack that follows the repository.

@@ -10,6 +10,7 @@ pub mod backup;
 pub mod certificate;
 pub mod cluster;
 pub mod cluster_image;
+pub mod cluster_volume;
 pub mod container;
 pub mod git_source;
 pub mod id;
@@ -33,8 +34,8 @@ pub use cluster::Cluster;
 pub use cluster::format::Format;
 pub use cluster::unlock::{Autolock, UnlockKey};
 pub use id::{
-    ClaimId, ClusterId, ClusterImageId, ConfigId, GitSourceId, NetworkId, NodeId, RaftId,
-    RequestId, SecretId, ServiceId, SessionId, StackContentId, StackId, TaskId,
+    ClaimId, ClusterId, ClusterImageId, ClusterVolumeId, ConfigId, GitSourceId, NetworkId, NodeId,
+    RaftId, RequestId, SecretId, ServiceId, SessionId, StackContentId, StackId, TaskId,
 };
 pub use meta::{Extra, Labels, Meta, Nanos, Position, Revision, Timestamp};
 pub use network::{Network, NetworkNode};

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use self::connectivity::ConnectivityFailures;
 use self::device::Device;
+use super::cluster_volume::csi::{CsiPluginInfo, MountedClusterVolumes};
 use super::container::resources::Resources;
 use super::container::{is_false, null_default};
 use super::network::tunnel::TunnelEndpoint;
@@ -243,6 +244,15 @@ pub struct Description {
     /// The CDI devices and named generic resources that the node can give to tasks.
     #[serde(rename = "Devices", skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<Device>,
+    /// The CSI plugins that the node's settings name.
+    #[serde(rename = "CSIInfo", skip_serializing_if = "Vec::is_empty")]
+    pub csi_plugins: Vec<CsiPluginInfo>,
+    /// The cluster volumes that are mounted on the node.
+    #[serde(
+        rename = "MountedClusterVolumes",
+        skip_serializing_if = "MountedClusterVolumes::is_empty"
+    )]
+    pub mounted_cluster_volumes: MountedClusterVolumes,
 }
 
 /// An alarm that a node reports to the managers.
@@ -273,6 +283,7 @@ impl Description {
             image_volumes: ImageVolumes::new(),
             connectivity: ConnectivityFailures::default(),
             image_prefetches: None,
+            mounted_cluster_volumes: MountedClusterVolumes::new(),
             ..self.clone()
         }
     }

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use self::condition::TaskCondition;
 use self::eviction::EvictionReason;
+use super::cluster_volume::mount::AssignedClusterVolume;
 use super::node::device::{AssignedDevice, Device};
 use super::service::{PortConfig, VersionNumber};
 use super::volume::data_set::TaskVolume;
@@ -81,6 +82,8 @@ pub struct Task {
     pub volumes: Vec<TaskVolume>,
     /// The devices that the task holds on its node until it has ended; set once, together with the node.
     pub devices: Vec<AssignedDevice>,
+    /// The cluster volumes that the task mounts; set once, together with the node.
+    pub cluster_volumes: Vec<AssignedClusterVolume>,
 }
 
 impl Task {

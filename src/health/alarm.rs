@@ -109,6 +109,10 @@ names! {
     ImageVolume = "image-volume", Warning, 0;
     /// Only one reachable node has a cluster image, although the cluster has several nodes.
     ImageSingleCopy = "image-single-copy", Warning, 60;
+    /// A CSI call for a cluster volume keeps failing, or the volume cannot leave a node that is down.
+    ClusterVolumeStuck = "cluster-volume-stuck", Warning, 10;
+    /// A CSI plugin that a node's settings name does not respond. The delay lets a plugin restart.
+    CsiPluginDown = "csi-plugin-down", Warning, 15;
     /// A node is connected, but cannot run tasks.
     NodeDegraded = "node-degraded", Warning, 0;
     /// Other processes on a node listen on ports that services publish.
@@ -195,6 +199,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(state.cluster.iter().flat_map(|cluster| super::alerts::alarms(cluster)));
         found.extend(super::image_volumes::alarms(state));
         found.extend(super::cluster_images::alarms(state));
+        found.extend(super::cluster_volumes::alarms(state));
         let others = state.nodes.values().filter(|node| Some(node.id) != facts.local.node);
         others.for_each(|node| found.extend(super::reported::of_node(node)));
     }

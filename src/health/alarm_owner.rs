@@ -26,6 +26,10 @@ impl Alarm {
                 let mut services = state.user_services().map(|service| service.id);
                 services.find(|service| state.stack_of_service(*service) == self.subject)
             }
+            AlarmName::ClusterVolumeStuck => {
+                let volume = state.cluster_volume_named(&self.subject)?;
+                state.services_using_cluster_volume(volume).first().map(|service| service.id)
+            }
             AlarmName::CertificateMissing => {
                 let table = state.routes();
                 named(&table.routes.iter().find(|it| it.names.join(", ") == self.subject)?.service)

@@ -11,6 +11,7 @@ pub mod backends;
 mod balance;
 pub(crate) mod canary_promotion;
 mod cluster_images;
+mod cluster_volumes;
 mod copies;
 mod dashboard_route;
 pub mod data;

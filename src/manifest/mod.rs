@@ -45,6 +45,7 @@ pub(crate) use relative_path::{RelativeMount, RelativePath};
 pub(crate) use source_files::source_files;
 pub(crate) use tree::YamlNode;
 
+use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
 use crate::domain::container::RegistryAuth;
 use crate::domain::route::RouteTable;
 use crate::domain::service::autoscale::Autoscale;
@@ -105,6 +106,8 @@ pub(crate) struct Stack {
     pub(crate) secrets: BTreeMap<String, Option<StackSecretOrConfig>>,
     /// Configs by name.
     pub(crate) configs: BTreeMap<String, Option<StackSecretOrConfig>>,
+    /// The cluster volumes that a deployment creates unless they exist.
+    pub(crate) cluster_volumes: Vec<ClusterVolumeSpec>,
     /// The services that are deployment hooks, by their names in the swarm.
     pub(crate) hooks: BTreeMap<String, DeployHook>,
     /// The names of the secrets and configs whose content only the stack's first deployment sets.

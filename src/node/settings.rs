@@ -1,5 +1,6 @@
 //! The settings that a node's components use. `daemon` reads and validates them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use crate::agent::NodeAdmissionPolicyEnforcer;
 use crate::domain::SpecPolicy;
 use crate::domain::network::rule::ProtectedDestinations;
+use crate::runtime::spec::csi_directory;
 
 /// The TCP port between nodes (IANA: "docker swarm").
 pub(crate) const NODE_PORT: u16 = 2377;
@@ -50,12 +52,14 @@ pub(crate) struct NodeSettings {
     pub(crate) format_hold: Duration,
     /// The schedule of the backups that this node writes while it is a manager.
     pub(crate) backup: Option<BackupSchedule>,
+    /// The sockets of the CSI plugins on this node, by the plugins' names.
+    pub(crate) csi_plugins: BTreeMap<String, PathBuf>,
 }
 
 impl NodeSettings {
     /// Returns the validator for this node's policy, which also refuses mounts of the daemon's own directories.
     pub(super) fn guard(&self) -> NodeAdmissionPolicyEnforcer {
-        let private = [&self.state_dir, &self.run_dir].map(PathBuf::clone);
+        let private = [self.state_dir.clone(), self.run_dir.clone(), csi_directory(&self.run_dir)];
         NodeAdmissionPolicyEnforcer::new(self.policy.clone(), &private, &self.socket)
     }
 }

@@ -106,6 +106,7 @@ impl RunningWorker {
             managers,
             timing: Timing::DEFAULT,
             node_policy: settings.guard(),
+            csi_plugins: settings.csi_plugins.clone(),
         };
         let network = Arc::new(overlay.clone());
         let deps = agent::AgentDependencies { env: env.clone(), runtime, link, overlay: network };

@@ -67,6 +67,7 @@ pub(super) fn is_exclusive(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool 
         is_earlier && version().is_some_and(|version| writes(&version.spec))
     };
     plan.spec.is_once()
+        || pass.view.needs_exclusive_cluster_volume(&plan.spec)
         || plan.has_volumes && (writes(&plan.spec) || plan.members.iter().any(of_before))
 }
 

@@ -80,6 +80,8 @@ impl ObjectsToReplan {
             }
             // A volume claim's key does not identify its service; `from_events` marks the service instead.
             ObjectKey::Claim(_) => *self = Self::All,
+            // Tasks of any service may hold a cluster volume or wait for it.
+            ObjectKey::ClusterVolume(_) => *self = Self::All,
             ObjectKey::Secret(_)
             | ObjectKey::GitSource(_)
             | ObjectKey::Config(_)

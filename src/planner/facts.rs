@@ -20,6 +20,7 @@ pub(super) struct SpecVersionSchedulingInfo {
     pub(super) demand: NodeRequirements,
     /// The named volumes in the service spec that bind a task to a node, each with the kind of binding.
     pub(super) ties: Vec<NodeBoundVolumeTemplate>,
+    pub(super) mounts_cluster_volumes: bool,
 }
 
 impl SpecVersionSchedulingInfo {
@@ -30,6 +31,7 @@ impl SpecVersionSchedulingInfo {
             likeness: TaskSpecDifference::between(spec, current),
             demand: NodeRequirements::new(view, spec, current),
             ties: spec.tied_sources(&current.labels),
+            mounts_cluster_volumes: spec.task_template.cluster_volume_mounts().next().is_some(),
         }
     }
 }

@@ -6,12 +6,14 @@
 //! task's end lets a successor start.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::liveness;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan};
 use crate::domain::node::Reachability;
 use crate::domain::{NodeId, Task, TaskId};
+use crate::state::ObjectKey;
 
 /// The tasks that may still run on unreachable nodes, for a service whose replicas must never run twice at the same time
 /// (at-most-once).
@@ -70,21 +72,47 @@ fn fence_of(
         Reachability::Unknown => return Some(LostTaskFencingState::Indefinite(id)),
         Reachability::Unreachable => {}
     }
-    let lease = pass.observed.leases.get(&id);
-    let has_closed = lease.is_some_and(|it| it.closed_at.is_some() && !it.left);
-    let is_silent = !has_closed && !liveness::has_agent_exited(node);
     let facts = plan.facts(pass, task.spec);
     let spec = &facts.demand.spec;
     // The node stops a task by itself only if the task's own spec version is at-most-once.
-    if !is_silent || !spec.is_once() {
+    if has_lost_agent(pass, id) || !spec.is_once() {
         return Some(LostTaskFencingState::Indefinite(id));
     }
-    // A new leader has no record of the heartbeats that the previous leader received.
-    let last_heartbeat = lease.map(|it| it.renewed_at).unwrap_or_default();
-    let last_heartbeat = last_heartbeat.max(pass.observed.leader_since);
-    let length = pass.observed.timing.fencing_delay(spec.stop_time());
-    let is_over = pass.elapsed(last_heartbeat, length, plan.key());
+    let is_over = is_silent_for_fencing_delay(pass, id, spec.stop_time(), plan.key());
     (!is_over).then_some(LostTaskFencingState::Stopping(id))
+}
+
+/// Whether a node's agent has exited, so that nothing stops the node's containers.
+fn has_lost_agent(pass: &PlanningPass<'_>, id: NodeId) -> bool {
+    let has_closed =
+        pass.observed.leases.get(&id).is_some_and(|it| it.closed_at.is_some() && !it.left);
+    has_closed || pass.nodes.get(id).is_some_and(|node| liveness::has_agent_exited(node))
+}
+
+/// Whether a node is unreachable, and has been silent for as long as it needs to stop a task with this stop time. If the
+/// time has not passed, `key` is examined again when it has.
+pub(super) fn is_silent_for_fencing_delay(
+    pass: &mut PlanningPass<'_>,
+    id: NodeId,
+    stop_time: Duration,
+    key: ObjectKey,
+) -> bool {
+    let is_down =
+        pass.nodes.get(id).is_some_and(|it| it.status.reachability == Reachability::Unreachable);
+    // A new leader has no record of the heartbeats that the previous leader received.
+    let last_heartbeat = pass.observed.leases.get(&id).map(|it| it.renewed_at).unwrap_or_default();
+    let last_heartbeat = last_heartbeat.max(pass.observed.leader_since);
+    is_down && pass.elapsed(last_heartbeat, pass.observed.timing.fencing_delay(stop_time), key)
+}
+
+/// Whether an unreachable node has certainly stopped a self-fencing task with this stop time.
+pub(super) fn has_fenced_itself(
+    pass: &mut PlanningPass<'_>,
+    id: NodeId,
+    stop_time: Duration,
+    key: ObjectKey,
+) -> bool {
+    !has_lost_agent(pass, id) && is_silent_for_fencing_delay(pass, id, stop_time, key)
 }
 
 /// Returns why a task cannot be placed yet: an earlier task of its slot may still run elsewhere.

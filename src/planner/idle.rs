@@ -100,6 +100,7 @@ fn is_update_over(service: &Service) -> bool {
 fn is_steady(pass: &PlanningPass<'_>, task: &Task) -> bool {
     task.status.state == TaskState::Running
         && task.desired == TaskState::Running
+        && task.cluster_volumes.is_empty()
         && task.node.and_then(|id| pass.nodes.get(id)).is_some_and(|node| keeps_tasks(node))
 }
 

@@ -16,6 +16,7 @@ mod addresses;
 mod allocate;
 mod attachment;
 mod claims;
+mod cluster_volumes;
 mod cron;
 mod data;
 mod dirty;
@@ -208,15 +209,22 @@ impl Plan {
 }
 
 /// The planning steps that concern the cluster as a whole, such as node liveness and Raft membership.
-const CLUSTER_STEPS: [fn(&mut PlanningPass<'_>); 5] =
-    [liveness::decide, membership::decide, rejoin::decide, format::decide, rotation::decide];
+const CLUSTER_STEPS: [fn(&mut PlanningPass<'_>); 6] = [
+    liveness::decide,
+    membership::decide,
+    rejoin::decide,
+    format::decide,
+    rotation::decide,
+    cluster_volumes::remove_stopped_users,
+];
 
 /// The planning steps that decide which tasks one service should have.
-const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 19] = [
+const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 20] = [
     claims::decide,
     fence::decide,
     scale::decide,
     drain::decide,
+    cluster_volumes::evict_tasks,
     claims::release,
     slot_commands::decide,
     fallback::decide,
@@ -235,8 +243,13 @@ const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 19] = [
 ];
 
 /// The planning steps that handle all tasks that wait for an address or a node, or have ended.
-const TASK_STEPS: [fn(&mut PlanningPass<'_>, &mut [ServicePlan]); 4] =
-    [publish::decide, allocate_and_schedule, moves::cancel_unschedulable, reap::decide];
+const TASK_STEPS: [fn(&mut PlanningPass<'_>, &mut [ServicePlan]); 5] = [
+    publish::decide,
+    allocate_and_schedule,
+    moves::cancel_unschedulable,
+    cluster_volumes::release_unused,
+    reap::decide,
+];
 
 /// The planning steps that update the networks that tasks have joined and left.
 const NETWORK_STEPS: [fn(&mut PlanningPass<'_>, &[ServicePlan]); 2] =

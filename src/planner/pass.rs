@@ -2,7 +2,7 @@
 //!
 //! Several steps may change one object (a task is created, gets its addresses and is placed); the plan has one change for
 //! it, with the first precondition and the last value. Changes are ordered so that the state is valid after any prefix:
-//! the cluster, spec versions, nodes and networks, then services, volume claims, then tasks in the order in which they
+//! the cluster, spec versions, nodes and networks, then services, volume claims, cluster volumes, then tasks in the order in which they
 //! were changed, then removals, with referring objects first.
 
 mod object_size;
@@ -23,11 +23,12 @@ use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::task_usage::TaskUsageCache;
 use super::{LeaderObservations, ObjectsToReplan, Plan, RaftMembershipOrLeaderChange};
 use crate::domain::access::stack_of;
+use crate::domain::cluster_volume::ClusterVolume;
 use crate::domain::node::{Availability, Reachability};
 use crate::domain::task::CrashLoopState;
 use crate::domain::{
-    Cluster, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId, SpecVersion, Task,
-    Timestamp,
+    Cluster, ClusterVolumeId, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId,
+    SpecVersion, Table, Task, Timestamp,
 };
 use crate::state::data::copies::VolumeOwnershipLookup;
 use crate::state::data::placer::VolumePlacementResolver;
@@ -63,6 +64,8 @@ pub(super) struct PlanningPass<'a> {
     /// All volume claims, including the changes of this planning pass.
     pub(super) claims: PlannedVolumeClaims,
     pub(super) placer: VolumePlacementResolver,
+    /// All cluster volumes, including the changes of this planning pass.
+    pub(super) cluster_volumes: Table<ClusterVolumeId, ClusterVolume>,
     /// Removed networks that no task or service uses any more, with their last revision.
     pub(super) deleted_networks: Vec<(NetworkId, Revision)>,
     /// The per-node gateway IP addresses in overlay networks that this run of the planner has allocated.
@@ -116,6 +119,7 @@ impl<'a> PlanningPass<'a> {
             nodes: PlannerNodeTable::new(view),
             claims: PlannedVolumeClaims::new(view),
             placer: VolumePlacementResolver::default(),
+            cluster_volumes: view.cluster_volumes.clone(),
             stacks: OnceCell::new(),
             deleted_networks: Vec::new(),
             new_gateways: BTreeMap::new(),
@@ -289,6 +293,13 @@ impl<'a> PlanningPass<'a> {
         }
         for (claim, expect) in self.claims.written(self.view) {
             batches.put(Object::Claim(Arc::clone(claim)), expect);
+        }
+        for id in self.cluster_volumes.differences(&self.view.cluster_volumes) {
+            let Some(volume) = self.cluster_volumes.get(id) else { continue };
+            batches.put(
+                Object::ClusterVolume(Arc::clone(volume)),
+                Precondition::At(volume.meta.revision),
+            );
         }
         batches.tasks(plans, self.view);
         for (id, revision) in std::mem::take(&mut self.deleted_nodes) {

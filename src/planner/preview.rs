@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Planner};
+use crate::domain::cluster_volume::ClusterVolume;
 use crate::domain::node::drain::TaskRelocationOutcome;
 use crate::domain::node::{Availability, Reachability};
 use crate::domain::service::time_zone::TimeZoneDatabase;
@@ -39,6 +40,13 @@ pub fn preview_node_update(
         }
     }
     simulation.relocations(node)
+}
+
+/// Returns the change with which the CSI plugin of a volume would confirm that its released attachments are gone.
+fn detached(volume: &ClusterVolume) -> Option<Change> {
+    let mut next = volume.clone();
+    next.status.attachments.retain(|_, it| !it.state.is_released());
+    (next != *volume).then(|| next.into_update())
 }
 
 /// A copy of the cluster state with a planner and simulated agents.
@@ -98,6 +106,7 @@ impl<'a> NodeUpdateSimulation<'a> {
             }
             reports.extend(self.agent_report(task));
         }
+        reports.extend(self.state.cluster_volumes.values().filter_map(|it| detached(it)));
         events.extend(self.commit(reports));
         events
     }

@@ -413,6 +413,7 @@ impl ServicePlan {
             paused: false,
             eviction: None,
             devices: Vec::new(),
+            cluster_volumes: Vec::new(),
             run: self.run,
             volumes: Vec::new(),
         };

@@ -3,6 +3,7 @@
 //! No other module translates a `ContainerSpec` into a container. This one does no I/O: the files
 //! of secrets, configs and `resolv.conf` are in the plan's directory already.
 
+mod cluster_volumes;
 mod devices;
 mod image_mounts;
 mod sources;
@@ -31,6 +32,7 @@ use crate::domain::network::mac_of;
 use crate::domain::task::attachment;
 use crate::domain::text::base64;
 use crate::domain::{Extra, Nanos, Task, TaskId};
+pub use cluster_volumes::{csi_directory, csi_target_path};
 pub(super) use devices::devices_of_label;
 pub use image_mounts::{ImageMount, image_mounts};
 pub use sources::{

@@ -3,6 +3,7 @@
 mod by_label;
 mod canary;
 mod cluster_images;
+mod cluster_volumes;
 mod exec;
 mod git_sources;
 mod network_rules;
@@ -61,7 +62,8 @@ impl State {
         let networks = self.networks.values().map(|it| stack_of(&it.labels));
         let secrets = self.secrets.values().map(|it| stack_of(&it.spec.labels));
         let configs = self.configs.values().map(|it| stack_of(&it.spec.labels));
-        services.chain(networks).chain(secrets).chain(configs)
+        let volumes = self.cluster_volumes.values().map(|it| stack_of(&it.spec.labels));
+        services.chain(networks).chain(secrets).chain(configs).chain(volumes)
     }
 }
 
@@ -123,6 +125,7 @@ impl Authorizer<'_> {
                 if before.is_none() { self.check_subnets(new) } else { Ok(()) }
             }
             Object::GitSource(new) => self.git_source(new),
+            Object::ClusterVolume(new) => self.cluster_volume(new),
             Object::Task(new) => {
                 self.require(Permission::Deploy, Some(state.labels_of_service(new.service)), None)
             }
@@ -167,6 +170,7 @@ impl Authorizer<'_> {
             | ObjectKey::Network(_)
             | ObjectKey::NetworkNode(..)
             | ObjectKey::Claim(_)
+            | ObjectKey::ClusterVolume(_)
             | ObjectKey::Stack(_)
             | ObjectKey::StackContent(..)
             | ObjectKey::Audit(_) => return self.require(Permission::Admin, None, None),
@@ -294,7 +298,7 @@ impl Authorizer<'_> {
             let name = volume_name(&volume.source, &spec.name, Slot::Number(1));
             self.check_stack_prefix("volume", &name.unwrap_or_default(), stack)?;
         }
-        Ok(())
+        self.check_cluster_volume_mounts(spec, stack)
     }
 
     /// Checks that an object's name starts with its stack's name as a prefix, since names determine which data a service

@@ -130,6 +130,16 @@ impl AuditEventBuilder<'_> {
                 let name = format!("{service}.{}", new.slot);
                 event("update", "task", &name, state.stack_of_service(new.service))
             }
+            Object::ClusterVolume(new) => {
+                let before = state.cluster_volumes.get(&new.id).map(|it| &it.status);
+                let action = match before {
+                    None => "create",
+                    Some(_) if new.status.removing => "remove",
+                    Some(old) if old.snapshots.len() < new.status.snapshots.len() => "snapshot",
+                    Some(_) => "update",
+                };
+                event(action, "volume", &new.spec.name, stack_of(&new.spec.labels))
+            }
             Object::Claim(new) => event("update", "volume", &new.volume, ""),
             Object::ClusterImage(new) => {
                 let before = state.cluster_images.get(&new.id());
@@ -168,6 +178,10 @@ impl AuditEventBuilder<'_> {
                 event("remove", "network", &network.name, stack_of(&network.labels))
             }
             ObjectKey::Claim(id) => event("remove", "volume", &state.claims.get(id)?.volume, ""),
+            ObjectKey::ClusterVolume(id) => {
+                let spec = &state.cluster_volumes.get(id)?.spec;
+                event("remove", "volume", &spec.name, stack_of(&spec.labels))
+            }
             ObjectKey::ClusterImage(id) => image_event("remove", state.cluster_images.get(id)?),
             ObjectKey::Cluster
             | ObjectKey::SpecVersion(..)

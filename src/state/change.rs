@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use crate::domain::access::audit::AuditRecord;
 use crate::domain::cluster_image::ClusterImage;
+use crate::domain::cluster_volume::ClusterVolume;
 use crate::domain::git_source::GitSource;
 use crate::domain::node::Description;
 use crate::domain::service::VersionNumber;
 use crate::domain::stack::{Stack, StackContent};
 use crate::domain::{
-    ClaimId, Cluster, ClusterImageId, Config, ConfigId, GitSourceId, Network, NetworkId,
-    NetworkNode, Node, NodeId, RequestId, Revision, Secret, SecretId, Service, ServiceId,
-    SpecVersion, StackContentId, StackId, Task, TaskId, TaskStatus, Timestamp, VolumeClaim,
+    ClaimId, Cluster, ClusterImageId, ClusterVolumeId, Config, ConfigId, GitSourceId, Network,
+    NetworkId, NetworkNode, Node, NodeId, RequestId, Revision, Secret, SecretId, Service,
+    ServiceId, SpecVersion, StackContentId, StackId, Task, TaskId, TaskStatus, Timestamp,
+    VolumeClaim,
 };
 
 /// A command in the Raft log: a list of changes that are applied atomically. The leader sets the command's timestamp when
@@ -117,6 +119,8 @@ pub enum Object {
     Claim(Arc<VolumeClaim>),
     /// The record of an image that the cluster stores.
     ClusterImage(Arc<ClusterImage>),
+    /// A volume of a CSI plugin.
+    ClusterVolume(Arc<ClusterVolume>),
     /// A stack with the history of its deployments.
     Stack(Arc<Stack>),
     /// An immutable part of the history of a stack.
@@ -152,6 +156,8 @@ pub enum ObjectKey {
     Claim(ClaimId),
     /// The key of the record of a cluster image.
     ClusterImage(ClusterImageId),
+    /// The key of a cluster volume.
+    ClusterVolume(ClusterVolumeId),
     /// The key of a stack.
     Stack(StackId),
     /// The key of an immutable part of the history of a stack.
@@ -177,6 +183,7 @@ impl Object {
             Self::Config(config) => ObjectKey::Config(config.id),
             Self::Claim(claim) => ObjectKey::Claim(claim.id),
             Self::ClusterImage(image) => ObjectKey::ClusterImage(image.id()),
+            Self::ClusterVolume(volume) => ObjectKey::ClusterVolume(volume.id),
             Self::Stack(stack) => ObjectKey::Stack(stack.id),
             Self::StackContent(it) => ObjectKey::StackContent(it.stack, it.id),
             Self::Audit(record) => ObjectKey::Audit(record.number),

@@ -361,6 +361,12 @@ impl NodeRequirements {
                 .max(
                     spec.task_template.device_requests().next().map(|_| Format::DEVICE_ASSIGNMENTS),
                 )
+                .max(
+                    spec.task_template
+                        .cluster_volume_mounts()
+                        .next()
+                        .map(|_| Format::CLUSTER_VOLUMES),
+                )
                 .max(spec.is_one_off().then_some(Format::ONE_OFF_TASKS)),
             image_platforms: state.cluster_image_platforms(&spec.task_template),
             constraints,

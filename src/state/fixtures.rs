@@ -146,6 +146,7 @@ pub(crate) fn task(number: u8, service: u8) -> Task {
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -20,6 +20,7 @@ mod certificates;
 mod change;
 mod claims;
 mod cluster_images;
+pub mod cluster_volumes;
 pub mod data;
 pub mod devices;
 mod disruption;
@@ -70,13 +71,14 @@ use std::sync::Arc;
 
 use crate::domain::access::audit::AuditRecord;
 use crate::domain::cluster_image::ClusterImage;
+use crate::domain::cluster_volume::ClusterVolume;
 use crate::domain::git_source::GitSource;
 use crate::domain::service::{Protocol, VersionNumber};
 use crate::domain::stack::{Stack, StackContent};
 use crate::domain::{
-    ClaimId, Cluster, ClusterImageId, Config, ConfigId, GitSourceId, Network, NetworkId,
-    NetworkNode, Node, NodeId, Position, Secret, SecretId, Service, ServiceId, SpecVersion,
-    StackContentId, StackId, Task, TaskId, Timestamp, VolumeClaim,
+    ClaimId, Cluster, ClusterImageId, ClusterVolumeId, Config, ConfigId, GitSourceId, Network,
+    NetworkId, NetworkNode, Node, NodeId, Position, Secret, SecretId, Service, ServiceId,
+    SpecVersion, StackContentId, StackId, Task, TaskId, Timestamp, VolumeClaim,
 };
 
 /// The replicated cluster state: the data that all managers agree on through Raft. Cloning is O(1), because the tables
@@ -112,6 +114,8 @@ pub struct State {
     pub claims: Table<ClaimId, VolumeClaim>,
     /// The records of the images that the cluster stores.
     pub cluster_images: Table<ClusterImageId, ClusterImage>,
+    /// The volumes of CSI plugins, by ID.
+    pub cluster_volumes: Table<ClusterVolumeId, ClusterVolume>,
     /// The stacks that have a history of deployments, by ID.
     pub stacks: Table<StackId, Stack>,
     /// The files and service specs in the histories of stacks.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{Object, ObjectKey};
 use crate::domain::cluster_image::ClusterImage;
+use crate::domain::cluster_volume::ClusterVolume;
 use crate::domain::git_source::GitSource;
 use crate::domain::stack::Stack;
 use crate::domain::{
@@ -29,6 +30,7 @@ impl ObjectKey {
             Self::Config(_) => "config",
             Self::Claim(_) => "claim",
             Self::ClusterImage(_) => "cluster image",
+            Self::ClusterVolume(_) => "cluster volume",
             Self::Stack(_) => "stack",
             Self::StackContent(..) => "stack content",
             Self::Audit(_) => "audit record",
@@ -51,6 +53,7 @@ impl ObjectKey {
             Self::Config(id) => id.to_string(),
             Self::Claim(id) => id.to_string(),
             Self::ClusterImage(id) => id.to_string(),
+            Self::ClusterVolume(id) => id.to_string(),
             Self::Stack(id) => id.to_string(),
             Self::StackContent(stack, id) => format!("{stack}:{id}"),
             Self::Audit(number) => number.to_string(),
@@ -76,6 +79,7 @@ impl Object {
             Self::Config(it) => Some(it.meta),
             Self::Claim(it) => Some(it.meta),
             Self::ClusterImage(it) => Some(it.meta),
+            Self::ClusterVolume(it) => Some(it.meta),
         }
     }
 
@@ -97,6 +101,9 @@ impl Object {
             Self::Secret(it) => Self::Secret(Arc::new(Secret { meta, ..(**it).clone() })),
             Self::Config(it) => Self::Config(Arc::new(Config { meta, ..(**it).clone() })),
             Self::Claim(it) => Self::Claim(Arc::new(VolumeClaim { meta, ..(**it).clone() })),
+            Self::ClusterVolume(it) => {
+                Self::ClusterVolume(Arc::new(ClusterVolume { meta, ..(**it).clone() }))
+            }
             Self::ClusterImage(it) => {
                 Self::ClusterImage(Arc::new(ClusterImage { meta, ..(**it).clone() }))
             }
@@ -117,6 +124,7 @@ impl Object {
                 (a.removing, &a.name, &a.labels) != (b.removing, &b.name, &b.labels)
             }
             (Self::GitSource(a), Self::GitSource(b)) => (&a.spec, &a.owner) != (&b.spec, &b.owner),
+            (Self::ClusterVolume(a), Self::ClusterVolume(b)) => a.spec != b.spec,
             (Self::Secret(a), Self::Secret(b)) => a.spec != b.spec,
             (Self::Config(a), Self::Config(b)) => a.spec != b.spec,
             (Self::Task(_), Self::Task(_))

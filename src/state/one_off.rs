@@ -75,6 +75,15 @@ impl State {
         own: &str,
     ) -> Result<(), String> {
         let name = &service.name;
+        if let Some(volume) = self
+            .cluster_volume_in_exclusive_use(spec, slot)
+            .filter(|_| self.service_named(own).is_none())
+        {
+            return Err(format!(
+                "cluster volume {volume} is in use and cannot be shared with a one-off task: use `swarm exec \
+                 {name}.{slot}`, or run `swarm service stop {name}.{slot}` first"
+            ));
+        }
         if !spec.is_once() {
             return Ok(());
         }

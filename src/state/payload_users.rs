@@ -40,6 +40,8 @@ pub enum SecretOrConfigConsumer {
     AcmeAccount,
     /// The secret holds the credentials of the git repository that the named stack follows.
     GitSource(String),
+    /// The CSI plugin of the named cluster volume gets the secret.
+    ClusterVolume(String),
     /// The secret holds one of several valid TLS certificates for this host name of a route.
     RedundantCertificate(String),
     /// Only the previous version of the named service uses the secret or config, so a rollback needs it.
@@ -92,6 +94,7 @@ impl fmt::Display for SecretOrConfigConsumer {
             Self::GitSource(stack) => {
                 write!(f, "the git repository of stack {stack} (`swarm stack unfollow`)")
             }
+            Self::ClusterVolume(name) => write!(f, "cluster volume {name} (`swarm volume rm`)"),
             Self::RedundantCertificate(host) => {
                 write!(f, "the route for {host} (it has another valid certificate)")
             }
@@ -222,7 +225,7 @@ impl State {
         uses
     }
 
-    /// Returns the uses of secrets and configs by the cluster's settings and by git sources.
+    /// Returns the uses of secrets and configs by the cluster's settings, git sources and cluster volumes.
     fn uses_by_settings(&self) -> Vec<SecretOrConfigUse> {
         let mut uses = Vec::new();
         let acme = self.cluster.as_ref().and_then(|it| it.spec.acme.clone()).unwrap_or_default();
@@ -250,6 +253,12 @@ impl State {
             let key = self.secret_key(source.spec.credentials.as_deref()?)?;
             Some((key, SecretOrConfigConsumer::GitSource(source.stack.clone())))
         }));
+        for spec in self.cluster_volumes.values().map(|it| &it.spec) {
+            let keys = spec.options.secrets.iter().filter_map(|it| self.secret_key(&it.secret));
+            uses.extend(
+                keys.map(|key| (key, SecretOrConfigConsumer::ClusterVolume(spec.name.clone()))),
+            );
+        }
         uses
     }
 

@@ -48,6 +48,7 @@ impl State {
             .chain(self.configs.values().cloned().map(Object::Config))
             .chain(self.claims.values().cloned().map(Object::Claim))
             .chain(self.cluster_images.values().cloned().map(Object::ClusterImage))
+            .chain(self.cluster_volumes.values().cloned().map(Object::ClusterVolume))
             .chain(self.stacks.values().cloned().map(Object::Stack))
             .chain(self.stack_contents.values().cloned().map(Object::StackContent))
             .chain(self.audit.values().cloned().map(Object::Audit))
@@ -74,6 +75,9 @@ impl State {
             ObjectKey::Claim(id) => self.claims.get(id).cloned().map(Object::Claim),
             ObjectKey::ClusterImage(id) => {
                 self.cluster_images.get(id).cloned().map(Object::ClusterImage)
+            }
+            ObjectKey::ClusterVolume(id) => {
+                self.cluster_volumes.get(id).cloned().map(Object::ClusterVolume)
             }
             ObjectKey::Stack(id) => self.stacks.get(id).cloned().map(Object::Stack),
             ObjectKey::StackContent(stack, id) => {
@@ -144,6 +148,7 @@ impl State {
                 self.claim_table.insert(Arc::clone(&row));
                 self.claims.insert(row.id, row);
             }
+            Object::ClusterVolume(row) => drop(self.cluster_volumes.insert(row.id, row)),
             Object::ClusterImage(row) => {
                 self.cluster_images.insert(row.id(), row);
             }
@@ -215,6 +220,7 @@ impl State {
             ObjectKey::ClusterImage(id) => {
                 self.cluster_images.remove(id);
             }
+            ObjectKey::ClusterVolume(id) => drop(self.cluster_volumes.remove(id)),
             ObjectKey::Stack(id) => drop(self.stacks.remove(id)),
             ObjectKey::StackContent(stack, id) => drop(self.stack_contents.remove(&(*stack, *id))),
             ObjectKey::Audit(number) => {

@@ -9,8 +9,8 @@ use super::parts::{
 };
 use super::{DecodeError, types};
 use crate::domain::{
-    ClaimId, ClusterImageId, ConfigId, GitSourceId, NetworkId, NodeId, Revision, SecretId,
-    ServiceId, StackContentId, StackId, TaskId,
+    ClaimId, ClusterImageId, ClusterVolumeId, ConfigId, GitSourceId, NetworkId, NodeId, Revision,
+    SecretId, ServiceId, StackContentId, StackId, TaskId,
 };
 use crate::state::{Change, Object, ObjectKey, Precondition, Rejection};
 
@@ -60,6 +60,7 @@ impl From<&Object> for types::Object {
             Object::Config(it) => Kind::Config((&**it).into()),
             Object::Claim(it) => Kind::Claim((&**it).into()),
             Object::ClusterImage(it) => Kind::ClusterImage((&**it).into()),
+            Object::ClusterVolume(it) => Kind::ClusterVolume((&**it).into()),
             Object::Stack(it) => Kind::Stack((&**it).into()),
             Object::StackContent(it) => Kind::StackContent((&**it).into()),
             Object::Audit(it) => Kind::Audit((&**it).into()),
@@ -86,6 +87,7 @@ impl TryFrom<types::Object> for Object {
             Kind::Config(it) => Self::Config(Arc::new(it.try_into()?)),
             Kind::Claim(it) => Self::Claim(Arc::new(it.try_into()?)),
             Kind::ClusterImage(it) => Self::ClusterImage(Arc::new(it.try_into()?)),
+            Kind::ClusterVolume(it) => Self::ClusterVolume(Arc::new(it.try_into()?)),
             Kind::Stack(it) => Self::Stack(Arc::new(it.try_into()?)),
             Kind::StackContent(it) => Self::StackContent(Arc::new(it.try_into()?)),
             Kind::Audit(it) => Self::Audit(Arc::new(it.try_into()?)),
@@ -114,6 +116,7 @@ impl From<&ObjectKey> for types::ObjectKey {
                 (13, Some(stack.to_bytes()), Some(id.to_bytes()), 0)
             }
             ObjectKey::GitSource(id) => (14, Some(id.to_bytes()), None, 0),
+            ObjectKey::ClusterVolume(id) => (19, Some(id.to_bytes()), None, 0),
             ObjectKey::Audit(number) => (60, None, None, *number),
         };
         let bytes = |id: Option<[u8; 16]>| id.map(encode_id).unwrap_or_default();
@@ -146,6 +149,7 @@ impl TryFrom<types::ObjectKey> for ObjectKey {
                 Self::StackContent(id("id", &it.id, StackId::from_slice)?, content)
             }
             14 => Self::GitSource(id("id", &it.id, GitSourceId::from_slice)?),
+            19 => Self::ClusterVolume(id("id", &it.id, ClusterVolumeId::from_slice)?),
             60 => Self::Audit(it.number),
             other => return Err(invalid_field("kind", format!("unknown object kind {other}"))),
         })
@@ -254,7 +258,7 @@ impl TryFrom<types::Change> for Change {
 }
 
 /// The kinds of cluster objects that the error for a rejected Raft proposal can name.
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 13] = [
     "cluster",
     "node",
     "service",
@@ -267,6 +271,7 @@ const KINDS: [&str; 12] = [
     "config",
     "claim",
     "cluster image",
+    "cluster volume",
 ];
 
 fn kind_named(name: &str) -> &'static str {

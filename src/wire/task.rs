@@ -207,6 +207,7 @@ impl From<&Task> for types::Task {
             run: it.run,
             volumes: it.volumes.iter().map(Into::into).collect(),
             devices: it.devices.iter().map(Into::into).collect(),
+            cluster_volumes: it.cluster_volumes.iter().map(Into::into).collect(),
             eviction,
             preempted_by,
             restarts: it.restarts.count,
@@ -235,6 +236,11 @@ impl TryFrom<types::Task> for Task {
             paused: it.paused,
             run: it.run,
             devices: it.devices.into_iter().map(Into::into).collect(),
+            cluster_volumes: it
+                .cluster_volumes
+                .into_iter()
+                .map(TryInto::try_into)
+                .collect::<Result<_, _>>()?,
             volumes: it.volumes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         })
     }

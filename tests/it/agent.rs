@@ -124,6 +124,7 @@ impl Fixture {
         let (sessions, mut peers) = mpsc::channel(4);
         let (sender, output) = mpsc::channel(64);
         let settings = agent::AgentSettings {
+            csi_plugins: [].into(),
             data_path: None,
             is_behind_nat: false,
             data_dir: self.dir.path().join("data"),
@@ -261,6 +262,7 @@ async fn agent_on_a_real_engine() {
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

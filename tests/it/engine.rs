@@ -75,6 +75,7 @@ impl Case {
             paused: false,
             eviction: None,
             devices: Vec::new(),
+            cluster_volumes: Vec::new(),
             run: 0,
             volumes: Vec::new(),
             restarts: CrashLoopState::default(),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 fn generate(out: &Path) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let files = ["types.proto", "manager.proto", "node.proto"];
+    let files = ["types.proto", "manager.proto", "node.proto", "csi.proto"];
     let set = protox::compile(files, [root.join("proto")]).unwrap();
     tonic_prost_build::configure()
         .out_dir(out)

@@ -50,8 +50,9 @@ impl TaskRunner {
             return self.kill_message();
         }
         let seconds = self.context.timing.fence_timeout.as_secs();
-        format!(
-            "stopped: this node was cut off from the swarm for {seconds} s, and the service runs at most once"
-        )
+        let is_once = self.wanted.borrow().inputs.as_ref().is_none_or(|it| it.spec.is_once());
+        let reason =
+            if is_once { "the service runs at most once" } else { "its cluster volume may move" };
+        format!("stopped: this node was cut off from the swarm for {seconds} s, and {reason}")
     }
 }

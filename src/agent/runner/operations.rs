@@ -230,7 +230,10 @@ impl TaskRunner {
         let plan = self.plan(inputs, networks);
         let context = Arc::clone(&self.context);
         let mut ends = self.wanted.clone();
-        if !self.unpack_mounted_images(&plan).await || !self.wait_for_volumes(&plan).await {
+        if !self.unpack_mounted_images(&plan).await
+            || !self.wait_for_volumes(&plan).await
+            || !self.wait_for_cluster_volumes(&plan.task).await
+        {
             return;
         }
         let permitted = tokio::select! {
@@ -291,6 +294,12 @@ impl TaskRunner {
     pub(super) async fn start(&mut self, wanted: &TaskAssignment, other: Option<usize>) {
         let (context, task) = (Arc::clone(&self.context), self.task);
         let inputs = wanted.inputs.clone();
+        // The container may have been created before a reboot, which has ended the mounts.
+        if let Some(inputs) = &inputs
+            && !self.wait_for_cluster_volumes(&inputs.task).await
+        {
+            return;
+        }
         let networks = inputs.as_ref().and_then(|it| self.networks(it).ok()).unwrap_or_default();
         let other = other.map(|index| (index, Self::auxiliary_name(wanted, index)));
         let has_others =

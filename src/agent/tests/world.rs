@@ -206,6 +206,7 @@ impl TestNode {
     pub(super) async fn start_in(&self, scope: AsyncTaskScope) -> AgentRun {
         let (sessions, receiver) = mpsc::channel(4);
         let settings = AgentSettings {
+            csi_plugins: [].into(),
             data_dir: self.dir.path().join("data"),
             run_dir: self.dir.path().join("run"),
             node: NODE,

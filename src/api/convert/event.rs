@@ -134,6 +134,7 @@ fn unlabelled_event(event: &Event, state: &State) -> Option<ApiEventMessage> {
         | Object::NetworkNode(_)
         | Object::Claim(_)
         | Object::ClusterImage(_)
+        | Object::ClusterVolume(_)
         | Object::Stack(_)
         | Object::StackContent(_)
         | Object::Audit(_) => None,

@@ -57,6 +57,7 @@ pub(super) fn state() -> (State, Task) {
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

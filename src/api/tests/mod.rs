@@ -500,6 +500,7 @@ pub(super) fn running(service: &Service, number: u8) -> Task {
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -7,6 +7,7 @@ use super::stored_backups::{BackupSource, backup_labels, choose, labelled_locati
 use super::users::node_with_volume;
 use super::{permissions, replacement};
 use crate::app::admit::policy;
+use crate::app::cluster_volumes::refuse_local_operation;
 use crate::app::{App, Caller, Error, lookup};
 use crate::dispatcher::BackupOptions;
 use crate::domain::NodeId;
@@ -20,6 +21,7 @@ use crate::state::{View, VolumeOperation};
 
 /// Returns the node on which a volume operation runs: the node that the user named, or else the node that has the volume.
 pub(crate) fn resolve_node(view: &View, volume: &str, node: Option<&str>) -> Result<NodeId, Error> {
+    refuse_local_operation(view, volume)?;
     match node {
         Some(text) => Ok(lookup::node(view, text)?.id),
         None => node_with_volume(view, volume, None),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::put_claims;
 use super::relocation::{self, VolumeGroupSplitPolicy, claims_to_replace, with_new_data};
 use super::users::{node_with_volume, qualified_name};
+use crate::app::cluster_volumes::refuse_local_operation;
 use crate::app::{App, ChangeOrigin, Error, lookup};
 use crate::dispatcher::VolumeCopyRole;
 use crate::domain::access::Permission;
@@ -28,6 +29,7 @@ fn row(state: &State, text: &str) -> Result<VolumeRow, Error> {
         let text = "all managers must be upgraded first: `swarm status` says which are not";
         return Err(Error::conflict(text));
     }
+    refuse_local_operation(state, text)?;
     named(&volumes(state), text).cloned()
 }
 
@@ -171,6 +173,7 @@ pub(super) fn source_node(
     volume: &str,
     (from, but): (Option<&str>, Option<NodeId>),
 ) -> Result<NodeId, Error> {
+    refuse_local_operation(state, volume)?;
     match from {
         Some(from) => Ok(lookup::node(state, from)?.id),
         None => node_with_volume(state, volume, but),

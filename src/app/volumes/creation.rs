@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 
 use super::backups::check_host_path;
 use super::space::{disk_usage, wait_until};
+use crate::app::cluster_volumes::refuse_local_operation;
 use crate::app::{App, Caller, ChangeOrigin, Error, lookup};
 use crate::domain::admission::{MountAccess, volume_path};
 use crate::domain::labels::{LabelFamily, LabelTarget, deployer_may_set};
@@ -107,6 +108,7 @@ pub(crate) async fn create(
 ) -> Result<CreatedVolume, Error> {
     let (view, name) = (app.read_to_change().await?.view, &request.name);
     check_request(&by.caller, &view, request)?;
+    refuse_local_operation(&view, name)?;
     let own = app.control.state().node.ok_or_else(Error::no_dispatcher)?;
     let plan = plan(&view, request, own)?;
     let mut warnings = create_on_nodes(app, &view, request, &plan.targets).await?;

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use super::maintenance::busy;
 use super::put_claims;
 use super::users::tasks_using;
+use crate::app::cluster_volumes::refuse_local_operation;
 use crate::app::{App, Caller, ChangeOrigin, Error, ErrorKind, RequestStateSnapshot, lookup};
 use crate::dispatcher::VolumeDiskUsage;
 use crate::domain::node::Reachability;
@@ -153,6 +154,7 @@ pub(crate) async fn remove(
 ) -> Result<(), Error> {
     let volume = request.volume.split_once('/').map_or(request.volume.as_str(), |(_, name)| name);
     by.caller.authorize_volume(&read.view, VolumeOperation::Remove, volume)?;
+    refuse_local_operation(&read.view, volume)?;
     let (node, name) = match resolve_volume(read, &request.volume) {
         Err(error) if request.force && error.kind == ErrorKind::NotFound => return Ok(()),
         other => other?,

@@ -271,6 +271,7 @@ fn mounts(page: &mut PrettyInspectBuilder, container: &ContainerSpec) {
             MountKind::Volume => "volume",
             MountKind::Tmpfs => "tmpfs",
             MountKind::Npipe => "npipe",
+            MountKind::Cluster if mount.is_cluster_volume() => "cluster",
             MountKind::Cluster => "image",
         };
         page.line(format!(" Target:\t{}", mount.target));

@@ -1,8 +1,9 @@
-//! `swarm volume create`: creates a volume on one node, or a share on all nodes.
+//! `swarm volume create`: creates a volume on one node, a share on all nodes, or a cluster volume.
 
 use anyhow::bail;
 use clap::Args;
 
+use super::cluster::{self, flags::ClusterVolumeFlags};
 use crate::api_types::volumes::VolumeCreateRequest;
 use crate::cli::shell::CommandContext;
 use crate::cli::{node, os};
@@ -16,6 +17,7 @@ use crate::values::env::pairs;
 #[command(after_help = "Examples:
   swarm volume create host-2/db-data       services that mount it will run on host-2
   swarm volume create --opt type=nfs --opt o=addr=192.0.2.7 --opt device=:/files files
+  swarm volume create --driver ceph --required-bytes 10G db-data       with a CSI plugin
 
 A volume with a device or a driver other than local is created on all nodes. Any other volume is
 created on the given node, or else on the manager. Repeating the command changes nothing.")]
@@ -38,20 +40,11 @@ pub(crate) struct VolumeCreateArgs {
     /// Set metadata for a volume
     #[arg(long = "label", value_name = "KEY=VALUE")]
     labels: Vec<String>,
-    /// Docker's options for cluster volumes of CSI plugins (not supported)
-    #[arg(long = "availability", hide = true, value_name = "VALUE", aliases = [
-        "group", "limit-bytes", "required-bytes", "scope", "secret", "sharing",
-        "topology-preferred", "topology-required", "type",
-    ])]
-    csi_options: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterVolumeFlags,
 }
 
 pub(super) async fn run(shell: &mut CommandContext, args: &VolumeCreateArgs) -> anyhow::Result<()> {
-    if !args.csi_options.is_empty() {
-        let text = "cluster volumes of CSI plugins are not supported: use only --driver, --opt, \
-             --label and --node";
-        bail!(UsageError(text.to_owned()));
-    }
     let given = match args.volume.as_ref().or(args.name.as_ref()) {
         Some(text) => text.clone(),
         None => os::random_hex::<32>()?,
@@ -68,6 +61,9 @@ pub(super) async fn run(shell: &mut CommandContext, args: &VolumeCreateArgs) -> 
         driver_opts: pairs(&args.options),
         labels: pairs(&args.labels),
     };
+    if args.cluster.is_set() || cluster::is_csi_plugin(&shell.client, &args.driver).await {
+        return cluster::create(shell, name, request, &args.cluster).await;
+    }
     let created = match shell.client.create_volume(name, &request).await {
         // A manager of an earlier release lacks the route.
         Err(error) if is_not_found(&error) && error.to_string().contains("page not found") => {

@@ -22,7 +22,10 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let mut found = InspectResults::default();
     for name in &args.volumes {
-        found.add(shell.client.volume_json(name).await)?;
+        found.add(match shell.client.find_cluster_volume(name).await? {
+            Some(volume) => Ok(serde_json::to_vec(&volume)?.into()),
+            None => shell.client.volume_json(name).await,
+        })?;
     }
     found.print(&mut shell.out, args.format.as_deref())?;
     found.end()

@@ -50,6 +50,9 @@ pub(crate) struct VolumeListArgs {
     /// Also show the size of each volume, which can be slow
     #[arg(short, long)]
     size: bool,
+    /// List the cluster volumes instead
+    #[arg(long)]
+    cluster: bool,
 }
 
 /// Formats the time of a volume's last use, which nodes report with a resolution of one hour.
@@ -71,6 +74,9 @@ pub(super) fn copy_status(volume: &ApiVolume) -> String {
 }
 
 pub(super) async fn run(shell: &mut CommandContext, args: &VolumeListArgs) -> anyhow::Result<()> {
+    if args.cluster {
+        return super::cluster::list::volumes(shell, &args.list).await;
+    }
     let query = args.list.query(VOLUME_LIST)?;
     let found = shell.client.list_volumes(&query.daemon_filters(), args.size).await?;
     let rows = found.iter().map(|volume| {

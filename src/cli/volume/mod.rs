@@ -3,6 +3,7 @@
 mod adopt;
 mod backup;
 mod backups;
+mod cluster;
 mod create;
 mod detach;
 pub(crate) mod drain;
@@ -23,14 +24,15 @@ use super::shell::CommandContext;
 /// The subcommands of `swarm volume`, which manage the volumes on all nodes.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
-    /// Create a volume on one node, or a share on all nodes
-    Create(create::VolumeCreateArgs),
+    /// Create a volume on one node, a share on all nodes, or a cluster volume
+    Create(Box<create::VolumeCreateArgs>),
     /// List the volumes of all nodes
     #[command(
         visible_alias = "list",
         after_help = "Examples:
   swarm volume ls
   swarm volume ls --size
+  swarm volume ls --cluster
   swarm volume ls --filter node=host-2 --filter service=shop_db
   swarm volume ls --format '{{.Node}}/{{.Name}}'"
     )]
@@ -40,6 +42,11 @@ pub(crate) enum VolumeCommand {
   swarm volume inspect shop_db-data
   swarm volume inspect host-2/shop_db-data")]
     Inspect(inspect::VolumeInspectArgs),
+    /// Change the availability of a cluster volume
+    #[command(after_help = "Examples:
+  swarm volume update --availability drain db-data    # stops its tasks and detaches it
+  swarm volume update --availability active db-data")]
+    Update(cluster::VolumeUpdateArgs),
     /// Remove volumes and their data, unless a service still needs the data
     #[command(
         visible_alias = "remove",
@@ -95,8 +102,16 @@ Writes made after the copy was taken remain only in the previous copy, which is 
     #[command(after_help = "Examples:
   swarm volume snapshot db-data                    # prints the name of the new volume
   swarm volume snapshot db-data before-upgrade
-  swarm volume restore db-data --from before-upgrade")]
+  swarm volume restore db-data --from before-upgrade
+
+The snapshot of a cluster volume is taken by its plugin, and is named VOLUME@NAME.")]
     Snapshot(snapshot::VolumeSnapshotArgs),
+    /// List the snapshots of cluster volumes
+    #[command(after_help = "Examples:
+  swarm volume snapshots db-data
+  swarm volume create --from-snapshot db-data@before-upgrade db-restored
+  swarm volume rm db-data@before-upgrade")]
+    Snapshots(cluster::list::SnapshotListArgs),
     /// Restore a volume from a backup, keeping the previous data under another name, or load a dump
     #[command(after_help = "Examples:
   swarm volume restore db-data --from /mnt/backup                  # the newest backup
@@ -112,6 +127,8 @@ impl VolumeCommand {
             Self::Create(args) => create::run(shell, &args).await,
             Self::Ls(args) => ls::run(shell, &args).await,
             Self::Inspect(args) => inspect::run(shell, &args).await,
+            Self::Update(args) => cluster::update(shell, &args).await,
+            Self::Snapshots(args) => cluster::list::snapshots(shell, &args).await,
             Self::Rm(args) => rm::run(shell, &args).await,
             Self::Prune(args) => rm::prune(shell, &args).await,
             Self::Detach(args) => detach::run(shell, &args).await,

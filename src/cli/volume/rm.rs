@@ -9,6 +9,8 @@ use crate::api_types::volumes::{UnusedVolume, VolumeRemoval};
 use crate::cli::os;
 use crate::cli::shell::CommandContext;
 use crate::cli::text::units::human_size;
+use crate::client::is_not_found;
+use crate::domain::cluster_volume::SnapshotReference;
 
 /// The arguments of `swarm volume rm`.
 #[derive(Args, Clone, Debug)]
@@ -19,7 +21,7 @@ pub(crate) struct VolumeRemoveArgs {
     /// Node that has the volumes
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Do not fail if a volume does not exist
+    /// Do not fail if a volume does not exist; forget a cluster volume whose removal is stuck
     #[arg(short, long)]
     force: bool,
 }
@@ -67,6 +69,20 @@ async fn remove(
     volume: &str,
     if_missing: MissingVolumePolicy,
 ) -> anyhow::Result<()> {
+    if let Ok(snapshot) = volume.parse::<SnapshotReference>() {
+        return match shell.client.remove_volume_snapshot(&snapshot).await {
+            Err(error) if if_missing == MissingVolumePolicy::Ignore && is_not_found(&error) => {
+                Ok(())
+            }
+            result => result,
+        };
+    }
+    if shell.client.find_cluster_volume(volume).await?.is_some() {
+        return match if_missing {
+            MissingVolumePolicy::Fail => shell.client.remove_cluster_volume(volume).await,
+            MissingVolumePolicy::Ignore => shell.client.force_remove_cluster_volume(volume).await,
+        };
+    }
     let request = VolumeRemoval {
         volume: volume.to_owned(),
         force: if_missing == MissingVolumePolicy::Ignore,

@@ -7,6 +7,7 @@ use super::steps::follow;
 use crate::cli::os;
 use crate::cli::shell::CommandContext;
 use crate::client::extensions::volumes::VolumeOnNode;
+use crate::domain::cluster_volume::SnapshotReference;
 
 /// The arguments of `swarm volume snapshot`.
 #[derive(Args, Clone, Debug)]
@@ -25,11 +26,16 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let source = VolumeOnNode::parse(&args.volume);
     let volume = source.name;
-    let name = args.name.clone().unwrap_or_else(|| {
-        let now = os::now().to_string();
-        let stamp: String = now.chars().take(19).filter(|it| *it != ':').collect();
-        format!("{volume}-{stamp}Z")
-    });
+    let stamp: String = os::now().to_string().chars().take(19).filter(|it| *it != ':').collect();
+    if let Some(volume) = shell.client.find_cluster_volume(&args.volume).await? {
+        let snapshot = args.name.clone().unwrap_or_else(|| format!("{stamp}Z"));
+        return super::cluster::snapshot(
+            shell,
+            &SnapshotReference { volume: volume.name, snapshot },
+        )
+        .await;
+    }
+    let name = args.name.clone().unwrap_or_else(|| format!("{volume}-{stamp}Z"));
     let steps = shell.client.snapshot_volume(source, &name).await;
     let done = follow(shell, steps.with_context(|| format!("cannot snapshot {volume}"))?).await;
     done.with_context(|| format!("cannot snapshot {volume}"))?;

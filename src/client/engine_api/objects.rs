@@ -15,6 +15,8 @@ pub(crate) enum ObjectKind {
     Network,
     Secret,
     Config,
+    /// A cluster volume. Its routes have another form: see `extensions/cluster_volumes`.
+    Volume,
     Service,
 }
 
@@ -25,6 +27,7 @@ impl ObjectKind {
             Self::Network => "network",
             Self::Secret => "secret",
             Self::Config => "config",
+            Self::Volume => "volume",
             Self::Service => "service",
         }
     }
@@ -35,6 +38,7 @@ impl ObjectKind {
             Self::Network => "networks",
             Self::Secret => "secrets",
             Self::Config => "configs",
+            Self::Volume => "volumes",
             Self::Service => "services",
         }
     }

@@ -5,6 +5,7 @@ mod admission_webhooks;
 pub(crate) mod audit;
 pub(crate) mod cluster_backups;
 pub(crate) mod cluster_images;
+mod cluster_volumes;
 pub(crate) mod git_sources;
 mod images;
 mod map;

@@ -26,6 +26,9 @@ pub(super) async fn read_current_state(
         configs: payloads(client, ObjectKind::Config, &stack.configs).await?,
         ..DeployedStackState::default()
     };
+    if !stack.cluster_volumes.is_empty() {
+        present.cluster_volumes = client.list_cluster_volumes().await?;
+    }
     let configs = plan::versions(&present.configs);
     for (file, payload) in &stack.configs {
         let Some(payload) = payload.as_ref().filter(|_| !stack.kept_configs.contains(file)) else {

@@ -410,6 +410,10 @@ impl DeploymentInProgress<'_> {
     }
 
     async fn put(&mut self, client: &Client, step: &PlanStep, body: &Value) -> anyhow::Result<()> {
+        // A volume may hold data by the time of a rollback, so it does not count as created.
+        if step.kind == ObjectKind::Volume {
+            return client.create_cluster_volume(body).await;
+        }
         if let Some((id, version)) = &step.present {
             return client.update_object(step.kind, (id, *version), body).await;
         }

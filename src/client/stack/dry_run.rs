@@ -86,6 +86,7 @@ fn requests(step: &PlanStep) -> impl Iterator<Item = DeployStep> {
         (ObjectKind::Service, None, _) => Some(DeployChange::RemoveService),
         (_, None, _) => None,
         (ObjectKind::Network, Some(body), _) => Some(DeployChange::CreateNetwork(body)),
+        (ObjectKind::Volume, Some(body), _) => Some(DeployChange::CreateClusterVolume(body)),
         (ObjectKind::Secret, Some(body), false) => Some(DeployChange::CreateSecret(body)),
         (ObjectKind::Secret, Some(body), true) => Some(DeployChange::UpdateSecret(body)),
         (ObjectKind::Config, Some(body), false) => Some(DeployChange::CreateConfig(body)),

@@ -94,7 +94,11 @@ pub(super) fn schedule(plan: &mut StackPlan, stack: &Stack, present: &DeployedSt
             (Some(position), ..) => (3, Some(*position)),
             (None, _, PlanAction::Remove) => (4, None),
             (None, ObjectKind::Service, _) => (2, None),
-            (None, ObjectKind::Network | ObjectKind::Secret | ObjectKind::Config, _) => (0, None),
+            (
+                None,
+                ObjectKind::Network | ObjectKind::Secret | ObjectKind::Config | ObjectKind::Volume,
+                _,
+            ) => (0, None),
         }
     });
 }

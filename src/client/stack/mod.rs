@@ -11,6 +11,7 @@
 pub(crate) mod build;
 mod canaries;
 mod checks;
+mod cluster_volumes;
 mod current_state;
 pub(crate) mod default_files;
 pub(crate) mod deploy;

@@ -71,6 +71,9 @@ fn location(mount: &Mount) -> String {
     });
     let whole = match mount.kind {
         MountKind::Bind => format!("the host path {}", mount.source),
+        MountKind::Cluster if mount.is_cluster_volume() => {
+            format!("the cluster volume {}", mount.source)
+        }
         MountKind::Cluster => format!("the image {}", mount.source),
         _ => share.unwrap_or_else(|| format!("the volume {}", mount.source)),
     };

@@ -10,7 +10,8 @@ pub(crate) use self::step::{DesiredStackObject, ObjectKind, PlanAction, PlanStep
 use super::preserve::preserve_external_changes;
 use super::relative_paths::RelativePathOutcome;
 use super::scaling::{self, AutoscalePolicyChange};
-use super::{canaries, checks, hooks, jobs, mount_notes, wildcard};
+use super::{canaries, checks, cluster_volumes, hooks, jobs, mount_notes, wildcard};
+use crate::api_types::cluster_volumes::ApiClusterVolume;
 use crate::client::image::tagged;
 use crate::client::reply;
 use crate::domain::container::ConfigReference;
@@ -32,6 +33,7 @@ pub(crate) struct DeployedStackState {
     pub(crate) networks: Vec<reply::ApiNetwork>,
     pub(crate) secrets: Vec<reply::ApiSecretOrConfig>,
     pub(crate) configs: Vec<reply::ApiSecretOrConfig>,
+    pub(crate) cluster_volumes: Vec<ApiClusterVolume>,
     /// The IDs of the existing secrets and configs whose content equals the content that the stack's files specify.
     pub(crate) current: BTreeSet<String>,
     /// The IDs of outdated versions of secrets and configs that the daemon reports as still in use, inside or outside the
@@ -129,6 +131,7 @@ pub(super) fn plan_objects(
         payloads(ObjectKind::Config, &stack.configs, &present.configs, &current);
     steps.extend(secrets);
     steps.extend(configs);
+    steps.extend(cluster_volumes::steps(stack, present));
     hooks::keep_unchanged(&mut steps, &kept);
     let deploy = next_deploy_number(&present.services);
     let known = ExistingObjectIndex {

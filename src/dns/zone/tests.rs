@@ -54,6 +54,7 @@ fn local_task(set: &mut AssignmentSet, number: u8, addresses: &[(NetworkId, &str
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -22,6 +22,13 @@ impl ServiceSpec {
         is_declared(&self.labels)
     }
 
+    /// Whether the service has `swarm.once=false`. Its tasks then keep running on a node that is cut off, even if their
+    /// cluster volumes cannot move meanwhile.
+    #[must_use]
+    pub fn declines_self_fencing(&self) -> bool {
+        self.labels.get(LABEL_ONCE).is_some_and(|value| value == "false")
+    }
+
     /// Sets the `swarm.once` label, so that the service never runs two containers of one replica at the same time.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::placement::Constraint;
 use super::policy::{RestartCondition, RestartPolicy};
 use super::{EndpointMode, EndpointSpec, LogDriver, Mode, ServiceSpec, TaskTemplate};
-use crate::domain::container::{ContainerSpec, Healthcheck, MountKind};
+use crate::domain::container::{ContainerSpec, Healthcheck, Mount, MountKind};
 use crate::domain::labels::{
     LabelFamily, NAMESPACE_PREFIX, ONE_OFF, ONE_OFF_MANAGER, PLACEMENT_PREFER,
 };
@@ -111,7 +111,8 @@ impl OneOffTemplate {
     /// removes the labels that request backups or traffic.
     fn adapt(&self, container: &mut ContainerSpec) {
         container.labels.retain(|key, _| !is_traefik_label(key));
-        for mount in container.mounts.iter_mut().filter(|it| it.kind == MountKind::Volume) {
+        let is_volume = |it: &&mut Mount| it.kind == MountKind::Volume || it.is_cluster_volume();
+        for mount in container.mounts.iter_mut().filter(is_volume) {
             mount.source = self.volume_source(&mount.source);
             let labels = mount.extra.get_mut("VolumeOptions").and_then(|it| it.get_mut("Labels"));
             if let Some(labels) = labels.and_then(Value::as_object_mut) {

@@ -113,9 +113,10 @@ fn check_mount(it: &Mount) -> ValidationResult {
         MountKind::Volume => "volume",
         MountKind::Tmpfs => "tmpfs",
         MountKind::Cluster if it.mounted_image().is_some() => "image",
+        MountKind::Cluster if it.is_cluster_volume() => "cluster",
         MountKind::Npipe | MountKind::Cluster => {
-            let reason = "cluster volumes, named pipes and images of registries cannot be mounted: \
-                          use bind, volume or tmpfs, or an image from `swarm image push`";
+            let reason = "named pipes and images of registries cannot be mounted: use bind, volume, tmpfs, \
+                          the name or group:NAME of a cluster volume, or an image from `swarm image push`";
             return Err(wrong(field("Mounts.Type"), reason));
         }
     };

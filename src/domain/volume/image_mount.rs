@@ -35,6 +35,12 @@ impl Mount {
         ClusterImageReference::parse(source).ok().flatten()
     }
 
+    /// Whether the mount has the options of an image mount, or a cluster image as its source.
+    #[must_use]
+    pub fn is_image_mount(&self) -> bool {
+        self.extra.contains_key(IMAGE_OPTIONS) || self.mounted_image().is_some()
+    }
+
     /// Returns the file or directory of the image that an image mount shows; empty for the whole image.
     #[must_use]
     pub fn image_subpath(&self) -> &str {

@@ -22,7 +22,8 @@ pub fn declared_volumes(config: &Value) -> BTreeSet<String> {
 
 /// Whether a mount is meant to persist what the container writes.
 fn is_persistent(mount: &Mount) -> bool {
-    let outlives_task = matches!(mount.kind, MountKind::Volume | MountKind::Bind);
+    let outlives_task =
+        matches!(mount.kind, MountKind::Volume | MountKind::Bind) || mount.is_cluster_volume();
     outlives_task && !mount.source.is_empty() && !mount.read_only
 }
 

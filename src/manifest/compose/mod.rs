@@ -6,6 +6,7 @@
 
 mod auxiliary_containers;
 mod build;
+mod cluster_volumes;
 mod deploy;
 mod devices;
 mod dotenv;
@@ -82,6 +83,7 @@ pub(super) fn stack(
     build::remove_build_only_secrets(root, &mut objects);
     Stack {
         networks: objects.used_networks(name),
+        cluster_volumes: objects.cluster_volumes.into_values().collect(),
         secrets: by_name(objects.secrets),
         configs: by_name(objects.configs),
         services,

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::objects::{DeclaredObjects, default_volume};
-use super::shared_memory;
+use super::{cluster_volumes, shared_memory};
 use crate::domain::admission::MountAccess;
 use crate::domain::container::{Mount, MountKind};
 use crate::domain::volume::subpath;
@@ -31,6 +31,9 @@ pub(super) fn read(
             None => read_long_syntax(item, &path, service),
         }
         .ok()?;
+        if let Err(message) = cluster_volumes::resolve_mount(&mut mount, objects) {
+            service.log.error(item.position, format!("{path}: {message}"));
+        }
         if mount.kind == MountKind::Volume && !mount.source.is_empty() {
             resolve_volume(&mut mount, item, (service, objects, stack));
         }
@@ -174,9 +177,11 @@ fn read_long_syntax(
     service: &YamlMappingReader<'_>,
 ) -> Result<Mount, ()> {
     let fields = YamlMappingReader::new(item, path.to_owned(), service.log);
+    let mut is_image = false;
     let kind = fields.parsed("type", |text| {
+        is_image = text.eq_ignore_ascii_case("image");
         serde_json::from_value(Value::from(text.to_lowercase()))
-            .map_err(|_| format!("{text:?} is not one of bind, volume, tmpfs or image"))
+            .map_err(|_| format!("{text:?} is not one of bind, volume, tmpfs, cluster or image"))
     });
     let mut mount = Mount {
         kind: kind.unwrap_or_default(),
@@ -213,7 +218,7 @@ fn read_long_syntax(
     }
     let image_subpath = read_image_subpath(&fields, mount.kind);
     check_options(&mount, &fields);
-    if mount.kind == MountKind::Cluster {
+    if is_image || !image_subpath.is_empty() || mount.mounted_image().is_some() {
         mount = Mount::of_image(mount.source, &image_subpath, mount.target);
     }
     if mount.target.is_empty() {

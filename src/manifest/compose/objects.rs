@@ -7,8 +7,9 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
-use super::portable;
+use super::{cluster_volumes, portable};
 use crate::domain::Labels;
+use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
 use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 use crate::manifest::fields::YamlMappingReader;
 use crate::manifest::unconverted::compose as unconverted;
@@ -40,6 +41,8 @@ pub(super) struct DeclaredObjects {
     networks: BTreeMap<String, DeclaredObject<Value>>,
     /// The volumes, each with its `VolumeOptions`.
     pub(super) volumes: BTreeMap<String, DeclaredObject<Value>>,
+    /// The volumes among them that have `x-cluster-spec`.
+    pub(super) cluster_volumes: BTreeMap<String, ClusterVolumeSpec>,
     pub(super) secrets: BTreeMap<String, DeclaredObject<StackSecretOrConfig>>,
     pub(super) configs: BTreeMap<String, DeclaredObject<StackSecretOrConfig>>,
     /// The names of the Compose file's networks that at least one service is attached to.
@@ -80,9 +83,24 @@ impl DeclaredObjects {
             let of = |fields: &YamlMappingReader<'_>| payload(fields, kind, stack, outside);
             read(file, section, stack, of)
         };
+        let networks = read(file, "networks", stack, |fields| network(fields, stack));
+        let (mut volumes, mut cluster_volumes) = (BTreeMap::new(), BTreeMap::new());
+        let read_volume = |fields: &YamlMappingReader<'_>| {
+            (volume(fields, stack), cluster_volumes::read(fields, stack))
+        };
+        for (key, DeclaredObject { name, definition }) in read(file, "volumes", stack, read_volume)
+        {
+            let (definition, cluster_spec) = definition.unzip();
+            if let Some(spec) = cluster_spec.flatten() {
+                cluster_volumes
+                    .insert(key.clone(), ClusterVolumeSpec { name: name.clone(), ..spec });
+            }
+            volumes.insert(key, DeclaredObject { name, definition });
+        }
         Self {
-            networks: read(file, "networks", stack, |fields| network(fields, stack)),
-            volumes: read(file, "volumes", stack, |fields| volume(fields, stack)),
+            networks,
+            volumes,
+            cluster_volumes,
             secrets: payloads("secrets", SecretOrConfigKind::Secret),
             configs: payloads("configs", SecretOrConfigKind::Config),
             used: RefCell::default(),

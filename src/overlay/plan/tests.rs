@@ -386,6 +386,7 @@ fn incremental_state_equals_a_full_rebuild() {
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -34,6 +34,10 @@ pub(super) fn size(object: &Object) -> usize {
             128 + network.name.len() + labels
         }
         Object::NetworkNode(_) => 64,
+        Object::ClusterVolume(volume) => {
+            let json = serde_json::to_vec(&(&volume.spec, &volume.status));
+            64 + json.map_or(MAX_BATCH_BYTES, |it| it.len())
+        }
         Object::Claim(claim) => {
             let standby = claim.standby.as_ref().map_or(0, |it| 256 + it.error.len());
             let names = claim.service.len() + claim.source.len() + claim.volume.len();
@@ -59,6 +63,7 @@ pub(super) fn task_size(task: &Task) -> usize {
         + status.ports.len() * 32
         + task.volumes.iter().map(|it| 32 + it.name.len()).sum::<usize>()
         + task.devices.iter().map(device_size).sum::<usize>()
+        + task.cluster_volumes.iter().map(|it| 48 + it.source.len()).sum::<usize>()
         + container
 }
 

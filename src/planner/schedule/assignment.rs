@@ -4,10 +4,10 @@ use super::{ReservedResources, ServiceTaskCounts, kind};
 use crate::domain::TaskState;
 use crate::domain::node::device::AssignedDevice;
 use crate::domain::task::Slot;
-use crate::planner::claims;
 use crate::planner::facts::SpecVersionSchedulingInfo;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
+use crate::planner::{claims, cluster_volumes};
 
 /// The node and the devices that the scheduler has chosen for a task.
 pub(super) struct TaskPlacement {
@@ -58,4 +58,5 @@ pub(super) fn assign(
     if plan.has_volumes {
         claims::reserve(pass, plan, member);
     }
+    cluster_volumes::reserve(pass, plan, member);
 }

@@ -92,12 +92,17 @@ pub(super) fn explain(
 ) {
     let facts = counts.prepare(pass, plan, group);
     let (mut refusals, mut last) = (NodeRejectionCounts::default(), None);
+    let mut obstacle = None;
     for index in node_range(pass, group) {
         let found = usage.at(index).without_reservations();
         last = rejection(pass, plan, group, (&facts, usage, counts), (index, &found));
         refusals.add(last);
+        if last == Some(NodeRejectionCategory::Data) {
+            obstacle = obstacle.max(group.affinity.cluster_volume_obstacle(pass.nodes.id(index)));
+        }
     }
-    let text = group.affinity.explain(pass, last).unwrap_or_else(|| refusals.explain());
+    let text = obstacle.map(ToString::to_string).or_else(|| group.affinity.explain(pass, last));
+    let text = text.unwrap_or_else(|| refusals.explain());
     for index in &group.members {
         if plan.members[*index].task.status.error != text {
             let text = text.clone();

@@ -6,6 +6,7 @@
 
 mod assignment;
 mod candidates;
+mod cluster_volumes;
 mod counts;
 mod evict;
 mod filter;
@@ -138,7 +139,8 @@ fn place_all(
         }
         counts.count(pass, plan);
         for mut group in groups {
-            if !group.affinity.is_independent() && plan.has_volumes {
+            let has_volumes = plan.has_volumes || group.affinity.has_cluster_volumes();
+            if !group.affinity.is_independent() && has_volumes {
                 // The tasks that were placed before it may have claimed its volumes.
                 (group.pinned, group.affinity) =
                     placement_restrictions(pass, plan, group.members[0]);
@@ -150,8 +152,7 @@ fn place_all(
             evict::reserve(pass, plan, &group, (&facts, usage, counts));
             round.has_placed |= group.members.len() < waiting;
             if !group.members.is_empty() {
-                round.has_dependent_tasks |=
-                    facts.demand.depends_on_other_tasks() || plan.has_volumes;
+                round.has_dependent_tasks |= facts.demand.depends_on_other_tasks() || has_volumes;
                 round.unplaced.push(group);
             }
         }
@@ -184,6 +185,7 @@ fn groups(
         }
         let is_tied = is_tied
             || node_binding == TaskNodeBinding::Pinned
+            || plan.facts(pass, version).mounts_cluster_volumes
             || !plan.facts(pass, version).ties.is_empty();
         let is_new_slot = plan.has_volumes
             && node_binding == TaskNodeBinding::Unassigned

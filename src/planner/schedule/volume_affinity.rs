@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::cluster_volumes::ClusterVolumeAffinity;
 use crate::domain::access::stack_of;
 use crate::domain::task::Slot;
 use crate::domain::volume::VolumeNodeUnavailableReason;
@@ -12,6 +13,7 @@ use crate::planner::data::tied_volumes;
 use crate::planner::fence;
 use crate::planner::pass::PlanningPass;
 use crate::planner::service_plan::ServicePlan;
+use crate::state::cluster_volumes::placement::ClusterVolumeObstacle;
 use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement};
 use crate::state::filter::NodeRejectionCategory;
 
@@ -25,6 +27,8 @@ pub(super) struct TaskVolumeAffinity {
     placement: VolumePlacement,
     /// The reason why the task cannot be placed yet, if it is unrelated to the location of its volumes.
     delay: Option<String>,
+    /// `None` if the task mounts no cluster volume.
+    cluster_volumes: Option<ClusterVolumeAffinity>,
 }
 
 impl TaskVolumeAffinity {
@@ -43,7 +47,16 @@ impl TaskVolumeAffinity {
                     Some("waiting for the other services of the stack to be deployed".to_owned());
             }
         }
-        Self { placement, delay }
+        Self { placement, delay, cluster_volumes: ClusterVolumeAffinity::of(pass, plan, task) }
+    }
+
+    pub(super) const fn has_cluster_volumes(&self) -> bool {
+        self.cluster_volumes.is_some()
+    }
+
+    /// Returns why the task cannot get its cluster volumes on a node.
+    pub(super) fn cluster_volume_obstacle(&self, node: NodeId) -> Option<&ClusterVolumeObstacle> {
+        self.cluster_volumes.as_ref()?.obstacles.get(&node)
     }
 
     /// Whether tasks with this volume affinity can be scheduled together, because the node chosen for one does not
@@ -56,6 +69,7 @@ impl TaskVolumeAffinity {
             && obstacle.is_none()
             && !begins_shared_volume
             && self.delay.is_none()
+            && !self.has_cluster_volumes()
     }
 
     /// Returns the node to which the task's volumes restrict it, if they allow only one.
@@ -65,7 +79,13 @@ impl TaskVolumeAffinity {
 
     /// The indexes of the nodes that the task prefers if they have room.
     pub(super) fn preferred(&self, pass: &PlanningPass<'_>) -> Vec<usize> {
-        self.placement.preferred.iter().filter_map(|id| pass.nodes.index_of(*id)).collect()
+        let for_cluster_volumes = self.cluster_volumes.iter().flat_map(|it| &it.preferred);
+        self.placement
+            .preferred
+            .iter()
+            .chain(for_cluster_volumes)
+            .filter_map(|id| pass.nodes.index_of(*id))
+            .collect()
     }
 
     /// Returns the indexes of the nodes that the task may not use because of its volumes. If the task is pinned to a node
@@ -75,8 +95,13 @@ impl TaskVolumeAffinity {
         pass: &PlanningPass<'_>,
         pinned: Option<NodeId>,
     ) -> BTreeSet<usize> {
-        let is_barred = |id: &NodeId| self.delay.is_some() || !self.placement.allows(*id);
+        let is_barred = |id: &NodeId| {
+            self.delay.is_some()
+                || !self.placement.allows(*id)
+                || self.cluster_volume_obstacle(*id).is_some()
+        };
         let is_open = self.delay.is_none()
+            && !self.has_cluster_volumes()
             && self.placement.only.is_none()
             && self.placement.obstacle.is_none();
         let nodes: Vec<NodeId> = match pinned {

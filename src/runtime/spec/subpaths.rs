@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bollard::models::{Mount as EngineMount, MountType};
 
-use super::{ContainerCreationInput, Error, expand, permanent, user_mount};
+use super::{ContainerCreationInput, Error, cluster_volumes, expand, permanent, user_mount};
 use crate::domain::container::Mount;
 use crate::domain::service::TaskTemplate;
 use crate::domain::volume::subpath::{self, MissingSubpathPolicy};
@@ -53,12 +53,16 @@ pub fn subpath_mounts(plan: &ContainerCreationInput) -> Result<Vec<SubpathMount>
     Ok(all)
 }
 
-/// The mount point on the host for the mount with the given index in a container's spec.
-pub(super) fn mount_point(plan: &ContainerCreationInput, index: usize) -> PathBuf {
+/// The daemon's run directory.
+pub(super) fn run_directory(plan: &ContainerCreationInput) -> &Path {
     // The files of the main container are in `RUN/tasks/TASK`, and those of other containers one level below.
     let depth = if plan.part.is_empty() { 2 } else { 3 };
-    let run_dir = plan.files_dir.ancestors().nth(depth).unwrap_or(&plan.files_dir);
-    let task = subpath_directory(run_dir).join(plan.task.id.to_string());
+    plan.files_dir.ancestors().nth(depth).unwrap_or(&plan.files_dir)
+}
+
+/// The mount point on the host for the mount with the given index in a container's spec.
+pub(super) fn mount_point(plan: &ContainerCreationInput, index: usize) -> PathBuf {
+    let task = subpath_directory(run_directory(plan)).join(plan.task.id.to_string());
     task.join(format!("{index}-{}", plan.part))
 }
 
@@ -66,6 +70,10 @@ pub(super) fn mount_point(plan: &ContainerCreationInput, index: usize) -> PathBu
 pub(super) fn engine_mounts(plan: &ContainerCreationInput) -> Result<Vec<EngineMount>, Error> {
     let convert = |(index, mount): (usize, &Mount)| {
         let whole = user_mount(mount, plan)?;
+        if mount.is_cluster_volume() {
+            let source = Some(cluster_volumes::host_path(plan, mount)?.display().to_string());
+            return Ok(EngineMount { typ: Some(MountType::BIND), source, ..whole });
+        }
         let is_image = mount.mounted_image().is_some();
         if mount.subpath().is_none() && !is_image {
             return Ok(whole);

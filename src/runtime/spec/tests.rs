@@ -36,6 +36,7 @@ pub(in crate::runtime) fn plan_of(spec: crate::domain::ServiceSpec) -> Container
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -208,6 +208,7 @@ fn make_cluster_with_two_tasks() -> Vec<Object> {
         | Object::Config(_)
         | Object::Stack(_)
         | Object::StackContent(_)
+        | Object::ClusterVolume(_)
         | Object::ClusterImage(_) => 1,
         Object::NetworkNode(_) | Object::SpecVersion(_) | Object::Claim(_) | Object::Audit(_) => 2,
         Object::Service(_) => 3,

@@ -368,7 +368,7 @@ pub struct LineCall {
 pub struct LineRequest {
     #[prost(
         oneof = "line_request::Kind",
-        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10, 30, 40, 58, 60"
+        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10, 30, 40, 58, 60, 65"
     )]
     pub kind: ::core::option::Option<line_request::Kind>,
 }
@@ -411,11 +411,20 @@ pub mod line_request {
         PulledImages(super::PulledImagesRequest),
         #[prost(message, tag = "60")]
         Blobs(super::BlobRequest),
+        #[prost(message, tag = "65")]
+        CsiPlugin(super::CsiPluginRequest),
     }
 }
 /// The bytes of a connection to the engine's socket.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EngineRequest {}
+/// The node calls one of its CSI plugins, and responds with a CsiResponse or a CsiError in JSON.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CsiPluginRequest {
+    /// a CsiRequest
+    #[prost(bytes = "bytes", tag = "1")]
+    pub request_json: ::prost::bytes::Bytes,
+}
 /// The node responds with its PulledImages in JSON.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PulledImagesRequest {}

@@ -384,6 +384,21 @@ pub struct Task {
     pub preempted_by: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "250")]
     pub devices: ::prost::alloc::vec::Vec<TaskDevice>,
+    #[prost(message, repeated, tag = "255")]
+    pub cluster_volumes: ::prost::alloc::vec::Vec<TaskClusterVolume>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskClusterVolume {
+    /// of the mounts, as in the spec
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub volume: ::prost::bytes::Bytes,
+    /// of the attachment
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    #[prost(bool, tag = "4")]
+    pub self_fencing: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskDevice {
@@ -775,7 +790,7 @@ pub struct NatPlace {
 pub struct Object {
     #[prost(
         oneof = "object::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 60"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 19, 60"
     )]
     pub kind: ::core::option::Option<object::Kind>,
 }
@@ -811,6 +826,8 @@ pub mod object {
         StackContent(super::StackContent),
         #[prost(message, tag = "14")]
         GitSource(super::GitSource),
+        #[prost(message, tag = "19")]
+        ClusterVolume(super::ClusterVolume),
         #[prost(message, tag = "60")]
         Audit(super::AuditRecord),
     }
@@ -881,6 +898,17 @@ pub struct GitSource {
     #[prost(bytes = "bytes", tag = "6")]
     pub webhook_secret: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "7")]
+    pub status_json: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterVolume {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub meta: ::core::option::Option<Meta>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub spec_json: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
     pub status_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

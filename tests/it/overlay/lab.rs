@@ -144,6 +144,7 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -222,6 +222,7 @@ fn task() -> Task {
         paused: false,
         eviction: None,
         devices: Vec::new(),
+        cluster_volumes: Vec::new(),
         run: 0,
         volumes: Vec::new(),
     }

@@ -224,6 +224,7 @@ impl Server {
             overlay: Arc::clone(&self.fabric) as Arc<dyn OverlayDriver>,
         };
         let settings = agent::AgentSettings {
+            csi_plugins: [].into(),
             data_path: None,
             data_dir: "/a".into(),
             run_dir: self.run_dir.clone(),

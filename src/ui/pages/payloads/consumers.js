@@ -41,6 +41,10 @@ export const CONSUMER_KINDS = {
     name: () => html`<span>certificate orders</span>`,
     purpose: "The cluster needs it to order certificates.", loss: "certificates may no longer be renewed",
   },
+  "cluster-volume": {
+    name: (name) => html`<span>cluster volume ${name}</span>`,
+    purpose: "The volume's CSI plugin gets it.", loss: "the volume can no longer be attached or deleted",
+  },
   "git-source": {
     name: (name) => html`<span class="linked-text">git repository of <${StackLink} name=${name} /></span>`,
     purpose: "It has the credentials of the repository.", loss: "new commits are no longer deployed",

@@ -4,7 +4,7 @@ export type PayloadKind = "secret" | "config";
 
 /** Something that uses a secret or config. */
 export interface Consumer {
-  Kind: "service" | "previous-version" | "stack-history" | "volume-backups" | "error-page" | "default-error-page" | "certificate" | "acme" | "git-source";
+  Kind: "service" | "previous-version" | "stack-history" | "volume-backups" | "error-page" | "default-error-page" | "certificate" | "acme" | "git-source" | "cluster-volume";
   Name: string;
   /** Whether the consumer would stop working at once without the secret or config. */
   Current: boolean;

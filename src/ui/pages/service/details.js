@@ -37,7 +37,7 @@ function Mount({ mount }) {
   const volumes = lines(Object.entries(mount.Volumes), ([name, nodes]) => html`
     <${VolumeLink} name=${name} />${nodes.length > 0 && html` <span class="muted">on ${nodes.length > 2 ? plural(nodes.length, "node") : nodes.join(" and ")}</span>`}`);
   return html`
-    ${volumes || html`<div>${mount.Source} <span class="muted">${mount.Kind === "cluster" ? "image" : mount.Kind}</span></div>`}
+    ${volumes || html`<div>${mount.Source} <span class="muted">${mount.Kind === "cluster" && mount.Source.includes("/") ? "image" : mount.Kind}</span></div>`}
     <div class="muted">at <code>${mount.Target}</code>${mount.ReadOnly && ", read-only"}</div>`;
 }
 

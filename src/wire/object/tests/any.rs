@@ -162,6 +162,7 @@ fn task() -> impl Strategy<Value = Task> {
             paused,
             eviction: paused.then_some(EvictionReason::Preempted(service)),
             devices: Vec::new(),
+            cluster_volumes: Vec::new(),
             run: not_before.0 % 3,
             volumes: vec![volume; usize::from(paused)],
             status,

@@ -1,0 +1,215 @@
+//! The use cases for cluster volumes. They change only the records; `reconciler` calls the CSI plugins.
+
+pub(super) mod admission;
+pub(crate) mod reconciler;
+pub(crate) mod snapshots;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::admit::require_format;
+use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, lookup};
+use crate::domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability};
+use crate::domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus};
+use crate::domain::{ClusterVolumeId, Format, Meta, Revision};
+use crate::state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
+
+/// How long a request waits for a plugin to delete a volume or a snapshot.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a request to remove a cluster volume does if an earlier one could not finish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StuckRemovalPolicy {
+    /// The request waits for the plugin again.
+    Wait,
+    /// The cluster forgets the volume, which may remain in the storage system.
+    Forget,
+}
+
+/// Looks up a cluster volume that the caller may see, by its name or ID.
+pub(crate) fn find<'a>(
+    state: &'a State,
+    caller: &Caller,
+    text: &str,
+) -> Result<&'a ClusterVolume, Error> {
+    let volume = state.find_cluster_volume(text).filter(|it| caller.sees(&it.spec.labels));
+    volume.map(Arc::as_ref).ok_or_else(|| Error::not_found("cluster volume", text))
+}
+
+/// Lists the cluster volumes that the caller may see, by name.
+pub(crate) fn list<'a>(state: &'a State, caller: &Caller) -> Vec<&'a ClusterVolume> {
+    let all = state.cluster_volumes.values().map(Arc::as_ref);
+    let mut visible: Vec<_> = all.filter(|it| caller.sees(&it.spec.labels)).collect();
+    visible.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    visible
+}
+
+/// Refuses an operation for local volumes if its volume is a cluster volume.
+pub(super) fn refuse_local_operation(state: &State, volume: &str) -> Result<(), Error> {
+    let name = volume.split_once('/').map_or(volume, |(_, name)| name);
+    let is_local = || state.nodes.values().flat_map(|it| it.volumes()).any(|it| it.name == name);
+    if state.cluster_volume_named(name).is_none() || is_local() {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "{name} is a cluster volume, and this command is for local volumes: a cluster volume follows its tasks by \
+         itself, and `swarm volume snapshot {name}` saves its data"
+    )))
+}
+
+/// Records a new cluster volume, which the leader then provisions. Repeating the request changes nothing.
+pub(crate) async fn create(
+    app: &App,
+    by: &ChangeOrigin,
+    spec: &ClusterVolumeSpec,
+) -> Result<(), Error> {
+    spec.validate().map_err(Error::invalid)?;
+    let id = ClusterVolumeId::from_bytes(app.env.entropy.id());
+    let decide = |read: &RequestStateSnapshot| {
+        let (state, name) = (&read.view, &spec.name);
+        require_format(state, Format::CLUSTER_VOLUMES, "cluster volumes")?;
+        let spec = complete(state, &by.caller, spec.clone())?;
+        match state.cluster_volume_named(name) {
+            Some(it) if it.status.removing => Err(Error::conflict(format!(
+                "cluster volume {name} is being removed: try again when `swarm volume ls --cluster` no longer lists it"
+            ))),
+            Some(it) if by.caller.sees(&it.spec.labels) && it.spec.has_same_settings(&spec) => {
+                Ok(Vec::new())
+            }
+            Some(_) => Err(Error::conflict(format!(
+                "cluster volume {name} exists with other settings, which cannot change: choose another name"
+            ))),
+            None => {
+                check_name_and_driver(state, &spec)?;
+                let (meta, status) = (Meta::default(), ClusterVolumeStatus::default());
+                let object =
+                    Object::ClusterVolume(Arc::new(ClusterVolume { id, meta, spec, status }));
+                Ok(vec![Change::Put { object, expect: Precondition::Absent }])
+            }
+        }
+    };
+    app.change(by, decide).await
+}
+
+/// Replaces the IDs of a new volume's secrets with their names, and adds the settings that follow from its snapshot.
+fn complete(
+    state: &State,
+    caller: &Caller,
+    mut spec: ClusterVolumeSpec,
+) -> Result<ClusterVolumeSpec, Error> {
+    for it in &mut spec.options.secrets {
+        let secret =
+            lookup::secret(state, &it.secret).ok().filter(|it| caller.sees(&it.spec.labels));
+        let missing = || Error::invalid(format!("Secrets: secret {} not found", it.secret));
+        it.secret = secret.ok_or_else(missing)?.spec.name.clone();
+    }
+    snapshots::inherit_settings(state, caller, &mut spec)?;
+    Ok(spec)
+}
+
+fn check_name_and_driver(state: &State, spec: &ClusterVolumeSpec) -> Result<(), Error> {
+    let ClusterVolumeSpec { name, driver, .. } = spec;
+    if let Some(node) =
+        state.nodes.values().find(|it| it.volumes().iter().any(|it| it.name == *name))
+    {
+        let host = node.title();
+        return Err(Error::conflict(format!(
+            "{host} has a local volume {name}: choose another name"
+        )));
+    }
+    if state.nodes.values().all(|it| it.csi_plugin(driver).is_none()) {
+        return Err(Error::invalid(format!(
+            "Driver: no node has a CSI plugin {driver:?}: add its socket to the section [csi-plugins] in the nodes' \
+             settings, or choose another driver"
+        )));
+    }
+    Ok(())
+}
+
+/// Sets whether tasks may use a cluster volume. With a `version`, fails if the volume's settings have changed since.
+pub(crate) async fn set_availability(
+    app: &App,
+    by: &ChangeOrigin,
+    (name, version): (&str, Option<Revision>),
+    availability: VolumeAvailability,
+) -> Result<(), Error> {
+    let decide = |read: &RequestStateSnapshot| {
+        let mut volume = find(&read.view, &by.caller, name)?.clone();
+        let actual = volume.meta.spec_revision;
+        if let Some(expected) = version.filter(|it| *it != actual) {
+            return Err(Rejection::Stale { expected, actual }.into());
+        }
+        volume.spec.options.availability = availability;
+        Ok(vec![volume.into_update()])
+    };
+    app.change(by, decide).await
+}
+
+/// Deletes a cluster volume with its data, unless a service needs it, and waits for the plugin.
+pub(crate) async fn remove(
+    app: &App,
+    by: &ChangeOrigin,
+    name: &str,
+    if_stuck: StuckRemovalPolicy,
+) -> Result<(), Error> {
+    let id = find(&app.read_to_change().await?.view, &by.caller, name)?.id;
+    let decide = |read: &RequestStateSnapshot| {
+        let Some(volume) = read.view.cluster_volumes.get(&id) else { return Ok(Vec::new()) };
+        let is_stuck =
+            volume.status.removing && !read.view.cluster_volume_problems(volume).is_empty();
+        if is_stuck && if_stuck == StuckRemovalPolicy::Forget {
+            let expect = Precondition::At(volume.meta.revision);
+            return Ok(vec![Change::Delete { key: ObjectKey::ClusterVolume(id), expect }]);
+        }
+        check_unused(&read.view, &by.caller, volume)?;
+        let mut volume = ClusterVolume::clone(volume);
+        volume.status.removing = true;
+        Ok(vec![volume.into_update()])
+    };
+    app.change(by, decide).await?;
+    let Some(reason) = wait_for_removal(app, id, |_| true).await? else { return Ok(()) };
+    Err(Error::unavailable(format!(
+        "cluster volume {name} is not deleted yet ({reason}): the cluster keeps trying; an admin can make it forget the \
+         volume with `swarm volume rm --force {name}`"
+    )))
+}
+
+fn check_unused(state: &State, caller: &Caller, volume: &ClusterVolume) -> Result<(), Error> {
+    let name = &volume.spec.name;
+    if let Some(service) = state.services_using_cluster_volume(volume).first() {
+        let user = match caller.sees_service(state, service.id) {
+            true => format!("service {}", service.name),
+            false => "a service of another stack".to_owned(),
+        };
+        return Err(Error::conflict(format!(
+            "cluster volume {name} is in use by {user}: remove the service or its mount first"
+        )));
+    }
+    volume.status.snapshots.keys().next().map_or(Ok(()), |snapshot| {
+        Err(Error::conflict(format!(
+            "cluster volume {name} has snapshots: remove them first, as with `swarm volume rm {name}@{snapshot}`"
+        )))
+    })
+}
+
+/// Waits until a volume is gone or `remains` is false for it. Returns the reason if that has not happened in time.
+async fn wait_for_removal(
+    app: &App,
+    id: ClusterVolumeId,
+    remains: impl Fn(&ClusterVolume) -> bool + Send + Sync,
+) -> Result<Option<String>, Error> {
+    let store = app.store()?;
+    let is_gone = |view: &View| view.cluster_volumes.get(&id).is_none_or(|it| !remains(it));
+    let mut views = store.watch();
+    app.env
+        .clock
+        .timeout(REMOVAL_TIMEOUT, async { views.wait_for(is_gone).await.is_ok() })
+        .await
+        .ok();
+    let view = store.view();
+    let Some(volume) = view.cluster_volumes.get(&id).filter(|it| remains(it)) else {
+        return Ok(None);
+    };
+    let problem = view.cluster_volume_problems(volume).into_iter().next();
+    Ok(Some(problem.unwrap_or_else(|| "a task or the plugin has not finished".to_owned())))
+}

@@ -1,0 +1,143 @@
+//! The parts of `swarm volume` that create, update and snapshot cluster volumes.
+
+pub(super) mod flags;
+pub(super) mod list;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+
+use self::flags::ClusterVolumeFlags;
+use crate::api_types::cluster_volumes::ClusterVolumeDetails;
+use crate::api_types::volumes::VolumeCreateRequest;
+use crate::cli::os;
+use crate::cli::shell::CommandContext;
+use crate::client::Client;
+use crate::domain::cluster_volume::SnapshotReference;
+use crate::domain::cluster_volume::csi::CsiError;
+use crate::domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability};
+
+/// How long a command waits for a plugin to create a volume or a snapshot.
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The arguments of `swarm volume update`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct VolumeUpdateArgs {
+    /// Cluster volume
+    #[arg(value_name = "VOLUME")]
+    volume: String,
+    /// Whether tasks may use the volume: active, pause or drain
+    #[arg(long, value_name = "AVAILABILITY")]
+    availability: VolumeAvailability,
+}
+
+/// The progress of a plugin's work on a new volume or snapshot.
+enum Progress {
+    Done,
+    /// The work is not done, and the last attempt may have failed.
+    Pending(Option<CsiError>),
+}
+
+/// Polls a volume until the plugin's work is done. Returns the plugin's error if it has refused the work.
+async fn wait_for_plugin(
+    shell: &mut CommandContext,
+    name: &str,
+    progress: impl Fn(ClusterVolumeDetails) -> Progress,
+) -> anyhow::Result<Option<CsiError>> {
+    let (started, mut reported) = (os::now(), None);
+    loop {
+        let volume = shell.client.find_cluster_volume(name).await?;
+        let volume = volume.with_context(|| format!("cluster volume {name} was removed"))?;
+        match progress(volume.cluster_volume) {
+            Progress::Done => return Ok(None),
+            Progress::Pending(Some(error)) if error.is_definite() => return Ok(Some(error)),
+            Progress::Pending(Some(error)) if reported.as_ref() != Some(&error) => {
+                shell.out.note(format_args!("{error}: retrying"))?;
+                reported = Some(error);
+            }
+            Progress::Pending(_) => {}
+        }
+        if os::now().since(started) > PLUGIN_TIMEOUT {
+            bail!(
+                "the plugin has not finished, and the cluster keeps trying: see `swarm volume ls --cluster`"
+            );
+        }
+        os::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether a driver is a CSI plugin of any node. A caller who may not list nodes gets no for an answer.
+pub(super) async fn is_csi_plugin(client: &Client, driver: &str) -> bool {
+    driver != "local"
+        && client.csi_plugin_names().await.is_ok_and(|it| it.iter().any(|it| it == driver))
+}
+
+/// Creates a cluster volume, and waits for the plugin. A volume that the plugin refuses is removed again.
+pub(super) async fn create(
+    shell: &mut CommandContext,
+    name: &str,
+    request: VolumeCreateRequest,
+    flags: &ClusterVolumeFlags,
+) -> anyhow::Result<()> {
+    if request.node.is_some() {
+        bail!(
+            "a cluster volume is not created on a node: omit the node, or use --topology-required"
+        );
+    }
+    let spec = ClusterVolumeSpec {
+        name: name.to_owned(),
+        driver: Some(request.driver).filter(|it| it != "local").unwrap_or_default(),
+        driver_opts: request.driver_opts,
+        labels: request.labels,
+        options: flags.options(),
+        from_snapshot: flags.from_snapshot.clone(),
+    };
+    if spec.driver.is_empty() && spec.from_snapshot.is_none() {
+        bail!("a cluster volume needs a CSI plugin: name one with --driver");
+    }
+    shell.client.create_cluster_volume(&spec).await?;
+    let progress = |it: ClusterVolumeDetails| match it.info {
+        Some(_) => Progress::Done,
+        None => Progress::Pending(it.creation_error),
+    };
+    if let Some(error) = wait_for_plugin(shell, name, progress).await? {
+        if let Err(other) = shell.client.remove_cluster_volume(name).await {
+            shell.out.note(format_args!("{other}"))?;
+        }
+        bail!("cannot create cluster volume {name}: {error}");
+    }
+    Ok(shell.out.line(name)?)
+}
+
+/// Takes a snapshot of a cluster volume, and waits until it is ready. A snapshot that the plugin refuses is removed again.
+pub(super) async fn snapshot(
+    shell: &mut CommandContext,
+    reference: &SnapshotReference,
+) -> anyhow::Result<()> {
+    shell.client.create_volume_snapshot(reference).await?;
+    let progress = |volume: ClusterVolumeDetails| match volume
+        .snapshots
+        .into_iter()
+        .find(|it| it.name == reference.snapshot)
+    {
+        Some(it) if it.ready => Progress::Done,
+        found => Progress::Pending(found.and_then(|it| it.creation_error)),
+    };
+    if let Some(error) = wait_for_plugin(shell, &reference.volume, progress).await? {
+        if let Err(other) = shell.client.remove_volume_snapshot(reference).await {
+            shell.out.note(format_args!("{other}"))?;
+        }
+        bail!("cannot take the snapshot {reference}: {error}");
+    }
+    Ok(shell.out.line(reference)?)
+}
+
+pub(super) async fn update(
+    shell: &mut CommandContext,
+    args: &VolumeUpdateArgs,
+) -> anyhow::Result<()> {
+    shell.client.set_cluster_volume_availability(&args.volume, args.availability).await?;
+    Ok(shell.out.line(args.volume.as_str())?)
+}

@@ -1,0 +1,100 @@
+//! The routes below `/x/v1/cluster-volumes`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api_types::cluster_volumes::{ApiClusterVolume, ClusterVolumeUpdateRequest};
+use crate::client::{ApiError, ApiPath, Client};
+use crate::domain::cluster_volume::SnapshotReference;
+use crate::domain::cluster_volume::spec::VolumeAvailability;
+use crate::domain::node::Description;
+use crate::domain::volume::is_valid_name;
+
+#[derive(Deserialize)]
+struct NodeWithDescription {
+    #[serde(default, rename = "Description")]
+    description: Description,
+}
+
+fn all() -> ApiPath {
+    ApiPath::new(["x", "v1", "cluster-volumes"])
+}
+
+fn snapshot_path(reference: &SnapshotReference) -> ApiPath {
+    all().join([reference.volume.as_str(), "snapshots", &reference.snapshot])
+}
+
+/// Whether the daemon does not know a volume or the route. An earlier release refuses unknown routes to accounts.
+fn is_unknown(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<ApiError>().is_some_and(|it| matches!(it.status, 403 | 404))
+}
+
+impl Client {
+    /// Lists the cluster volumes that the caller may see. A daemon of an earlier release has none.
+    pub(crate) async fn list_cluster_volumes(&self) -> anyhow::Result<Vec<ApiClusterVolume>> {
+        match self.get(&all()).await {
+            Err(error) if is_unknown(&error) => Ok(Vec::new()),
+            response => response,
+        }
+    }
+
+    /// Returns the cluster volume with this name or ID; `None` if the caller sees no such volume.
+    pub(crate) async fn find_cluster_volume(
+        &self,
+        name: &str,
+    ) -> anyhow::Result<Option<ApiClusterVolume>> {
+        if !is_valid_name(name) {
+            return Ok(None);
+        }
+        match self.get(&all().join([name])).await {
+            Err(error) if is_unknown(&error) => Ok(None),
+            response => response.map(Some),
+        }
+    }
+
+    /// Returns the names of the CSI plugins of all nodes.
+    pub(crate) async fn csi_plugin_names(&self) -> anyhow::Result<Vec<String>> {
+        let nodes: Vec<NodeWithDescription> = self.get(&ApiPath::new(["nodes"])).await?;
+        let plugins = nodes.into_iter().flat_map(|it| it.description.csi_plugins);
+        Ok(plugins.map(|it| it.plugin_name).collect())
+    }
+
+    /// Records a cluster volume. The plugin creates it afterwards.
+    pub(crate) async fn create_cluster_volume(&self, spec: &impl Serialize) -> anyhow::Result<()> {
+        self.post(&all(), spec).await
+    }
+
+    /// Sets whether tasks may use a cluster volume.
+    pub(crate) async fn set_cluster_volume_availability(
+        &self,
+        name: &str,
+        availability: VolumeAvailability,
+    ) -> anyhow::Result<()> {
+        self.post(&all().join([name, "update"]), &ClusterVolumeUpdateRequest { availability }).await
+    }
+
+    /// Deletes a cluster volume with its data.
+    pub(crate) async fn remove_cluster_volume(&self, name: &str) -> anyhow::Result<()> {
+        self.delete(&all().join([name])).await
+    }
+
+    /// Deletes a cluster volume, or makes the cluster forget it if an earlier deletion is stuck.
+    pub(crate) async fn force_remove_cluster_volume(&self, name: &str) -> anyhow::Result<()> {
+        self.delete(&all().join([name]).query("force", "true")).await
+    }
+
+    /// Records a snapshot of a cluster volume. The plugin takes it afterwards.
+    pub(crate) async fn create_volume_snapshot(
+        &self,
+        reference: &SnapshotReference,
+    ) -> anyhow::Result<()> {
+        self.post_empty(&snapshot_path(reference)).await
+    }
+
+    /// Deletes a snapshot of a cluster volume.
+    pub(crate) async fn remove_volume_snapshot(
+        &self,
+        reference: &SnapshotReference,
+    ) -> anyhow::Result<()> {
+        self.delete(&snapshot_path(reference)).await
+    }
+}

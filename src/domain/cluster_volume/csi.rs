@@ -1,0 +1,205 @@
+//! The requests that the leader sends to the CSI plugin on a node, their responses, and a node's report on its plugins.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::AttachmentGeneration;
+use super::spec::{CapacityRange, Topology, TopologyRequirement, VolumeAccessMode};
+use crate::domain::{ClusterVolumeId, Labels, Node};
+
+/// The time within which a node answers a request. A plugin that needs longer is asked again.
+pub const CSI_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The cluster volumes that a node has mounted, each with the attachment for which it did so.
+pub type MountedClusterVolumes = BTreeMap<ClusterVolumeId, AttachmentGeneration>;
+
+/// A node's report on one of its CSI plugins (Docker: `NodeCSIInfo`).
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct CsiPluginInfo {
+    /// The name that the node's settings give the plugin.
+    pub plugin_name: String,
+    /// The plugin's ID for the node.
+    #[serde(rename = "NodeID")]
+    pub node_id: String,
+    /// The maximum number of the plugin's volumes that can be attached to the node; 0 for no limit.
+    pub max_volumes_per_node: u64,
+    /// Where the node is, in the plugin's terms.
+    pub accessible_topology: Topology,
+    /// Whether this instance of the plugin can create and attach volumes.
+    pub has_controller: bool,
+    /// Why the plugin cannot be used; `None` if it responds. The other fields keep their last known values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl Node {
+    /// Returns the node's report on the CSI plugin with this name.
+    #[must_use]
+    pub fn csi_plugin(&self, name: &str) -> Option<&CsiPluginInfo> {
+        self.description.as_ref()?.csi_plugins.iter().find(|it| it.plugin_name == name)
+    }
+}
+
+/// An idempotent request to a CSI plugin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CsiRequest {
+    /// The name of the plugin.
+    pub plugin: String,
+    /// The cluster volume that the request is about. A node runs one request at a time for each.
+    pub volume: ClusterVolumeId,
+    /// The credentials for the storage system.
+    pub secrets: CsiSecrets,
+    /// The call to make.
+    pub call: CsiCall,
+}
+
+/// The contents of the secrets that a plugin gets, by key. `Debug` shows only the keys.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct CsiSecrets(pub Labels);
+
+impl fmt::Debug for CsiSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+/// A call to a CSI plugin, with its arguments.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CsiCall {
+    /// `CreateVolume`.
+    Create(CreateVolumeCall),
+    /// `ControllerPublishVolume`, if the plugin has it.
+    Attach(AttachmentCall),
+    /// `NodeStageVolume`, if the plugin has it, and `NodePublishVolume`.
+    Mount(AttachmentCall),
+    /// `NodeUnpublishVolume`, and `NodeUnstageVolume` if the plugin has it.
+    Unmount(AttachmentCall),
+    /// `ControllerUnpublishVolume`, if the plugin has it.
+    Detach(AttachmentCall),
+    /// `CreateSnapshot`.
+    CreateSnapshot {
+        /// The plugin's ID for the volume.
+        volume_id: String,
+        /// The name by which the plugin recognises a repeated call.
+        name: String,
+    },
+    /// `DeleteSnapshot`, with the plugin's ID for the snapshot.
+    DeleteSnapshot(String),
+    /// `DeleteVolume`, with the plugin's ID for the volume.
+    Delete(String),
+}
+
+/// The arguments for provisioning a volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateVolumeCall {
+    /// The name by which the plugin recognises a repeated call.
+    pub name: String,
+    /// The plugin's parameters for the volume.
+    pub parameters: Labels,
+    /// How tasks will use the volume.
+    pub access_mode: VolumeAccessMode,
+    /// The bounds of the volume's size.
+    pub capacity: CapacityRange,
+    /// Where the volume must be accessible.
+    pub topology: TopologyRequirement,
+    /// The plugin's ID for the snapshot whose data the volume gets.
+    pub snapshot_id: Option<String>,
+}
+
+/// The arguments of the calls that concern a volume on one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachmentCall {
+    /// The plugin's description of the volume.
+    pub volume: ProvisionedVolume,
+    /// How tasks use the volume.
+    pub access_mode: VolumeAccessMode,
+    /// The plugin's ID for the node.
+    pub node_id: String,
+    /// The attachment that the call belongs to. A node ignores a delayed call for an earlier one.
+    pub generation: AttachmentGeneration,
+    /// The values that the controller returned when it attached the volume.
+    pub publish_context: Labels,
+}
+
+/// The result of a successful call to a CSI plugin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CsiResponse {
+    /// The volume exists.
+    Created(ProvisionedVolume),
+    /// The volume is attached, with this publish context.
+    Attached(Labels),
+    /// The snapshot exists, but may not be ready yet.
+    Snapshot(ProvisionedSnapshot),
+    /// The call has no result.
+    Done,
+}
+
+/// A plugin's description of a volume that it has created (Docker: `Info`).
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ProvisionedVolume {
+    /// The plugin's ID for the volume.
+    #[serde(rename = "VolumeID")]
+    pub volume_id: String,
+    /// The size of the volume; 0 if it is unknown.
+    pub capacity_bytes: i64,
+    /// The values that the plugin needs with later calls.
+    pub volume_context: Labels,
+    /// The topologies from which the volume is accessible; empty for all.
+    pub accessible_topology: Vec<Topology>,
+}
+
+/// A plugin's description of a snapshot that it has taken.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ProvisionedSnapshot {
+    /// The plugin's ID for the snapshot.
+    #[serde(rename = "SnapshotID")]
+    pub snapshot_id: String,
+    /// The minimum size of a volume that is created from the snapshot; 0 if it is unknown.
+    pub size_bytes: i64,
+    /// Whether the plugin has finished processing the snapshot.
+    pub is_ready: bool,
+}
+
+/// The failure of a request to a CSI plugin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "PascalCase")]
+#[error("{message}")]
+pub struct CsiError {
+    /// What the failure says about the effect of the call.
+    pub kind: CsiErrorKind,
+    /// The message for users.
+    pub message: String,
+}
+
+/// What the failure of a CSI call says about its effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CsiErrorKind {
+    /// The call may have had its effect, as after a timeout.
+    Indeterminate,
+    /// The plugin has refused the call for a reason that may pass, such as a lack of capacity.
+    Rejected,
+    /// The plugin does not support the call or its arguments.
+    Invalid,
+}
+
+impl CsiError {
+    /// Creates the error for a call whose effect is unknown.
+    #[must_use]
+    pub fn indeterminate(message: impl Into<String>) -> Self {
+        Self { kind: CsiErrorKind::Indeterminate, message: message.into() }
+    }
+
+    /// Whether the call has certainly had no effect.
+    #[must_use]
+    pub fn is_definite(&self) -> bool {
+        self.kind != CsiErrorKind::Indeterminate
+    }
+}

@@ -1,0 +1,152 @@
+//! Cluster volumes in the replicated state: lookups, the services that mount them, and why one is stuck.
+
+pub mod operations;
+pub mod placement;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Change, Object, Precondition, Rejection, State};
+use crate::domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
+use crate::domain::cluster_volume::{
+    ClusterVolume, ClusterVolumeOperation, OperationFailure, SnapshotReference, VolumeSnapshot,
+};
+use crate::domain::node::{NodeStatus, Reachability};
+use crate::domain::task::Slot;
+use crate::domain::{ClusterVolumeId, NodeId, Service, ServiceSpec};
+
+/// The number of a service's slots whose templated volume names are examined, apart from the slots that have tasks.
+const MAX_EXAMINED_SLOTS: u32 = 256;
+
+impl ClusterVolume {
+    /// Returns the change that stores the volume, unless it has changed since it was read.
+    #[must_use]
+    pub fn into_update(self) -> Change {
+        let expect = Precondition::At(self.meta.revision);
+        Change::Put { object: Object::ClusterVolume(Arc::new(self)), expect }
+    }
+}
+
+impl State {
+    /// Looks up a cluster volume by its name.
+    #[must_use]
+    pub fn cluster_volume_named(&self, name: &str) -> Option<&Arc<ClusterVolume>> {
+        self.cluster_volumes.values().find(|it| it.spec.name == name)
+    }
+
+    /// Looks up a cluster volume by its name or its full ID.
+    #[must_use]
+    pub fn find_cluster_volume(&self, text: &str) -> Option<&Arc<ClusterVolume>> {
+        let by_id = || self.cluster_volumes.get(&text.parse::<ClusterVolumeId>().ok()?);
+        self.cluster_volume_named(text).or_else(by_id)
+    }
+
+    /// Looks up a snapshot and its volume.
+    #[must_use]
+    pub fn volume_snapshot(
+        &self,
+        reference: &SnapshotReference,
+    ) -> Option<(&ClusterVolume, &VolumeSnapshot)> {
+        let volume = self.cluster_volume_named(&reference.volume)?;
+        Some((volume, volume.status.snapshots.get(&reference.snapshot)?))
+    }
+
+    /// Returns the cluster volumes that can satisfy a request.
+    pub fn cluster_volumes_for<'a>(
+        &'a self,
+        request: &'a ClusterVolumeRequest,
+    ) -> impl Iterator<Item = &'a Arc<ClusterVolume>> {
+        self.cluster_volumes.values().filter(|it| request.selector.matches(&it.spec))
+    }
+
+    /// Whether a task with this spec may hold a cluster volume that its successor on another node must wait for.
+    #[must_use]
+    pub fn needs_exclusive_cluster_volume(&self, spec: &ServiceSpec) -> bool {
+        spec.cluster_volume_requests(Slot::Number(1)).iter().any(|request| {
+            let mut volumes = self.cluster_volumes_for(request);
+            volumes.any(|it| it.spec.options.access_mode.is_exclusive_for(request.usage))
+        })
+    }
+
+    /// Returns the name of a cluster volume that a slot mounts, and that cannot have another such task now.
+    pub(super) fn cluster_volume_in_exclusive_use(
+        &self,
+        spec: &ServiceSpec,
+        slot: Slot,
+    ) -> Option<String> {
+        spec.cluster_volume_requests(slot).into_iter().find_map(|request| {
+            let ClusterVolumeSelector::Name(name) = request.selector else { return None };
+            self.cluster_volume_named(&name)?.conflicting_user(request.usage).map(|_| name)
+        })
+    }
+
+    /// Returns the services that name a cluster volume in their current spec, or have a task that may be using it.
+    #[must_use]
+    pub fn services_using_cluster_volume(&self, volume: &ClusterVolume) -> Vec<&Service> {
+        let selector = ClusterVolumeSelector::Name(volume.spec.name.clone());
+        let names_it = |service: &Service| {
+            let Some(spec) = self.current_spec(service) else { return false };
+            let count = spec.mode.slots().map_or(1, |it| u32::try_from(it).unwrap_or(u32::MAX));
+            let mut slots = (1..=count.clamp(1, MAX_EXAMINED_SLOTS)).map(Slot::Number);
+            spec.task_template.cluster_volume_mounts().next().is_some()
+                && slots.any(|slot| {
+                    spec.cluster_volume_requests(slot).iter().any(|it| it.selector == selector)
+                })
+        };
+        let tasks = volume.status.attachments.values().flat_map(|it| it.users.keys());
+        let with_tasks: BTreeSet<_> =
+            tasks.filter_map(|id| Some(self.task(*id)?.service)).collect();
+        let services = self.services.values().map(Arc::as_ref).filter(|it| !it.removing);
+        services.filter(|it| with_tasks.contains(&it.id) || names_it(it)).collect()
+    }
+
+    /// Describes each reason why a cluster volume is stuck, with the next step for the user.
+    #[must_use]
+    pub fn cluster_volume_problems(&self, volume: &ClusterVolume) -> Vec<String> {
+        let due = self.due_operations(volume);
+        let failures = volume.status.failures.iter().filter(|it| due.contains(&it.operation));
+        let mut problems: Vec<_> = failures.map(|it| self.describe_failure(it)).collect();
+        let blocks_others =
+            volume.status.removing || volume.users().any(|it| volume.is_exclusive_user(it.1));
+        for (id, attachment) in volume.status.attachments.iter().filter(|_| blocks_others) {
+            let Some(node) = self.node(*id) else { continue };
+            let is_fenced_soon = node.status.message != NodeStatus::DAEMON_CLOSED
+                && attachment.users.values().all(|it| it.is_self_fencing);
+            let is_down = node.status.reachability == Reachability::Unreachable;
+            if is_down && !attachment.users.is_empty() && !is_fenced_soon {
+                let host = node.title();
+                problems.push(format!(
+                    "a task on {host}, which is down, may still be using the volume: start that node, or make sure \
+                     that it is off and run `swarm node rm --force {host}`"
+                ));
+            }
+        }
+        problems
+    }
+
+    fn describe_failure(&self, failure: &OperationFailure) -> String {
+        use ClusterVolumeOperation as Operation;
+        let host = |id: &NodeId| self.node(*id).map_or_else(|| id.to_string(), |it| it.title());
+        let action = match &failure.operation {
+            Operation::Create => "create the volume".to_owned(),
+            Operation::Attach(node, _) => format!("attach the volume to {}", host(node)),
+            Operation::Mount(node, _) => format!("mount the volume on {}", host(node)),
+            Operation::Unmount(node, _) => format!("unmount the volume on {}", host(node)),
+            Operation::Detach(node, _) => format!("detach the volume from {}", host(node)),
+            Operation::CreateSnapshot(name) => format!("take the snapshot {name}"),
+            Operation::DeleteSnapshot(name) => format!("delete the snapshot {name}"),
+            Operation::Delete => "delete the volume".to_owned(),
+        };
+        format!("cannot {action}: {}", failure.error)
+    }
+
+    /// Checks that no other cluster volume has the name of this one.
+    pub(super) fn check_cluster_volume_name(&self, new: &ClusterVolume) -> Result<(), Rejection> {
+        match self.cluster_volume_named(&new.spec.name) {
+            Some(other) if other.id != new.id => {
+                Err(Rejection::NameInUse { kind: "cluster volume", name: new.spec.name.clone() })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
