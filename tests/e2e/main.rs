@@ -16,6 +16,7 @@ mod canaries;
 mod chaos;
 mod clients;
 mod cluster_images;
+mod cluster_volumes;
 mod compose;
 mod connectivity;
 mod containers;

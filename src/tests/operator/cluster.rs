@@ -21,7 +21,7 @@ use crate::env::{AsyncTaskScope, Clock, Entropy, Env, Instant};
 use crate::planner::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Planner};
 use crate::raft::Store;
 use crate::state::fixtures::{self, create};
-use crate::state::{Change, View};
+use crate::state::{Change, Object, View};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -207,6 +207,7 @@ impl TestCluster {
             return;
         }
         self.world().hosts[host].switch_off(self.env.clock.now());
+        self.world().csi.mounted[host].clear();
         let leads = self.leader.lock().unwrap().as_ref().is_some_and(|leader| {
             leader.sessions[host].cancel();
             leader.host == host
@@ -291,7 +292,14 @@ impl ControlLoop {
 
     async fn commit(&self, batches: Vec<Vec<Change>>) {
         for batch in batches {
+            let is_cluster_volume =
+                |it: &Change| matches!(it, Change::Put { object: Object::ClusterVolume(_), .. });
+            let may_conflict = batch.iter().any(is_cluster_volume);
             if let Err(error) = self.store.propose(None, batch, TIMEOUT).await {
+                // The result of a CSI call may have been recorded meanwhile, which makes the leader plan again.
+                if may_conflict && error.to_string().contains("out of sequence") {
+                    return;
+                }
                 self.world.lock().unwrap().oracle.report(format!("a plan is rejected: {error}"));
             }
         }

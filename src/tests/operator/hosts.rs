@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::blob_stores::SimulatedBlobStore;
+use super::csi_plugin::SimulatedCsi;
 use super::oracle::{Content, HistoryId, Oracle, Standing, VolumeUse};
 use crate::domain::backup::name::BackupName;
 use crate::domain::container::Mount;
@@ -34,6 +35,7 @@ pub(super) fn host_id(host: usize) -> NodeId {
 pub(super) struct World {
     pub(super) hosts: [Host; HOSTS],
     pub(super) oracle: Oracle,
+    pub(super) csi: SimulatedCsi,
     /// The directory of backups that all hosts have mounted.
     pub(super) backups: BTreeMap<BackupName, Content>,
     /// How many commands of a person may be changing which data is current: containers neither start nor write until the oracle
@@ -121,7 +123,8 @@ fn uses(spec: &ServiceSpec, task: &Task) -> Vec<VolumeUse> {
         is_shared: mount.extra.contains_key("VolumeOptions")
             || spec.is_one_off() && !spec.is_once(),
     };
-    spec.task_template.container_spec.mounts.iter().map(of_mount).collect()
+    let mounts = spec.task_template.container_spec.mounts.iter();
+    mounts.filter(|it| !it.is_cluster_volume()).map(of_mount).collect()
 }
 
 impl World {
@@ -202,7 +205,10 @@ impl World {
         };
         let volumes: Vec<_> = self.hosts[host].volumes.iter().map(held).collect();
         let mut description = Box::new(node.description.clone()?);
-        let is_new = description.volumes != volumes;
+        let mounted = &self.csi.mounted[host];
+        let is_new =
+            description.volumes != volumes || description.mounted_cluster_volumes != *mounted;
+        description.mounted_cluster_volumes.clone_from(mounted);
         description.volumes = volumes;
         is_new.then_some(Change::ReportNode { node: node.id, description, addr: node.status.addr? })
     }
@@ -222,6 +228,7 @@ impl World {
             Some(TaskStatus { state, container: Some(container), ..TaskStatus::default() })
         };
         let is_wanted = task.desired <= TaskState::Running;
+        let has_cluster_volumes = self.has_cluster_volumes(host, task);
         let container = self.hosts[host].containers.get_mut(&task.id);
         match container.map(|it| &mut it.phase) {
             Some(Phase::Killed) => exited(TaskState::Failed, 137),
@@ -237,10 +244,11 @@ impl World {
                 None
             }
             Some(Phase::Created) | None if !is_wanted => status(TaskState::Shutdown, ""),
-            _ if self.open_choices > 0 => None,
+            _ if self.open_choices > 0 || !has_cluster_volumes => None,
             Some(Phase::Created) if task.desired == TaskState::Ready => None,
             Some(Phase::Created) => {
                 let time = if spec.is_one_off() { ONE_OFF_TIME } else { JOB_TIME };
+                self.use_cluster_volumes(host, (task, spec), now);
                 self.start(host, task.id, spec.mode.is_job().then(|| now.after(time)));
                 status(TaskState::Running, "")
             }

@@ -88,6 +88,9 @@ impl VolumeAgent {
         if matches!(request, Request::Blobs(_)) {
             return self.serve_blobs(line).await;
         }
+        if let Request::CsiPlugin(it) = &request {
+            return self.serve_csi(&it.request_json, line).await;
+        }
         self.work().await;
         let served = match request {
             Request::VolumeSource(it) => self.give(&it.volume, &mut line).await,

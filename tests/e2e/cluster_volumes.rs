@@ -1,0 +1,72 @@
+//! Cluster volumes on real hosts, with a CSI plugin that loses responses and checks the order of the calls.
+
+mod full;
+mod plugin;
+
+use std::path::Path;
+
+use self::plugin::TestPlugin;
+use super::lab::{self, IMAGE, Lab};
+
+/// Starts a cluster with one manager, in which every host has the plugin `test`.
+fn cluster(hosts: usize) -> (Lab, TestPlugin) {
+    let lab = Lab::hosts_of(hosts, Path::new(env!("CARGO_BIN_EXE_swarm")), TestPlugin::SETTINGS);
+    let plugin = TestPlugin::start(&lab, hosts);
+    lab.form(1);
+    (lab, plugin)
+}
+
+fn swarm(lab: &Lab, line: &str) -> String {
+    lab.swarm(1, &line.split(' ').collect::<Vec<_>>())
+}
+
+fn deploy(lab: &Lab, stack: &str, file: &str) -> String {
+    let path = lab::state().join("stack.yml");
+    std::fs::write(&path, file.replace("IMAGE", IMAGE)).unwrap();
+    swarm(lab, &format!("stack deploy --resolve-image never -c {} {stack}", path.display()))
+}
+
+/// Runs a shell command in the container of a service on a host.
+fn shell(lab: &Lab, host: usize, service: &str, command: &str) -> String {
+    lab.docker(host, &["exec", &lab.containers(host, service)[0].0, "sh", "-c", command])
+}
+
+const STACK: &str = "
+services:
+  db:
+    image: IMAGE
+    command: [sleep, '600']
+    stop_grace_period: 1s
+    volumes: ['data:/data']
+volumes:
+  data:
+    driver: test
+    x-cluster-spec: {capacity_range: {required_bytes: 1M}}
+";
+
+#[test]
+fn data_follows_its_task_off_a_host_that_is_cut_off() {
+    let (lab, plugin) = cluster(2);
+    swarm(&lab, "node update --availability pause host-1");
+    assert!(deploy(&lab, "shop", STACK).contains("Creating volume shop_data"));
+    shell(&lab, 2, "shop_db", "echo row > /data/table");
+    assert!(deploy(&lab, "shop", STACK).contains("is up to date"));
+    swarm(&lab, "node update --availability active host-1");
+
+    plugin.storage().lost_nodes.insert("host-2".to_owned());
+    lab.act(&["isolate", "2"]);
+    lab.until("the task runs on the other host", || !lab.containers(1, "shop_db").is_empty());
+    assert_eq!(lab.containers(2, "shop_db"), []);
+    assert!(
+        !lab.exec(2, &["grep", "swarm-csi", "/proc/self/mountinfo"]).ok,
+        "the host has unmounted the volume"
+    );
+    assert_eq!(shell(&lab, 1, "shop_db", "cat /data/table"), "row");
+    lab.act(&["heal"]);
+
+    swarm(&lab, "stack rm shop");
+    assert_eq!(lab.stock(1, &["volume", "ls", "--cluster", "--quiet"]), "shop_data");
+    lab.stock(1, &["volume", "rm", "shop_data"]);
+    let storage = plugin.storage();
+    assert_eq!((storage.volumes.len(), &storage.violations), (0, &Vec::new()));
+}

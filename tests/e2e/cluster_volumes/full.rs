@@ -1,0 +1,69 @@
+//! The commands for cluster volumes, with this project's client and with Docker's.
+
+use super::{cluster, shell, swarm};
+use crate::lab::Lab;
+
+fn refusal(lab: &Lab, line: &str) -> String {
+    let output = lab.try_swarm(1, &line.split(' ').collect::<Vec<_>>());
+    assert!(!output.ok, "{line}: {}", output.out);
+    output.err
+}
+
+fn status(lab: &Lab) -> String {
+    swarm(lab, "volume ls --cluster --format {{.Name}}:{{.Status}}")
+}
+
+fn mount(lab: &Lab, service: &str, volume: &str) {
+    let mount = format!("type=cluster,source={volume},target=/data");
+    lab.web(1, service, 1, &["--mount", &mount, "--stop-grace-period", "1s"]);
+}
+
+#[test]
+fn volumes_are_created_drained_restored_from_snapshots_and_removed() {
+    let (lab, plugin) = cluster(1);
+    let stock = |line: &str| lab.stock(1, &line.split(' ').collect::<Vec<_>>());
+    assert!(
+        refusal(&lab, "volume create --driver test --required-bytes 2G big").contains("too large")
+    );
+    assert!(
+        refusal(&lab, "volume create --driver other --scope multi data").contains("[csi-plugins]")
+    );
+    assert_eq!(stock("volume create --driver test --type mount --required-bytes 1M data"), "data");
+    mount(&lab, "db", "data");
+    assert_eq!(status(&lab), "data:in use");
+    for line in ["move data host-1", "copy data host-1", "backup data --to /tmp", "use host-1/data"]
+    {
+        assert!(refusal(&lab, &format!("volume {line}")).contains("is a cluster volume"), "{line}");
+    }
+    assert!(refusal(&lab, "volume rm data").contains("in use by service db"));
+
+    shell(&lab, 1, "db", "echo before > /data/table");
+    assert_eq!(swarm(&lab, "volume snapshot data first"), "data@first");
+    shell(&lab, 1, "db", "echo after > /data/table");
+    swarm(&lab, "volume create --from-snapshot data@first restored");
+    mount(&lab, "check", "restored");
+    assert_eq!(shell(&lab, 1, "check", "cat /data/table"), "before");
+
+    // A restarted daemon finds its mounts, and leaves the containers alone.
+    let containers = lab.containers(1, "db");
+    lab.act(&["kill", "1", "daemon"]);
+    lab.act(&["start", "1", "daemon"]);
+    lab.until("the daemon is back", || lab.try_swarm(1, &["service", "ls"]).ok);
+    assert_eq!(lab.containers(1, "db"), containers);
+
+    stock("volume update --availability drain data");
+    lab.until("the volume is detached", || status(&lab).starts_with("data:created"));
+    assert_eq!(lab.containers(1, "db"), []);
+    swarm(&lab, "volume update --availability active data");
+    lab.until("the task is back", || lab.replicas(1, "db") == "1/1");
+    assert_eq!(shell(&lab, 1, "db", "cat /data/table"), "after");
+
+    swarm(&lab, "service rm db check");
+    assert!(refusal(&lab, "volume rm data").contains("has snapshots"));
+    swarm(&lab, "volume rm data@first data restored");
+    let storage = plugin.storage();
+    assert_eq!(
+        (storage.volumes.len(), storage.snapshots.len(), &storage.violations),
+        (0, 0, &Vec::new())
+    );
+}

@@ -1,0 +1,285 @@
+//! A CSI plugin for all hosts of a lab. Volumes are directories that every host can bind-mount, and the response to the
+//! first call of each kind is lost.
+
+#[path = "../../support/csi_storage.rs"]
+mod storage;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use swarm::wire::csi::controller_server::{Controller, ControllerServer};
+use swarm::wire::csi::identity_server::{Identity, IdentityServer};
+use swarm::wire::csi::node_server::{Node, NodeServer};
+use swarm::wire::csi::*;
+use tokio_stream::wrappers::UnixListenerStream;
+use tonic::{Request, Response, Status};
+
+use self::storage::{CsiStorage, NodeCall};
+use crate::lab::{self, Lab};
+
+/// The size above which the plugin refuses to create a volume.
+const MAX_VOLUME_BYTES: i64 = 1 << 30;
+
+type Reply<T> = Result<Response<T>, Status>;
+
+/// The plugin's instances on all hosts. They stop when this is dropped.
+pub(super) struct TestPlugin {
+    storage: Arc<Mutex<CsiStorage>>,
+    _runtime: tokio::runtime::Runtime,
+}
+
+#[derive(Clone)]
+struct Instance {
+    host: usize,
+    /// The command that runs a program in the host's namespaces.
+    enter: Arc<Command>,
+    storage: Arc<Mutex<CsiStorage>>,
+    failed_calls: Arc<Mutex<BTreeSet<String>>>,
+}
+
+fn socket(host: usize) -> PathBuf {
+    lab::disk(host).join("csi.sock")
+}
+
+fn directory(id: &str) -> PathBuf {
+    lab::state().join("csi-storage").join(id)
+}
+
+fn copy(from: &str, to: &str) {
+    let mut command = Command::new("cp");
+    assert!(command.arg("-aT").args([directory(from), directory(to)]).status().unwrap().success());
+}
+
+impl TestPlugin {
+    /// The settings with which each host finds its instance.
+    pub(super) const SETTINGS: &str = "[csi-plugins]\ntest = \"/run/csi.sock\"\n";
+
+    pub(super) fn start(lab: &Lab, hosts: usize) -> Self {
+        std::fs::remove_dir_all(directory("")).ok();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .unwrap();
+        let (storage, failed_calls) = (Arc::default(), Arc::default());
+        for host in 1..=hosts {
+            std::fs::remove_file(socket(host)).ok();
+            let listener =
+                runtime.block_on(async { tokio::net::UnixListener::bind(socket(host)) }).unwrap();
+            assert!(
+                lab.exec(host, &["ln", "-s", socket(host).to_str().unwrap(), "/run/csi.sock"]).ok
+            );
+            let (storage, failed_calls) = (Arc::clone(&storage), Arc::clone(&failed_calls));
+            let instance =
+                Instance { host, enter: Arc::new(lab.command(host, &[])), storage, failed_calls };
+            let server = tonic::transport::Server::builder()
+                .add_service(IdentityServer::new(instance.clone()))
+                .add_service(ControllerServer::new(instance.clone()))
+                .add_service(NodeServer::new(instance));
+            runtime.spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
+        }
+        Self { storage, _runtime: runtime }
+    }
+
+    pub(super) fn storage(&self) -> MutexGuard<'_, CsiStorage> {
+        self.storage.lock().unwrap()
+    }
+}
+
+impl Instance {
+    fn storage(&self) -> MutexGuard<'_, CsiStorage> {
+        self.storage.lock().unwrap()
+    }
+
+    fn name(&self) -> String {
+        format!("host-{}", self.host)
+    }
+
+    /// Returns the response to a call that has had its effect, or a timeout if it is the first of its kind.
+    fn reply<T>(&self, response: T) -> Reply<T> {
+        let is_first =
+            self.failed_calls.lock().unwrap().insert(std::any::type_name::<T>().to_owned());
+        if is_first {
+            Err(Status::deadline_exceeded("injected timeout"))
+        } else {
+            Ok(Response::new(response))
+        }
+    }
+
+    fn shell(&self, script: &str) {
+        let mut command = Command::new(self.enter.get_program());
+        command
+            .args(self.enter.get_args())
+            .envs(self.enter.get_envs().filter_map(|(key, it)| Some((key, it?))));
+        if !command.args(["sh", "-c", script]).status().unwrap().success() {
+            self.storage().violations.push(format!("{} cannot run {script}", self.name()));
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Identity for Instance {
+    async fn get_plugin_capabilities(
+        &self,
+        _: Request<GetPluginCapabilitiesRequest>,
+    ) -> Reply<GetPluginCapabilitiesResponse> {
+        let r#type = plugin_capability::service::Type::ControllerService.into();
+        let capabilities =
+            vec![PluginCapability { service: Some(plugin_capability::Service { r#type }) }];
+        Ok(Response::new(GetPluginCapabilitiesResponse { capabilities }))
+    }
+
+    async fn probe(&self, _: Request<ProbeRequest>) -> Reply<ProbeResponse> {
+        Ok(Response::new(ProbeResponse::default()))
+    }
+}
+
+#[tonic::async_trait]
+impl Controller for Instance {
+    async fn controller_get_capabilities(
+        &self,
+        _: Request<ControllerGetCapabilitiesRequest>,
+    ) -> Reply<ControllerGetCapabilitiesResponse> {
+        use controller_service_capability::Rpc;
+        use controller_service_capability::rpc::Type;
+        let all =
+            [Type::CreateDeleteVolume, Type::PublishUnpublishVolume, Type::CreateDeleteSnapshot];
+        let capabilities = all
+            .map(|it| ControllerServiceCapability { rpc: Some(Rpc { r#type: it.into() }) })
+            .into();
+        Ok(Response::new(ControllerGetCapabilitiesResponse { capabilities }))
+    }
+
+    async fn create_volume(
+        &self,
+        request: Request<CreateVolumeRequest>,
+    ) -> Reply<CreateVolumeResponse> {
+        let CreateVolumeRequest { name, capacity_range, volume_content_source, .. } =
+            request.into_inner();
+        let capacity_bytes = capacity_range.unwrap_or_default().required_bytes;
+        if capacity_bytes > MAX_VOLUME_BYTES {
+            return Err(Status::out_of_range("too large"));
+        }
+        std::fs::create_dir_all(directory(&name)).unwrap();
+        if let Some(snapshot) = volume_content_source.and_then(|it| it.snapshot) {
+            copy(&snapshot.snapshot_id, &name);
+        }
+        self.storage().volumes.entry(name.clone()).or_default();
+        let volume = Some(Volume { capacity_bytes, volume_id: name, ..Volume::default() });
+        self.reply(CreateVolumeResponse { volume })
+    }
+
+    async fn delete_volume(
+        &self,
+        request: Request<DeleteVolumeRequest>,
+    ) -> Reply<DeleteVolumeResponse> {
+        self.storage().delete(&request.get_ref().volume_id);
+        self.reply(DeleteVolumeResponse {})
+    }
+
+    async fn controller_publish_volume(
+        &self,
+        request: Request<ControllerPublishVolumeRequest>,
+    ) -> Reply<ControllerPublishVolumeResponse> {
+        let request = request.into_inner();
+        self.storage().call(NodeCall::Attach, &request.volume_id, &request.node_id);
+        let path = directory(&request.volume_id).display().to_string();
+        self.reply(ControllerPublishVolumeResponse {
+            publish_context: [("path".to_owned(), path)].into(),
+        })
+    }
+
+    async fn controller_unpublish_volume(
+        &self,
+        request: Request<ControllerUnpublishVolumeRequest>,
+    ) -> Reply<ControllerUnpublishVolumeResponse> {
+        let request = request.into_inner();
+        self.storage().call(NodeCall::Detach, &request.volume_id, &request.node_id);
+        self.reply(ControllerUnpublishVolumeResponse {})
+    }
+
+    async fn create_snapshot(
+        &self,
+        request: Request<CreateSnapshotRequest>,
+    ) -> Reply<CreateSnapshotResponse> {
+        let CreateSnapshotRequest { source_volume_id, name, .. } = request.into_inner();
+        copy(&source_volume_id, &name);
+        self.storage().snapshots.insert(name.clone());
+        let snapshot = Some(Snapshot { size_bytes: 0, snapshot_id: name, ready_to_use: true });
+        self.reply(CreateSnapshotResponse { snapshot })
+    }
+
+    async fn delete_snapshot(
+        &self,
+        request: Request<DeleteSnapshotRequest>,
+    ) -> Reply<DeleteSnapshotResponse> {
+        self.storage().snapshots.remove(&request.get_ref().snapshot_id);
+        self.reply(DeleteSnapshotResponse {})
+    }
+}
+
+#[tonic::async_trait]
+impl Node for Instance {
+    async fn node_get_capabilities(
+        &self,
+        _: Request<NodeGetCapabilitiesRequest>,
+    ) -> Reply<NodeGetCapabilitiesResponse> {
+        let r#type = node_service_capability::rpc::Type::StageUnstageVolume.into();
+        let capabilities =
+            vec![NodeServiceCapability { rpc: Some(node_service_capability::Rpc { r#type }) }];
+        Ok(Response::new(NodeGetCapabilitiesResponse { capabilities }))
+    }
+
+    async fn node_get_info(&self, _: Request<NodeGetInfoRequest>) -> Reply<NodeGetInfoResponse> {
+        Ok(Response::new(NodeGetInfoResponse {
+            node_id: self.name(),
+            ..NodeGetInfoResponse::default()
+        }))
+    }
+
+    async fn node_stage_volume(
+        &self,
+        request: Request<NodeStageVolumeRequest>,
+    ) -> Reply<NodeStageVolumeResponse> {
+        let NodeStageVolumeRequest { volume_id, staging_target_path: to, publish_context, .. } =
+            request.into_inner();
+        self.storage().call(NodeCall::Stage, &volume_id, &self.name());
+        self.shell(&format!("mountpoint -q {to} || mount --bind {} {to}", publish_context["path"]));
+        self.reply(NodeStageVolumeResponse {})
+    }
+
+    async fn node_unstage_volume(
+        &self,
+        request: Request<NodeUnstageVolumeRequest>,
+    ) -> Reply<NodeUnstageVolumeResponse> {
+        let NodeUnstageVolumeRequest { volume_id, staging_target_path: path } =
+            request.into_inner();
+        self.storage().call(NodeCall::Unstage, &volume_id, &self.name());
+        self.shell(&format!("! mountpoint -q {path} || umount {path}"));
+        self.reply(NodeUnstageVolumeResponse {})
+    }
+
+    async fn node_publish_volume(
+        &self,
+        request: Request<NodePublishVolumeRequest>,
+    ) -> Reply<NodePublishVolumeResponse> {
+        let NodePublishVolumeRequest {
+            volume_id, staging_target_path: from, target_path: to, ..
+        } = request.into_inner();
+        self.storage().call(NodeCall::Publish, &volume_id, &self.name());
+        self.shell(&format!("mountpoint -q {to} || {{ mkdir {to} && mount --bind {from} {to}; }}"));
+        self.reply(NodePublishVolumeResponse {})
+    }
+
+    async fn node_unpublish_volume(
+        &self,
+        request: Request<NodeUnpublishVolumeRequest>,
+    ) -> Reply<NodeUnpublishVolumeResponse> {
+        let NodeUnpublishVolumeRequest { volume_id, target_path: path } = request.into_inner();
+        self.storage().call(NodeCall::Unpublish, &volume_id, &self.name());
+        self.shell(&format!("! mountpoint -q {path} || {{ umount {path} && rmdir {path}; }}"));
+        self.reply(NodeUnpublishVolumeResponse {})
+    }
+}
