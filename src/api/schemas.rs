@@ -27,9 +27,19 @@ pub(super) const CLUSTER_VOLUME: Schema = &[
     ("Labels", Texts),
     ("ClusterVolumeSpec", Leaf),
     ("FromSnapshot", Leaf),
+    ("StorageClass", Text),
+    ("WritableGroup", Count),
 ];
 /// The schema of a request to update a cluster volume: Docker's has `Spec`, and our own has `Availability`.
 pub(super) const CLUSTER_VOLUME_UPDATE: Schema = &[("Spec", Leaf), ("Availability", Text)];
+/// The schema of a storage class.
+pub(super) const STORAGE_CLASS: Schema = &[
+    ("Name", Text),
+    ("Driver", Text),
+    ("DriverOpts", Texts),
+    ("Secrets", Leaf),
+    ("MountVolume", Leaf),
+];
 /// The schema of a request to remove a volume.
 pub(super) const VOLUME_REMOVAL: Schema = &[("Volume", Leaf), ("Force", Leaf)];
 /// The schema of an autoscaling policy (`Autoscale`), optionally with the name of its service.

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::access::{code_flow, login, providers, users};
 use super::audit::{key_usage, search};
+use super::cluster_volumes::storage_classes;
 use super::rest::{self, containers, document, example, policies};
 use super::route_entry::{ApiRoute, RouteAccessRule, RouteTable};
 use super::volumes::{self, backups as volume_backups, transfers};
@@ -137,6 +138,9 @@ const ROUTES: &[ApiRoute] = &[
         Deploy,
         Filtered
     ),
+    route!(GET, "/x/v1/storage-classes", storage_classes::list, See, Filtered),
+    route!(POST, "/x/v1/storage-classes", storage_classes::set, Admin, Swarm),
+    route!(DELETE, "/x/v1/storage-classes/{name}", storage_classes::remove, Admin, Swarm),
     route!(GET, "/x/v1/volumes", volumes::list, See, Filtered),
     route!(GET, "/x/v1/volumes/unused", volumes::unused, See, Filtered),
     route!(GET, "/x/v1/volumes/{name}/details", volumes::details, See, Volume(ListBackups)),

@@ -42,6 +42,8 @@ pub(crate) struct ClusterVolumeDetails {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) creation_error: Option<CsiError>,
     pub(crate) removing: bool,
+    /// The storage class with which the volume was created; empty for none.
+    pub(crate) storage_class: String,
     /// The reasons why the volume is stuck.
     pub(crate) problems: Vec<String>,
     /// The names of the services that mount the volume, as far as the caller may see them.

@@ -23,6 +23,7 @@ pub(crate) async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, 
     request.spec.access = None;
     request.spec.dashboard_host = None;
     request.spec.admission_webhooks.clear();
+    request.spec.storage_classes.clear();
     check_data_path(request.data_path_port)?;
     let availability = request.availability;
     let overrides = request.force_new_cluster.then(|| (request.spec.clone(), availability));
@@ -219,6 +220,7 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.former_managers.clone_from(&known.former_managers);
     spec.access.clone_from(&known.access);
     spec.admission_webhooks.clone_from(&known.admission_webhooks);
+    spec.storage_classes.clone_from(&known.storage_classes);
     spec.dashboard_host.clone_from(&known.dashboard_host);
 }
 

@@ -18,6 +18,7 @@ use self::alert::{Alert, FiringAlert};
 use self::stack_limits::StackLimits;
 use super::access::AccessSpec;
 use super::certificate::AcmeSpec;
+use super::cluster_volume::storage_class::StorageClass;
 use super::container::null_default;
 use super::node::NodeSpec;
 use super::route::ProxySpec;
@@ -190,6 +191,9 @@ pub struct ClusterSpec {
     /// The admission webhooks, sorted by name. The API never returns this field, and changes it through dedicated endpoints.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
     pub admission_webhooks: Vec<AdmissionWebhook>,
+    /// The storage classes, sorted by name. The API shows and changes them through dedicated endpoints.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
+    pub storage_classes: Vec<StorageClass>,
     /// The limits that admins have set for stacks (`swarm stack limit`); read them with [`Self::limits_of_stack`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stacks: Option<Vec<StackLimits>>,
@@ -246,6 +250,7 @@ impl Default for ClusterSpec {
             worker_reads: None,
             access: None,
             admission_webhooks: Vec::new(),
+            storage_classes: Vec::new(),
             stacks: None,
             clean_above: None,
             former_managers: Vec::new(),

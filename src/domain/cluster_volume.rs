@@ -7,6 +7,7 @@
 pub mod csi;
 pub mod mount;
 pub mod spec;
+pub mod storage_class;
 
 use std::collections::BTreeMap;
 use std::fmt;

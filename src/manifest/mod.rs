@@ -108,6 +108,9 @@ pub(crate) struct Stack {
     pub(crate) configs: BTreeMap<String, Option<StackSecretOrConfig>>,
     /// The cluster volumes that a deployment creates unless they exist.
     pub(crate) cluster_volumes: Vec<ClusterVolumeSpec>,
+    /// The cluster volumes that the claims of manifests become if their storage class is defined. Each has the source of its
+    /// mounts as its name, which may be a template.
+    pub(crate) storage_class_claims: Vec<ClusterVolumeSpec>,
     /// The services that are deployment hooks, by their names in the swarm.
     pub(crate) hooks: BTreeMap<String, DeployHook>,
     /// The names of the secrets and configs whose content only the stack's first deployment sets.

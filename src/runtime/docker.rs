@@ -21,6 +21,8 @@ mod stale_containers;
 mod version;
 mod volume;
 
+pub use self::volume::make_writable;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;

@@ -24,8 +24,10 @@ use crate::domain::cluster_volume::csi::{
     AttachmentCall, CSI_REQUEST_TIMEOUT, CsiCall, CsiError, CsiPluginInfo, CsiRequest, CsiResponse,
     MountedClusterVolumes,
 };
+use crate::domain::cluster_volume::spec::VolumeSharing;
 use crate::domain::{ClusterVolumeId, Labels};
 use crate::env::{AsyncTaskScope, Env};
+use crate::runtime::docker::make_writable;
 use crate::transport::{Tunnel, TunnelError};
 use crate::wire::node::CsiPluginRequest;
 use crate::wire::parts::encode_json;
@@ -199,7 +201,13 @@ impl CsiPlugins {
         }
         let record = pending_record(plugin, &call);
         self.store(volume, record.clone()).await?;
+        let writable_group =
+            call.writable_group.filter(|_| call.access_mode.sharing != VolumeSharing::ReadOnly);
         client.mount(call, self.directory.paths(volume)).await?;
+        if let Some(group) = writable_group {
+            self.change_files(move |it| make_writable(it.paths(volume).target.as_ref(), group))
+                .await?;
+        }
         self.store(volume, MountRecord { is_mounted: true, ..record }).await
     }
 

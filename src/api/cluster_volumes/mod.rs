@@ -1,6 +1,7 @@
 //! `/x/v1/cluster-volumes`: the volumes of CSI plugins and their snapshots.
 
 pub(super) mod docker;
+pub(super) mod storage_classes;
 
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
@@ -59,6 +60,7 @@ fn convert(view: &View, caller: &Caller, volume: &ClusterVolume) -> ApiClusterVo
             info: status.provisioned.clone(),
             creation_error: volume.failure(&ClusterVolumeOperation::Create).cloned(),
             removing: status.removing,
+            storage_class: spec.storage_class.clone(),
             problems: view.cluster_volume_problems(volume),
             services: services.map(|it| it.name.clone()).collect(),
             snapshots: snapshots.collect(),

@@ -39,10 +39,11 @@ pub(in crate::api) fn cluster(cluster: &Cluster) -> Value {
 /// fields.
 fn spec(cluster: &Cluster) -> Value {
     let mut spec = spec_value(&cluster.spec, schemas::CLUSTER);
-    // Accounts and admission webhooks have their own routes, which never reveal keys.
+    // Accounts, admission webhooks and storage classes have their own routes, which never reveal keys.
     if let Some(members) = spec.as_object_mut() {
         members.remove("Access");
         members.remove("AdmissionWebhooks");
+        members.remove("StorageClasses");
     }
     if let Some(raft) = spec.get_mut("Raft").and_then(Value::as_object_mut) {
         for (name, number) in RAFT_DEFAULTS {

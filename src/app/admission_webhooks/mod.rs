@@ -49,7 +49,8 @@ pub(crate) async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(
     app.change(by, decide).await
 }
 
-fn edit_cluster(
+/// Returns the change that edits the cluster's spec; none if the edit has no effect.
+pub(super) fn edit_cluster(
     state: &State,
     edit: impl FnOnce(&mut ClusterSpec) -> Result<(), Error>,
 ) -> Result<Vec<Change>, Error> {

@@ -3,13 +3,14 @@
 pub(super) mod admission;
 pub(crate) mod reconciler;
 pub(crate) mod snapshots;
+pub(crate) mod storage_classes;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::admit::require_format;
 use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, lookup};
-use crate::domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability};
+use crate::domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability, VolumeSecret};
 use crate::domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus};
 use crate::domain::{ClusterVolumeId, Format, Meta, Revision};
 use crate::state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
@@ -91,20 +92,30 @@ pub(crate) async fn create(
     app.change(by, decide).await
 }
 
-/// Replaces the IDs of a new volume's secrets with their names, and adds the settings that follow from its snapshot.
+/// Replaces the IDs of a new volume's secrets with their names, and adds the settings that follow from its class or snapshot.
 fn complete(
     state: &State,
     caller: &Caller,
     mut spec: ClusterVolumeSpec,
 ) -> Result<ClusterVolumeSpec, Error> {
-    for it in &mut spec.options.secrets {
+    resolve_secrets(state, caller, &mut spec.options.secrets)?;
+    storage_classes::apply(state, &mut spec)?;
+    snapshots::inherit_settings(state, caller, &mut spec)?;
+    Ok(spec)
+}
+
+fn resolve_secrets(
+    state: &State,
+    caller: &Caller,
+    secrets: &mut [VolumeSecret],
+) -> Result<(), Error> {
+    for it in secrets {
         let secret =
             lookup::secret(state, &it.secret).ok().filter(|it| caller.sees(&it.spec.labels));
         let missing = || Error::invalid(format!("Secrets: secret {} not found", it.secret));
         it.secret = secret.ok_or_else(missing)?.spec.name.clone();
     }
-    snapshots::inherit_settings(state, caller, &mut spec)?;
-    Ok(spec)
+    Ok(())
 }
 
 fn check_name_and_driver(state: &State, spec: &ClusterVolumeSpec) -> Result<(), Error> {
@@ -117,6 +128,10 @@ fn check_name_and_driver(state: &State, spec: &ClusterVolumeSpec) -> Result<(), 
             "{host} has a local volume {name}: choose another name"
         )));
     }
+    check_driver(state, driver)
+}
+
+fn check_driver(state: &State, driver: &str) -> Result<(), Error> {
     if state.nodes.values().all(|it| it.csi_plugin(driver).is_none()) {
         return Err(Error::invalid(format!(
             "Driver: no node has a CSI plugin {driver:?}: add its socket to the section [csi-plugins] in the nodes' \

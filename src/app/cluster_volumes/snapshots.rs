@@ -102,7 +102,7 @@ pub(super) fn inherit_settings(
         )));
     }
     reference.volume.clone_from(&source.spec.name);
-    if !spec.has_plugin_settings() {
+    if !spec.has_plugin_settings() && spec.storage_class.is_empty() {
         spec.copy_plugin_settings(&source.spec);
     }
     spec.driver.clone_from(&source.spec.driver);

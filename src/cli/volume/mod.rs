@@ -47,6 +47,9 @@ pub(crate) enum VolumeCommand {
   swarm volume update --availability drain db-data    # stops its tasks and detaches it
   swarm volume update --availability active db-data")]
     Update(cluster::VolumeUpdateArgs),
+    /// Manage storage classes, which hold the settings for new cluster volumes
+    #[command(subcommand)]
+    Class(cluster::class::StorageClassCommand),
     /// Remove volumes and their data, unless a service still needs the data
     #[command(
         visible_alias = "remove",
@@ -129,6 +132,7 @@ impl VolumeCommand {
             Self::Inspect(args) => inspect::run(shell, &args).await,
             Self::Update(args) => cluster::update(shell, &args).await,
             Self::Snapshots(args) => cluster::list::snapshots(shell, &args).await,
+            Self::Class(command) => command.run(shell).await,
             Self::Rm(args) => rm::run(shell, &args).await,
             Self::Prune(args) => rm::prune(shell, &args).await,
             Self::Detach(args) => detach::run(shell, &args).await,

@@ -1,4 +1,4 @@
-//! The routes below `/x/v1/cluster-volumes`.
+//! The routes below `/x/v1/cluster-volumes` and `/x/v1/storage-classes`.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,6 +6,7 @@ use crate::api_types::cluster_volumes::{ApiClusterVolume, ClusterVolumeUpdateReq
 use crate::client::{ApiError, ApiPath, Client};
 use crate::domain::cluster_volume::SnapshotReference;
 use crate::domain::cluster_volume::spec::VolumeAvailability;
+use crate::domain::cluster_volume::storage_class::StorageClass;
 use crate::domain::node::Description;
 use crate::domain::volume::is_valid_name;
 
@@ -17,6 +18,10 @@ struct NodeWithDescription {
 
 fn all() -> ApiPath {
     ApiPath::new(["x", "v1", "cluster-volumes"])
+}
+
+fn classes() -> ApiPath {
+    ApiPath::new(["x", "v1", "storage-classes"])
 }
 
 fn snapshot_path(reference: &SnapshotReference) -> ApiPath {
@@ -56,6 +61,24 @@ impl Client {
         let nodes: Vec<NodeWithDescription> = self.get(&ApiPath::new(["nodes"])).await?;
         let plugins = nodes.into_iter().flat_map(|it| it.description.csi_plugins);
         Ok(plugins.map(|it| it.plugin_name).collect())
+    }
+
+    /// Lists the storage classes. A daemon of an earlier release has none.
+    pub(crate) async fn list_storage_classes(&self) -> anyhow::Result<Vec<StorageClass>> {
+        match self.get(&classes()).await {
+            Err(error) if is_unknown(&error) => Ok(Vec::new()),
+            response => response,
+        }
+    }
+
+    /// Defines or replaces a storage class.
+    pub(crate) async fn set_storage_class(&self, class: &StorageClass) -> anyhow::Result<()> {
+        self.post(&classes(), class).await
+    }
+
+    /// Removes a storage class.
+    pub(crate) async fn remove_storage_class(&self, name: &str) -> anyhow::Result<()> {
+        self.delete(&classes().join([name])).await
     }
 
     /// Records a cluster volume. The plugin creates it afterwards.

@@ -32,6 +32,10 @@ pub(super) fn steps(stack: &Stack, present: &DeployedStackState) -> Vec<PlanStep
 /// Whether an existing volume has other settings than the files. Its availability belongs to `swarm volume update`.
 fn differs(existing: &ApiClusterVolume, wanted: &ClusterVolumeSpec) -> bool {
     let options = &existing.cluster_volume.spec;
+    if !wanted.storage_class.is_empty() {
+        return (&existing.cluster_volume.storage_class, options.capacity_range)
+            != (&wanted.storage_class, wanted.options.capacity_range);
+    }
     let expected =
         ClusterVolumeOptions { availability: options.availability, ..wanted.options.clone() };
     (&existing.driver, &existing.options, &existing.labels, options)

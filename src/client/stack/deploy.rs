@@ -17,7 +17,7 @@ use super::relative_paths::{self, RelativePathOptions};
 use super::timeout::DeployTimeout;
 use super::{
     checks, dry_run, list_with_canaries, mutations, preserve, rollback, routes, scaling,
-    stack_filter,
+    stack_filter, storage_classes,
 };
 use crate::client::engine_api::services::ServiceUpdateOptions;
 use crate::client::observer::ClientWithOutputObserver;
@@ -88,6 +88,7 @@ impl PlannedDeploy {
         leftovers: OrphanedServicePolicy,
         paths: &RelativePathOptions,
     ) -> anyhow::Result<Self> {
+        Box::pin(storage_classes::resolve(session.client, &name, &mut stack)).await?;
         let paths = relative_paths::resolve(session.client, (&name, &mut stack), paths).await?;
         let specs = stack.services.values_mut().map(|service| &mut service.spec);
         image::resolve_mounted(session.client, specs.collect()).await;

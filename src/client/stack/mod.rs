@@ -34,9 +34,10 @@ pub(crate) mod rollback;
 mod routes;
 pub(crate) mod scaling;
 pub(crate) mod show;
+pub(crate) mod storage_classes;
 #[cfg(test)]
 mod tests;
-pub(crate) mod timeout;
+mod timeout;
 mod wildcard;
 
 use super::filters::FilterArgs;

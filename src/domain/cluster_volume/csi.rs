@@ -124,6 +124,8 @@ pub struct AttachmentCall {
     pub generation: AttachmentGeneration,
     /// The values that the controller returned when it attached the volume.
     pub publish_context: Labels,
+    /// The group for which the node makes a new file system writable.
+    pub writable_group: Option<u32>,
 }
 
 /// The result of a successful call to a CSI plugin.

@@ -34,6 +34,12 @@ pub struct ClusterVolumeSpec {
     /// The snapshot whose data the new volume gets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_snapshot: Option<SnapshotReference>,
+    /// The storage class from which the volume has its driver and plugin settings; empty for none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub storage_class: String,
+    /// The group that gets the root directory of the new volume, which every user may then write to (Kubernetes: `fsGroup`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writable_group: Option<u32>,
 }
 
 /// How a cluster volume is provisioned and shared (Docker: `ClusterVolumeSpec`).

@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use super::object::KubeObject;
 use super::selector::LabelSelector;
 use super::volume::{self, PodVolume};
-use super::{placement, unused_fields};
+use super::{placement, quantity, unused_fields};
 use crate::domain::Labels;
+use crate::domain::cluster_volume::spec::{
+    CapacityRange, ClusterVolumeSpec, VolumeScope, VolumeSharing,
+};
 use crate::manifest::diagnostics::SourcePosition;
 use crate::manifest::fields::YamlMappingReader;
 use crate::manifest::unconverted::kubernetes as unconverted;
@@ -22,16 +25,20 @@ struct UnboundPersistentVolume {
     volume: PodVolume,
 }
 
+/// The volumes of the claims that are bound to a PersistentVolume, by the claim's namespace and name.
+type BoundClaims = BTreeMap<(String, String), PodVolume>;
+
 /// Binds the PersistentVolumeClaims in the manifests to the PersistentVolumes in the manifests. A PersistentVolumeClaim
 /// that matches no PersistentVolume is omitted from the result, and gets a swarm volume instead.
-pub(super) fn read_all(
-    objects: &[KubeObject<'_>],
+/// Those of them that name a storage class are returned separately.
+pub(super) fn read_all<'o, 'a>(
+    objects: &'o [KubeObject<'a>],
     stack: &str,
-) -> BTreeMap<(String, String), PodVolume> {
+) -> (BoundClaims, Vec<(&'o KubeObject<'a>, ClusterVolumeSpec)>) {
     let volumes = objects.iter().filter(|object| object.kind == "PersistentVolume");
     let mut unbound: Vec<UnboundPersistentVolume> =
         volumes.filter_map(|object| read_volume(object, stack)).collect();
-    let mut claims = BTreeMap::new();
+    let (mut claims, mut with_class) = (BTreeMap::new(), Vec::new());
     for object in objects.iter().filter(|object| object.kind == "PersistentVolumeClaim") {
         let Some(spec) = object.fields.nested("spec") else { continue };
         let request = read_claim(&spec);
@@ -46,11 +53,18 @@ pub(super) fn read_all(
         if let Some(at) = unbound.iter().position(fits) {
             let key = (object.namespace.clone(), object.name.clone());
             claims.insert(key, unbound.remove(at).volume);
-        } else if request.is_shared_between_nodes {
+            continue;
+        }
+        let unless = request.cluster_volume.as_ref().map(|it| {
+            format!(" unless an admin has defined the storage class {}", it.storage_class)
+        });
+        with_class.extend(request.cluster_volume.map(|spec| (object, spec)));
+        if request.is_shared_between_nodes {
             let message = format!(
-                "{}: ReadWriteMany has no effect: replicas on different nodes get separate volumes. To share \
+                "{}: ReadWriteMany has no effect{}: replicas on different nodes get separate volumes. To share \
                  files between nodes, add a PersistentVolume with `nfs`",
-                object.display_name()
+                object.display_name(),
+                unless.unwrap_or_default()
             );
             spec.log.warn(spec.position_of("accessModes"), message);
         }
@@ -65,7 +79,7 @@ pub(super) fn read_all(
             object.fields.log.warn(volume.position, message);
         }
     }
-    claims
+    (claims, with_class)
 }
 
 /// The requirements of a PersistentVolumeClaim, by which it is bound to a volume.
@@ -75,21 +89,59 @@ pub(super) struct VolumeClaimRequirements {
     selector: LabelSelector,
     /// Whether the PersistentVolumeClaim requests the access mode `ReadWriteMany`.
     is_shared_between_nodes: bool,
+    /// The cluster volume that the claim becomes if its storage class is defined; `None` if it names no class.
+    pub(super) cluster_volume: Option<ClusterVolumeSpec>,
 }
 
-/// Reads the `spec` of a PersistentVolumeClaim. The requested size and storage class do not apply to the local volumes of
-/// swarm nodes.
+/// Reads the `spec` of a PersistentVolumeClaim. The requested size does not apply to the local volumes of swarm nodes.
 pub(super) fn read_claim(spec: &YamlMappingReader<'_>) -> VolumeClaimRequirements {
     let selector = spec.nested("selector").map(|it| LabelSelector::read(&it));
+    let (class, modes) =
+        (spec.text("storageClassName").unwrap_or_default(), spec.texts("accessModes"));
     let request = VolumeClaimRequirements {
+        cluster_volume: (!class.is_empty()).then(|| cluster_volume(spec, &class, &modes)),
         volume: spec.text("volumeName").filter(|name| !name.is_empty()),
-        class: spec.text("storageClassName").unwrap_or_default(),
+        class,
         selector: selector.unwrap_or_default(),
-        is_shared_between_nodes: spec.texts("accessModes").iter().any(|it| it == "ReadWriteMany"),
+        is_shared_between_nodes: modes.iter().any(|it| it == "ReadWriteMany"),
     };
     spec.report_unconverted(unconverted::CLAIM);
     unused_fields::reject_unknown(spec);
     request
+}
+
+/// Converts a claim with a storage class to the settings of a cluster volume, without a name.
+fn cluster_volume(
+    spec: &YamlMappingReader<'_>,
+    class: &str,
+    modes: &[String],
+) -> ClusterVolumeSpec {
+    let mut volume = ClusterVolumeSpec { storage_class: class.to_owned(), ..Default::default() };
+    let (has, access) =
+        (|mode: &str| modes.iter().any(|it| it == mode), &mut volume.options.access_mode);
+    (access.scope, access.sharing) = if has("ReadWriteMany") {
+        (VolumeScope::Multi, VolumeSharing::All)
+    } else if has("ReadWriteOncePod") {
+        (VolumeScope::Single, VolumeSharing::None)
+    } else if has("ReadOnlyMany") && !has("ReadWriteOnce") {
+        (VolumeScope::Multi, VolumeSharing::ReadOnly)
+    } else {
+        (VolumeScope::Single, VolumeSharing::All)
+    };
+    if let Some(resources) = spec.nested("resources") {
+        let size = |name| {
+            let bounds = resources.nested(name)?;
+            let bytes = bounds.parsed("storage", quantity::bytes);
+            bounds.ignore_unknown();
+            bytes
+        };
+        volume.options.capacity_range = CapacityRange {
+            required_bytes: size("requests").unwrap_or_default(),
+            limit_bytes: size("limits").unwrap_or_default(),
+        };
+        resources.ignore_unknown();
+    }
+    volume
 }
 
 fn read_volume(object: &KubeObject<'_>, stack: &str) -> Option<UnboundPersistentVolume> {

@@ -92,7 +92,7 @@ pub(super) fn stack(documents: &[YamlNode], name: &str, log: &Diagnostics) -> St
     let store = ObjectStore::new(&objects, name, log);
     let found = objects.iter().filter(|object| workload::KINDS.contains(&object.kind));
     let mut workloads: Vec<_> = found.filter_map(|object| workload::read(object, &store)).collect();
-    subpath::use_separate_volumes(&mut workloads);
+    subpath::use_separate_volumes(&mut workloads, &mut store.storage_class_claims.borrow_mut());
     topology::apply_all(&mut workloads, log);
     disruption::apply_all(&objects, &mut workloads);
     let names = service::apply_all(&objects, &mut workloads, &store);
@@ -138,6 +138,7 @@ pub(super) fn stack(documents: &[YamlNode], name: &str, log: &Diagnostics) -> St
         configs: made.configs,
         hooks,
         install_only_payloads,
+        storage_class_claims: store.storage_class_claims.into_inner(),
         ..Stack::default()
     }
 }

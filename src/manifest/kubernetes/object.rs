@@ -8,6 +8,7 @@ use super::volume::PodVolume;
 use super::{claim, unused_fields, workload};
 use crate::domain::Labels;
 use crate::domain::certificate::{BY_USER, CERTIFICATE};
+use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
 use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 use crate::domain::text::base64;
 use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
@@ -174,6 +175,8 @@ pub(super) struct ObjectStore<'a> {
     /// of other objects; the boolean in each entry is true for a Service name.
     ambiguous: BTreeSet<(bool, String)>,
     pub(super) generated: RefCell<GeneratedSecretsAndConfigs>,
+    /// The claims that name a storage class, and that no PersistentVolume in the manifests satisfies.
+    pub(super) storage_class_claims: RefCell<Vec<ClusterVolumeSpec>>,
 }
 
 /// The secrets and configs of the stack, by name; `None` for those that must already exist.
@@ -184,6 +187,17 @@ pub(super) struct GeneratedSecretsAndConfigs {
 }
 
 impl<'a> ObjectStore<'a> {
+    /// Returns the name of the swarm volume for a PersistentVolumeClaim.
+    pub(super) fn claim_volume_name(&self, namespace: &str, claim: &str) -> String {
+        format!("{}_{}", self.stack, self.unique_name(namespace, claim))
+    }
+
+    /// Records the cluster volume that a claim becomes if its storage class is defined.
+    pub(super) fn add_storage_class_claim(&self, name: String, spec: ClusterVolumeSpec) {
+        let labels = [(NAMESPACE.to_owned(), self.stack.to_owned())].into();
+        self.storage_class_claims.borrow_mut().push(ClusterVolumeSpec { name, labels, ..spec });
+    }
+
     pub(super) fn new(objects: &[KubeObject<'a>], stack: &'a str, log: &'a Diagnostics) -> Self {
         let mut namespaces: BTreeMap<(bool, &str), BTreeSet<&str>> = BTreeMap::new();
         for object in objects {
@@ -195,15 +209,23 @@ impl<'a> ObjectStore<'a> {
             }
         }
         let several = namespaces.into_iter().filter(|(_, namespaces)| namespaces.len() > 1);
+        let (claims, with_class) = claim::read_all(objects, stack);
         let mut store = Self {
             stack,
             log,
             config_maps: BTreeMap::new(),
             secrets: BTreeMap::new(),
-            claims: claim::read_all(objects, stack),
+            claims,
+            storage_class_claims: RefCell::default(),
             ambiguous: several.map(|((of, name), _)| (of, name.to_owned())).collect(),
             generated: RefCell::default(),
         };
+        for (object, spec) in with_class {
+            store.add_storage_class_claim(
+                store.claim_volume_name(&object.namespace, &object.name),
+                spec,
+            );
+        }
         for object in objects.iter().filter(|object| !object.is_encrypted()) {
             let key = (object.namespace.clone(), object.name.clone());
             match object.kind {

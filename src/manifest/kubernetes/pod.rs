@@ -92,10 +92,7 @@ impl PodContext<'_> {
     /// Returns the volume that backs a PersistentVolumeClaim.
     pub(super) fn claim(&self, name: &str) -> PodVolume {
         let known = self.store.claims.get(&(self.namespace.to_owned(), name.to_owned()));
-        let own = || {
-            let name = self.store.unique_name(self.namespace, name);
-            PodVolume::claim(format!("{}_{name}", self.store.stack))
-        };
+        let own = || PodVolume::claim(self.store.claim_volume_name(self.namespace, name));
         known.cloned().unwrap_or_else(own)
     }
 }

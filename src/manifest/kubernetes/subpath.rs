@@ -4,12 +4,17 @@
 use std::collections::BTreeSet;
 
 use super::workload::Workload;
+use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
 use crate::domain::container::Mount;
 use crate::domain::volume::subpath;
 
 /// Replaces each `subPath` mount of a PersistentVolumeClaim with a mount of a separate volume. A mount is left unchanged
-/// if another mount exposes the same files or would get the same volume name.
-pub(super) fn use_separate_volumes(workloads: &mut [Workload<'_>]) {
+/// if another mount exposes the same files or would get the same volume name. A separate volume has the storage class of its
+/// claim.
+pub(super) fn use_separate_volumes(
+    workloads: &mut [Workload<'_>],
+    class_claims: &mut Vec<ClusterVolumeSpec>,
+) {
     let location = |it: &Mount| (it.source.clone(), it.subpath().unwrap_or_default().to_owned());
     let all: BTreeSet<(String, String)> =
         workloads.iter_mut().flat_map(claim_mounts).map(|it| location(it)).collect();
@@ -22,6 +27,9 @@ pub(super) fn use_separate_volumes(workloads: &mut [Workload<'_>]) {
         let fits_in_name =
             own.1.chars().all(|it| it.is_ascii_alphanumeric() || "/_.-".contains(it));
         if fits_in_name && !all.iter().filter(|other| **other != own).any(conflicts) {
+            let is_known = class_claims.iter().any(|it| it.name == name);
+            let claim = class_claims.iter().find(|it| it.name == own.0 && !is_known).cloned();
+            class_claims.extend(claim.map(|it| ClusterVolumeSpec { name: name.clone(), ..it }));
             mount.source = name;
             mount.remove_subpath();
         }

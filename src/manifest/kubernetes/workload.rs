@@ -237,12 +237,14 @@ fn claim_templates(
         let claim =
             YamlMappingReader::new(item, fields.path_of("volumeClaimTemplates"), fields.log);
         let own = super::object::metadata(&claim).name?;
-        if let Some(spec) = claim.nested("spec") {
-            claim::read_claim(&spec);
-        }
+        let cluster_volume =
+            claim.nested("spec").and_then(|spec| claim::read_claim(&spec).cluster_volume);
         claim.report_unconverted(unconverted::OBJECT);
         unused_fields::reject_unknown(&claim);
         let volume = format!("{}_{own}-{name}-{{{{.Task.Ordinal}}}}", store.stack);
+        if let Some(spec) = cluster_volume {
+            store.add_storage_class_claim(volume.clone(), spec);
+        }
         Some((own, PodVolume::claim(volume)))
     });
     claims.collect()

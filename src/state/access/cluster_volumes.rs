@@ -17,15 +17,19 @@ impl Authorizer<'_> {
             return Ok(());
         }
         let source = spec.from_snapshot.as_ref().and_then(|it| self.state.volume_snapshot(it));
-        let mut permitted = spec.clone();
+        let (class, mut permitted) = (self.state.storage_class(&spec.storage_class), spec.clone());
         if let Some((source, _)) = source {
             self.require(Permission::Deploy, Some(&source.spec.labels), None)?;
             permitted.copy_plugin_settings(&source.spec);
         }
-        if spec.has_plugin_settings() && (source.is_none() || permitted != *spec) {
+        if let Some(class) = class {
+            class.apply_to(&mut permitted);
+        }
+        if spec.has_plugin_settings() && (source.is_none() && class.is_none() || permitted != *spec)
+        {
             return Err(format!(
                 "only an admin may give cluster volume {} driver options, secrets or mount options, because they could \
-                 reach other data: remove them, or ask an admin to create the volume",
+                 reach other data: remove them, or use a storage class",
                 spec.name
             ));
         }

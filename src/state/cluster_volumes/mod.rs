@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::{Change, Object, Precondition, Rejection, State};
 use crate::domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
+use crate::domain::cluster_volume::storage_class::StorageClass;
 use crate::domain::cluster_volume::{
     ClusterVolume, ClusterVolumeOperation, OperationFailure, SnapshotReference, VolumeSnapshot,
 };
@@ -39,6 +40,18 @@ impl State {
     pub fn find_cluster_volume(&self, text: &str) -> Option<&Arc<ClusterVolume>> {
         let by_id = || self.cluster_volumes.get(&text.parse::<ClusterVolumeId>().ok()?);
         self.cluster_volume_named(text).or_else(by_id)
+    }
+
+    /// Returns the storage classes, sorted by name.
+    #[must_use]
+    pub fn storage_classes(&self) -> &[StorageClass] {
+        self.cluster.as_ref().map_or(&[], |it| &it.spec.storage_classes)
+    }
+
+    /// Looks up a storage class by its name.
+    #[must_use]
+    pub fn storage_class(&self, name: &str) -> Option<&StorageClass> {
+        self.storage_classes().iter().find(|it| it.name == name)
     }
 
     /// Looks up a snapshot and its volume.

@@ -95,6 +95,7 @@ impl State {
                 access_mode: volume.spec.options.access_mode.clone(),
                 node_id: attachment.csi_node_id.clone(),
                 generation: attachment.generation,
+                writable_group: volume.spec.writable_group,
                 publish_context: attachment.publish_context.clone(),
             })
         };

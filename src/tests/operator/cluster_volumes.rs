@@ -10,7 +10,7 @@ use super::Operator;
 use super::commands::{Command, Random, ServiceChange};
 use super::hosts::{HOSTS, host_id, host_name};
 use super::one_offs::OneOffClient;
-use crate::app::cluster_volumes::{self, StuckRemovalPolicy, snapshots};
+use crate::app::cluster_volumes::{self, StuckRemovalPolicy, snapshots, storage_classes};
 use crate::app::{Caller, ChangeOrigin, Error, services};
 use crate::domain::access::{AccessRole, Account, RoleGrant, STACK};
 use crate::domain::cluster_volume::SnapshotReference;
@@ -330,5 +330,11 @@ fn a_deployer_cannot_reach_the_cluster_volumes_of_another_stack() {
             cluster_volumes::remove(app, &by, "blog_db", StuckRemovalPolicy::Forget).await.is_err()
         );
         assert_eq!(cluster_volumes::list(&operator.cluster.view(), &by.caller).len(), 1);
+        let class = json!({"Name": "fast", "Driver": "test", "DriverOpts": {"pool": "ssd"}});
+        let class = serde_json::from_value(class).unwrap();
+        assert!(storage_classes::set(app, &by, &class).await.is_err());
+        storage_classes::set(app, &root, &class).await.unwrap();
+        let spec = of("shop", json!({"Name": "shop_fast", "StorageClass": "fast"}));
+        operator.create_cluster_volume(&by, spec).await.unwrap();
     });
 }

@@ -1,6 +1,6 @@
 //! The commands for cluster volumes, with this project's client and with Docker's.
 
-use super::{cluster, shell, swarm};
+use super::{cluster, deploy, shell, swarm};
 use crate::lab::Lab;
 
 fn refusal(lab: &Lab, line: &str) -> String {
@@ -66,4 +66,40 @@ fn volumes_are_created_drained_restored_from_snapshots_and_removed() {
         (storage.volumes.len(), storage.snapshots.len(), &storage.violations),
         (0, 0, &Vec::new())
     );
+}
+
+const MANIFEST: &str = "
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      securityContext: {runAsUser: 1000, fsGroup: 1000}
+      containers:
+        - name: db
+          image: IMAGE
+          command: [sh, -c, 'touch /data/table && exec sleep 600']
+          volumeMounts: [{name: data, mountPath: /data}]
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {storageClassName: fast, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+";
+
+#[test]
+fn a_storage_class_applies_only_to_claims_without_a_volume() {
+    let (lab, plugin) = cluster(1);
+    deploy(&lab, "old", MANIFEST);
+    swarm(&lab, "volume class set fast --driver test");
+    assert!(deploy(&lab, "old", MANIFEST).contains("is up to date"));
+    deploy(&lab, "new", MANIFEST);
+    assert_eq!(status(&lab), "new_data-db-0:in use\nnew_data-db-1:in use");
+    assert_eq!(shell(&lab, 1, "new_db", "stat -c %u:%g /data/table"), "1000:1000");
+    swarm(&lab, "volume class rm fast");
+    assert!(deploy(&lab, "new", MANIFEST).contains("is up to date"));
+    assert_eq!(plugin.storage().violations, Vec::<String>::new());
 }

@@ -281,3 +281,22 @@ fn the_cluster_stores_admission_webhooks_only_if_it_has_some() {
     assert_eq!(cluster.spec.admission_webhooks[0].secret.expose(), b"key");
     assert!(stored(&cluster).contains(&format!(r#""AdmissionWebhooks":{webhooks}"#)));
 }
+
+#[test]
+fn a_cluster_volume_stores_its_settings_and_its_status_as_json() {
+    let id = "0".repeat(25);
+    let spec = r#"{"Name":"db","Driver":"d","DriverOpts":{"a":"b"},"Labels":{},"ClusterVolumeSpec":{"Group":"g","AccessMode":{"Scope":"multi","Sharing":"onewriter","MountVolume":{"FsType":"xfs","MountFlags":["f"]}},"AccessibilityRequirements":{"Requisite":[{"Segments":{"z":"a"}}]},"CapacityRange":{"RequiredBytes":1,"LimitBytes":2},"Secrets":[{"Key":"k","Secret":"s"}],"Availability":"drain"},"FromSnapshot":{"Volume":"v","Snapshot":"s"},"StorageClass":"c","WritableGroup":3}"#;
+    let status = format!(
+        r#"{{"Provisioned":{{"VolumeID":"i","CapacityBytes":2,"VolumeContext":{{}},"AccessibleTopology":[]}},"Attachments":{{"{id}":{{"Generation":4,"State":"pending-node-unpublish","CsiNodeId":"n","PublishContext":{{}},"Users":{{"{id}":{{"IsWriter":true,"IsSelfFencing":true,"StopTime":{{"secs":1,"nanos":0}}}}}}}}}},"Snapshots":{{"s":{{"CreatedAt":5,"Provisioned":{{"SnapshotID":"j","SizeBytes":6,"IsReady":true}},"Removing":true}}}},"Failures":[{{"Operation":{{"Unmount":["{id}",4]}},"Error":{{"Kind":"rejected","Message":"m"}}}}],"Removing":true}}"#
+    );
+    let volume = swarm::domain::cluster_volume::ClusterVolume {
+        id: swarm::domain::ClusterVolumeId::from_bytes([7; 16]),
+        meta: swarm::domain::Meta::default(),
+        spec: serde_json::from_str(spec).unwrap(),
+        status: serde_json::from_str(&status).unwrap(),
+    };
+    let mut end = Vec::new();
+    prost::encoding::string::encode(3, &spec.to_owned(), &mut end);
+    prost::encoding::string::encode(4, &status, &mut end);
+    assert_ends_with(Object::ClusterVolume(Arc::new(volume)), &end);
+}

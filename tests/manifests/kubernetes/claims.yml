@@ -50,3 +50,8 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: d}
 spec: {accessModes: [ReadWriteMany]}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: e}
+spec: {storageClassName: fast, accessModes: [ReadWriteOncePod], resources: {requests: {storage: 1Gi}, limits: {storage: 2Gi}}}

@@ -14,6 +14,9 @@ use crate::values::number;
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "Cluster volumes")]
 pub(crate) struct ClusterVolumeFlags {
+    /// Storage class, which sets the driver and its options
+    #[arg(long, value_name = "CLASS")]
+    pub(super) class: Option<String>,
     /// Nodes that may use the volume at a time: single or multi [default: single]
     #[arg(long, value_name = "SCOPE")]
     scope: Option<VolumeScope>,
@@ -49,6 +52,11 @@ pub(crate) struct ClusterVolumeFlags {
     pub(super) from_snapshot: Option<SnapshotReference>,
 }
 
+/// Reads the values of `--secret KEY=SECRET`.
+pub(super) fn secrets(flags: &[String]) -> Vec<VolumeSecret> {
+    pairs(flags).into_iter().map(|(key, secret)| VolumeSecret { key, secret }).collect()
+}
+
 impl ClusterVolumeFlags {
     /// Whether any flag is given.
     pub(crate) fn is_set(&self) -> bool {
@@ -60,8 +68,6 @@ impl ClusterVolumeFlags {
             let segments: Vec<String> = text.split(',').map(str::to_owned).collect();
             Topology { segments: pairs(&segments) }
         };
-        let secrets =
-            pairs(&self.secrets).into_iter().map(|(key, secret)| VolumeSecret { key, secret });
         ClusterVolumeOptions {
             group: self.group.clone().unwrap_or_default(),
             access_mode: VolumeAccessMode {
@@ -78,7 +84,7 @@ impl ClusterVolumeFlags {
                 required_bytes: self.required_bytes.unwrap_or_default(),
                 limit_bytes: self.limit_bytes.unwrap_or_default(),
             },
-            secrets: secrets.collect(),
+            secrets: secrets(&self.secrets),
             availability: self.availability.unwrap_or_default(),
         }
     }

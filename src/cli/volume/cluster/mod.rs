@@ -1,5 +1,6 @@
 //! The parts of `swarm volume` that create, update and snapshot cluster volumes.
 
+pub(super) mod class;
 pub(super) mod flags;
 pub(super) mod list;
 
@@ -93,9 +94,11 @@ pub(super) async fn create(
         labels: request.labels,
         options: flags.options(),
         from_snapshot: flags.from_snapshot.clone(),
+        storage_class: flags.class.clone().unwrap_or_default(),
+        writable_group: None,
     };
-    if spec.driver.is_empty() && spec.from_snapshot.is_none() {
-        bail!("a cluster volume needs a CSI plugin: name one with --driver");
+    if spec.driver.is_empty() && spec.from_snapshot.is_none() && flags.class.is_none() {
+        bail!("a cluster volume needs a CSI plugin: name one with --driver or --class");
     }
     shell.client.create_cluster_volume(&spec).await?;
     let progress = |it: ClusterVolumeDetails| match it.info {

@@ -1,0 +1,69 @@
+//! The use cases for storage classes. Changing or removing a class does not affect the volumes that were created with it.
+
+use super::{check_driver, resolve_secrets};
+use crate::app::admission_webhooks::edit_cluster;
+use crate::app::admit::require_format;
+use crate::app::{App, ChangeOrigin, Error, RequestStateSnapshot};
+use crate::domain::Format;
+use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
+use crate::domain::cluster_volume::storage_class::StorageClass;
+use crate::state::State;
+
+/// The maximum number of storage classes, which are all stored in the cluster object.
+const MAX_STORAGE_CLASSES: usize = 32;
+
+/// Defines a storage class, or replaces the one with the same name.
+pub(crate) async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> Result<(), Error> {
+    class.validate().map_err(Error::invalid)?;
+    let decide = |read: &RequestStateSnapshot| {
+        require_format(&read.view, Format::CLUSTER_VOLUMES, "storage classes")?;
+        check_driver(&read.view, &class.driver)?;
+        let mut class = class.clone();
+        resolve_secrets(&read.view, &by.caller, &mut class.secrets)?;
+        edit_cluster(&read.view, |spec| {
+            let all = &mut spec.storage_classes;
+            all.retain(|it| it.name != class.name);
+            if all.len() >= MAX_STORAGE_CLASSES {
+                return Err(Error::conflict(format!(
+                    "the cluster has {MAX_STORAGE_CLASSES} storage classes, the maximum: remove one first"
+                )));
+            }
+            all.push(class);
+            all.sort_by(|a, b| a.name.cmp(&b.name));
+            Ok(())
+        })
+    };
+    app.change(by, decide).await
+}
+
+/// Removes a storage class.
+pub(crate) async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
+    let decide = |read: &RequestStateSnapshot| {
+        read.view.storage_class(name).ok_or_else(|| Error::not_found("storage class", name))?;
+        edit_cluster(&read.view, |spec| {
+            spec.storage_classes.retain(|it| it.name != name);
+            Ok(())
+        })
+    };
+    app.change(by, decide).await
+}
+
+/// Gives a new volume the settings of the storage class that it names.
+pub(super) fn apply(state: &State, spec: &mut ClusterVolumeSpec) -> Result<(), Error> {
+    let name = &spec.storage_class;
+    if name.is_empty() {
+        return Ok(());
+    }
+    if !spec.driver.is_empty() || spec.has_plugin_settings() {
+        return Err(Error::invalid(
+            "StorageClass: the class sets the driver, its options and its secrets: omit them",
+        ));
+    }
+    let class = state.storage_class(name).ok_or_else(|| {
+        Error::invalid(format!(
+            "storage class {name} not found: `swarm volume class ls` lists the classes"
+        ))
+    })?;
+    class.apply_to(spec);
+    Ok(())
+}
