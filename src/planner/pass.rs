@@ -2,8 +2,8 @@
 //!
 //! Several steps may change one object (a task is created, gets its addresses and is placed); the plan has one change for
 //! it, with the first precondition and the last value. Changes are ordered so that the state is valid after any prefix:
-//! the cluster, spec versions, nodes and networks, then services, volume claims, cluster volumes, then tasks in the order in which they
-//! were changed, then removals, with referring objects first.
+//! the cluster, spec versions, nodes and networks, then services, volume claims, cluster volumes, then tasks in the
+//! order in which they were changed, then removals, with referring objects first.
 
 mod object_size;
 

@@ -97,7 +97,7 @@ impl CsiClient {
     pub(super) async fn connect(socket: &Path, secrets: Labels) -> Result<Self, CsiError> {
         let failed = |error: tonic::transport::Error| {
             let errors =
-                std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
+                std::iter::successors(Some(&error as &dyn std::error::Error), |&it| it.source());
             let cause = errors.last().map(ToString::to_string).unwrap_or_default();
             CsiError::indeterminate(format!("cannot connect to {}: {cause}", socket.display()))
         };

@@ -1,7 +1,7 @@
 //! Docker's `/volumes`, which serves cluster volumes together with those of the local engine. Requests for local volumes
 //! go to the engine unchanged, so like all requests to the engine, these need an admin.
 
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{FromRequestParts as _, Path, State};
 use axum::response::{IntoResponse as _, Response};
 use http::{Method, Request, StatusCode, header};
@@ -36,9 +36,6 @@ pub(in crate::api) async fn serve(
     let name = parts.uri.path().strip_prefix("/volumes/").unwrap_or_default().to_owned();
     let view = networks::view(&ctx).filter(|it| !it.cluster_volumes.is_empty());
     let is_cluster_volume = view.as_ref().is_some_and(|it| it.find_cluster_volume(&name).is_some());
-    let read = async |body| {
-        to_bytes(body, BODY_BYTES_MAX).await.map_err(|it| Error::bad_request(it.to_string()))
-    };
     match (parts.method.clone(), view) {
         (Method::POST, _) if name == "create" => {
             let body = read(body).await?;
@@ -61,6 +58,10 @@ pub(in crate::api) async fn serve(
         }
         _ => ctx.engine.forward(Request::from_parts(parts, body), version).await,
     }
+}
+
+async fn read(body: Body) -> Result<Bytes, Error> {
+    to_bytes(body, BODY_BYTES_MAX).await.map_err(|error| Error::bad_request(error.to_string()))
 }
 
 /// `PUT /volumes/{name}`: changes the availability of a cluster volume. As in Docker, the other settings are ignored.

@@ -149,7 +149,7 @@ impl Operator {
         let (app, root, view) = (&self.cluster.app(), &ChangeOrigin::daemon(), self.cluster.view());
         for volume in view.cluster_volumes.values() {
             let name = volume.spec.name.as_str();
-            assert_eq!(volume.status.attachments, [].into(), "seed {seed}");
+            assert!(volume.status.attachments.is_empty(), "seed {seed}: {volume:?}");
             cluster_volumes::set_availability(app, root, (name, None), VolumeAvailability::Active)
                 .await
                 .unwrap();
