@@ -11,6 +11,7 @@
 pub(crate) mod build;
 mod canaries;
 mod checks;
+mod cluster_volumes;
 mod current_state;
 pub(crate) mod default_files;
 pub(crate) mod deploy;
@@ -33,9 +34,10 @@ pub(crate) mod rollback;
 mod routes;
 pub(crate) mod scaling;
 pub(crate) mod show;
+pub(crate) mod storage_classes;
 #[cfg(test)]
 mod tests;
-pub(crate) mod timeout;
+mod timeout;
 mod wildcard;
 
 use super::filters::FilterArgs;
