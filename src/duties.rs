@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::app::git_sources::job::GitJobRunner;
 use crate::app::git_sources::poller;
-use crate::app::volumes::{maintenance, standby};
+use crate::app::volumes::{failover, maintenance, standby};
 use crate::app::{App, UseCases, cluster_images, full_disks, one_off, rebalance, stack_history};
 use crate::dispatcher::{Dispatcher, hosts, loads};
 use crate::domain::cluster::timing::Timing;
@@ -65,9 +65,10 @@ pub fn start_use_cases(use_cases: UseCases) {
     app.scope.spawn("full-disks", full_disks::collect_garbage(app.clone(), usage));
 }
 
-/// Starts the duties that update standby copies and finish the volume operations of lost managers.
+/// Starts the duties that update standby copies, fail volumes over, and finish the volume operations of lost managers.
 pub(crate) fn start_volumes(app: &App) {
     app.scope.spawn("standby-copies", standby::run(app.clone()));
+    app.scope.spawn("volume-failover", failover::run(app.clone()));
     app.scope.spawn("volume-maintenance", maintenance::run(app.clone()));
 }
 

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::fencing::LeaderContact;
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
+use super::volume::digest_cache::DigestCaches;
 use crate::domain::cluster_image::prefetch::ImagePrefetches;
 use crate::domain::network::tunnel::TunnelEndpoint;
 use crate::domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
@@ -145,6 +146,8 @@ pub(super) struct SharedState {
     pub(super) volume_checks: watch::Sender<u64>,
     /// The volumes that are currently locked, because a copy, backup or restore is in progress.
     pub(super) locked_volumes: watch::Sender<BTreeSet<String>>,
+    /// The block digests of the volumes that this node sends or receives for failover.
+    pub(super) volume_digests: DigestCaches,
     /// Counter that is incremented whenever a task on this node reports a status, starts or ends, to wake up watchers.
     pub(super) task_changes: watch::Sender<u64>,
     /// Resources that the tasks of each service have used on this node.
@@ -227,6 +230,7 @@ impl SharedState {
             volume_changes: watch::Sender::default(),
             volume_checks: watch::Sender::default(),
             locked_volumes: watch::Sender::default(),
+            volume_digests: DigestCaches::default(),
             task_changes: watch::Sender::default(),
             usage: watch::Sender::default(),
             directories: watch::Sender::default(),

@@ -70,6 +70,7 @@ impl VolumeMonitor {
                     .await
                     .unwrap_or_default();
                 let names: BTreeSet<String> = found.iter().map(|it| it.name.clone()).collect();
+                self.shared.volume_digests.retain(|volume| names.contains(volume));
                 missing = vanished(&known, &names, &missing, engine_run);
                 engine_run = EngineRestartSinceVolumeListing::Uninterrupted;
                 let all: BTreeSet<String> = names.union(&missing).cloned().collect();

@@ -36,6 +36,10 @@ pub(crate) struct ApiVolume {
     pub(crate) backup: Option<VolumeBackupStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) copy: Option<StandbyCopyStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failover: Option<FailoverStatus>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_failover: Option<LastFailover>,
     /// The size on disk in bytes. It is omitted unless it was requested, and `null` if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) size: Option<Option<u64>>,
@@ -108,6 +112,32 @@ pub(crate) struct StandbyCopyStatus {
     pub(crate) of: Option<String>,
     /// Why the last sync of the volume's standby copy failed; empty if it succeeded.
     pub(crate) error: String,
+}
+
+/// The state of a volume's automatic failover.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct FailoverStatus {
+    /// The longest period of writes that a failover may lose, in seconds.
+    pub(crate) max_age: u64,
+    /// Whether the volume would fail over if its node were lost now.
+    pub(crate) ready: bool,
+    /// Why the volume is not ready to fail over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<String>,
+}
+
+/// The automatic failover by which a copy of a volume has become the current one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LastFailover {
+    pub(crate) at: String,
+    /// The name of the node that was lost.
+    pub(crate) from: String,
+    /// The point in time whose data the standby copy had.
+    pub(crate) as_of: String,
+    /// The length of the period whose writes are missing.
+    pub(crate) missing_seconds: u64,
 }
 
 /// A volume in the response to `GET /x/v1/volumes/unused`.

@@ -38,6 +38,7 @@ pub use backups::{BackupLocationListing, DatabaseRestoreCommand, DumpOutputChunk
 pub use logs::{AgentLogStreamItem, LogBroker, TaskLogSelection};
 pub use tunnels::{ForwardedApiClient, NodeTunnels, PortForwardAddressScope};
 pub use usage::ClusterUsageCollector;
+pub use volumes::staged::{ContainerResumption, StandbyVersion};
 pub use volumes::{
     BackupOptions, RestoreOptions, StagedRestore, TransferProgress, TransferRequest,
     VolumeCopyPassKind, VolumeCopyRole, VolumeDiskUsage, VolumeTransfer,

@@ -4,6 +4,8 @@
 //! The volume is copied in incremental passes; the manager starts each pass and receives its progress.
 
 mod relay;
+pub(super) mod staged;
+mod transfer;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -14,15 +16,15 @@ use super::tunnels::NodeTunnels;
 use crate::domain::container::RegistryAuth;
 use crate::domain::volume::claim::SupersededCopy;
 use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::domain::{Labels, NodeId};
+use crate::domain::{Labels, NodeId, Timestamp};
 use crate::env::AsyncTaskScope;
 use crate::transport::{Tunnel, TunnelError, TunnelSender};
 use crate::wire::node::line_request::Kind as Request;
 use crate::wire::node::volume_frame::Kind as Frame;
 use crate::wire::node::{
     CountedVolume, LineRequest, VolumeAdoption, VolumeArchive, VolumeBackup, VolumeCount,
-    VolumeEnd, VolumeFrame, VolumePass, VolumeProgress, VolumeRemoval, VolumeRestore,
-    VolumeSnapshot, VolumeSource, VolumeSupersession, VolumeTarget,
+    VolumeEnd, VolumeFrame, VolumeRemoval, VolumeRestore, VolumeSnapshot, VolumeSource,
+    VolumeSupersession, VolumeTarget,
 };
 
 /// Capacity of the queue of reports from the source and target nodes of a volume transfer.
@@ -45,6 +47,8 @@ pub struct TransferRequest {
     /// The images that the target node of a volume transfer needs for the services that move with the volume, each with
     /// its registry credentials.
     pub images: Vec<(String, Option<RegistryAuth>)>,
+    /// If set, the target writes into a staging directory and keeps its standby version of this time intact.
+    pub staged_beside: Option<Timestamp>,
 }
 
 /// Whether a volume's containers keep running, are paused or have stopped during one incremental copy pass of a transfer.
@@ -191,7 +195,7 @@ impl NodeTunnels {
         &self,
         transfer_request: &TransferRequest,
     ) -> Result<VolumeTransfer, TunnelError> {
-        let TransferRequest { volume, from, to, data_set, is_target_superseded, images } =
+        let TransferRequest { volume, from, to, data_set, images, staged_beside, .. } =
             transfer_request;
         let mut needed = Vec::new();
         for image in images {
@@ -199,7 +203,8 @@ impl NodeTunnels {
             needed.push(provided.map_err(|error| TunnelError::Refused(error.to_string()))?);
         }
         let id = |node: &NodeId| Bytes::copy_from_slice(&node.to_bytes());
-        let wanted = VolumeSource { volume: volume.clone(), peer: id(to) };
+        let staged = staged_beside.is_some();
+        let wanted = VolumeSource { volume: volume.clone(), peer: id(to), staged };
         let kind = Some(Request::VolumeSource(wanted));
         let source = self.open(*from, LineRequest { kind }).await?;
         let wanted = VolumeTarget {
@@ -209,7 +214,9 @@ impl NodeTunnels {
             peer: id(from),
             images: needed,
             data_set: data_set.map(String::from).unwrap_or_default(),
-            superseded: *is_target_superseded,
+            superseded: transfer_request.is_target_superseded,
+            staged,
+            committed: staged_beside.unwrap_or_default().0,
         };
         let kind = Some(Request::VolumeTarget(wanted));
         let target = self.open(*to, LineRequest { kind }).await?;
@@ -340,7 +347,8 @@ impl NodeTunnels {
         step: VolumeCopyRole,
     ) -> Result<(), TunnelError> {
         let (volume, begin) = (volume.to_owned(), step == VolumeCopyRole::Active);
-        let kind = Some(Request::VolumeAdoption(VolumeAdoption { volume, begin }));
+        let wanted = VolumeAdoption { volume, begin, ..VolumeAdoption::default() };
+        let kind = Some(Request::VolumeAdoption(wanted));
         self.open(node, LineRequest { kind }).await.map(drop)
     }
 
@@ -416,68 +424,6 @@ async fn archive_of(tunnel: &mut Tunnel) -> Result<VolumeArchive, TunnelError> {
         if let Frame::Archive(archive) = next_frame(tunnel).await? {
             return Ok(archive);
         }
-    }
-}
-
-impl VolumeTransfer {
-    /// If the target node of a volume transfer already had an unrelated volume of the same name, it has moved that data
-    /// to a new volume. Returns the name of that new volume, if there is one.
-    #[must_use]
-    pub fn kept(&self) -> Option<&str> {
-        self.kept.as_deref()
-    }
-
-    async fn next(&mut self) -> Result<Frame, TunnelError> {
-        let ended = || {
-            Err(TunnelError::Broken(
-                "one of the two nodes has ended the volume transfer early".to_owned(),
-            ))
-        };
-        self.reports.recv().await.unwrap_or_else(ended)
-    }
-
-    /// Runs one round of an incremental volume transfer, which makes the files on the target node equal to those on the
-    /// source node. `rate` limits the bytes per second; 0 means no limit.
-    ///
-    /// # Errors
-    /// When a node is lost, or its disk fails. What has arrived is kept.
-    pub async fn pass(
-        &mut self,
-        kind: VolumeCopyPassKind,
-        rate: u64,
-        mut on_progress: impl FnMut(TransferProgress) + Send,
-    ) -> Result<TransferProgress, TunnelError> {
-        let (last, freeze) = (kind == VolumeCopyPassKind::Last, kind == VolumeCopyPassKind::Paused);
-        self.source
-            .send(encoded(Frame::Pass(VolumePass { last, rate, freeze, stopped: last })))
-            .await?;
-        loop {
-            match self.next().await? {
-                Frame::Progress(progress) => on_progress(progress.into()),
-                Frame::Passed(progress) => return Ok(progress.into()),
-                _ => {}
-            }
-        }
-    }
-
-    /// Ends a volume transfer. The copy on the target node is either kept unused for failover (standby) or becomes the
-    /// copy that containers use (active).
-    ///
-    /// # Errors
-    /// When the target does not confirm it.
-    pub async fn end(mut self, role: VolumeCopyRole) -> Result<(), TunnelError> {
-        let usable = role == VolumeCopyRole::Active;
-        self.target.send(encoded(Frame::End(VolumeEnd { usable }))).await?;
-        while !matches!(self.next().await?, Frame::End(_)) {}
-        Ok(())
-    }
-}
-
-impl From<VolumeProgress> for TransferProgress {
-    fn from(wire: VolumeProgress) -> Self {
-        let VolumeProgress { done, total, sent, differing, example } = wire;
-        let damaged = (differing > 0).then(|| String::from_utf8_lossy(&example).into_owned());
-        Self { done, total, sent, damaged }
     }
 }
 

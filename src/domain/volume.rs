@@ -3,6 +3,7 @@
 pub mod claim;
 pub mod copy;
 pub mod data_set;
+pub mod failover;
 pub mod host_path;
 pub mod image_mount;
 pub mod image_volume;

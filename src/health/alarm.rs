@@ -144,6 +144,10 @@ names! {
     GitSuspended = "git-suspended", Warning, 0;
     /// The standby copy of a volume (a regularly refreshed copy on another node) is out of date.
     CopyOld = "copy-old", Warning, 0;
+    /// A volume has recently failed over to its standby copy, which lacked the last writes.
+    FailedOver = "failed-over", Warning, 0;
+    /// A volume with failover would not fail over if its node were lost now. The delay allows for the first copy.
+    FailoverUnready = "failover-unready", Warning, 30;
     /// A registry rejects the credentials with which nodes pull images.
     RegistryRefuses = "registry-refuses", Warning, 0;
     /// The CA does not issue a certificate for a route's host name.
@@ -181,6 +185,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(state.nodes.values().flat_map(|node| super::nodes::alarms(node, facts.now)));
         found.extend(super::data::alarms(state));
         found.extend(super::copies::alarms(state, facts.now, &facts.local.time_zones));
+        found.extend(super::failover::alarms(state, facts.now));
         found.extend(super::jobs::alarms(state, facts.now, &facts.local.time_zones));
         found.extend(super::git_sources::alarms(state));
         found.extend(even_managers(state));

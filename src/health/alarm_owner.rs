@@ -19,7 +19,10 @@ impl Alarm {
             | AlarmName::ImageVolume
             | AlarmName::RouteUnreachable
             | AlarmName::JobFailed => named(&self.subject),
-            AlarmName::VolumeBackup | AlarmName::CopyOld => {
+            AlarmName::VolumeBackup
+            | AlarmName::CopyOld
+            | AlarmName::FailedOver
+            | AlarmName::FailoverUnready => {
                 state.service_mounting(self.subject.rsplit_once('/')?.1)
             }
             AlarmName::GitDeployFailed | AlarmName::GitUnreachable | AlarmName::GitSuspended => {

@@ -16,7 +16,7 @@ pub(super) fn alarms(state: &State, now: Timestamp, zones: &TimeZoneDatabase) ->
     let running = state.tasks.values().filter(|it| it.status.state == TaskState::Running);
     let mut found: Vec<_> = running.flat_map(|task| of_task(state, task, now, zones)).collect();
     for claim in state.claims.values().filter(|it| !it.detached) {
-        let Some(copy) = &claim.standby else { continue };
+        let Some(copy) = claim.standby.as_ref().filter(|it| !it.is_for_failover) else { continue };
         let (volume, age) = (&claim.volume, describe_time(copy.copied));
         let text = match state.node(copy.node) {
             None => format!(

@@ -168,16 +168,17 @@ fn node_away(
     away: VolumeNodeUnavailableReason,
 ) -> VolumeProblem {
     let (host, volume) = (data.host(copy), copy.volume());
+    let outlook = || super::failover::outlook(data.state, copy);
     let (name, state, ways) = match away {
         VolumeNodeUnavailableReason::Down(_) => (
             AlarmName::DataAway,
             "is down",
-            format!("start {host}{}", recovery_options(data, spec, copy)),
+            format!("start {host}{}{}", recovery_options(data, spec, copy), outlook()),
         ),
         VolumeNodeUnavailableReason::Removed => (
             AlarmName::DataAway,
             "was removed from the swarm",
-            format!("let {host} join again{}", recovery_options(data, spec, copy)),
+            format!("let {host} join again{}{}", recovery_options(data, spec, copy), outlook()),
         ),
         VolumeNodeUnavailableReason::Drained | VolumeNodeUnavailableReason::Paused => {
             let ways = format!(

@@ -17,6 +17,7 @@ pub mod data;
 mod deploy_outcome;
 mod disks;
 pub mod facts;
+mod failover;
 pub(crate) mod git_sources;
 mod hints;
 mod image_volumes;

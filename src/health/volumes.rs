@@ -242,7 +242,10 @@ impl VolumeRow {
         let is_unavailable =
             || VolumeNodeUnavailableReason::of(state.node(self.node).map(Arc::as_ref)).is_some();
         match alarm.name {
-            AlarmName::VolumeBackup | AlarmName::CopyOld => {
+            AlarmName::VolumeBackup
+            | AlarmName::CopyOld
+            | AlarmName::FailedOver
+            | AlarmName::FailoverUnready => {
                 alarm.subject.rsplit_once('/') == Some((self.host.as_str(), self.name.as_str()))
             }
             AlarmName::DataAway => {

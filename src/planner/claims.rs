@@ -241,6 +241,7 @@ fn join(claim: &mut VolumeClaim, copy: &CurrentVolumeCopy) {
     claim.data_set = copy.data_set();
     claim.presence = copy.presence();
     claim.standby = copy.standby().cloned();
+    claim.failover = copy.claims().iter().find_map(|it| it.failover);
 }
 
 /// Fills in the missing fields of a volume claim (the record of which node holds a replica's volume) that was stored in

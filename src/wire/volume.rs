@@ -1,5 +1,7 @@
 //! Converts volume claims to and from messages.
 
+use std::time::Duration;
+
 use super::parts::{ProtobufEnum, encode_id, id, id_opt, invalid_field, meta, numbered};
 use super::task::{encode_slot, slot};
 use super::{DecodeError, types};
@@ -8,6 +10,7 @@ use crate::domain::volume::claim::{
     VolumeExistenceCertainty, VolumeMaintenance,
 };
 use crate::domain::volume::data_set::{TaskVolume, VolumeDataSetId};
+use crate::domain::volume::failover::{FailoverPolicy, FailoverRecord};
 use crate::domain::{ClaimId, NodeId, Timestamp, VolumeClaim};
 
 numbered!(VolumeClaimRole { Replaceable = 1, Reader = 2, Writer = 3 });
@@ -38,6 +41,7 @@ impl From<&VolumeClaim> for types::Claim {
                 error: it.error.clone(),
                 host: it.host.clone(),
                 engine: it.engine.clone(),
+                for_failover: it.is_for_failover,
             }),
             switch: it.switch.as_ref().map(|it| types::VolumeSwitch {
                 from: encode_id(it.from.to_bytes()),
@@ -50,6 +54,17 @@ impl From<&VolumeClaim> for types::Claim {
             presence: it.presence.number(),
             superseded: it.superseded.iter().map(encode_superseded).collect(),
             maintenance: it.maintenance.map(encode_maintenance),
+            failover: it.failover.map(|it| types::FailoverPolicy {
+                every: it.every.as_secs(),
+                max_age: it.max_age.as_secs(),
+                rate: it.rate,
+            }),
+            last_failover: it.last_failover.as_ref().map(|it| types::FailoverRecord {
+                at: it.at.0,
+                from_host: it.from_host.clone(),
+                copied: it.copied.0,
+                lost_at: it.lost_at.0,
+            }),
         }
     }
 }
@@ -78,6 +93,17 @@ impl TryFrom<types::Claim> for VolumeClaim {
             presence: VolumeExistenceCertainty::numbered("presence", it.presence)?,
             superseded: it.superseded.iter().map(superseded).collect::<Result<_, _>>()?,
             maintenance: it.maintenance.as_ref().map(maintenance).transpose()?,
+            failover: it.failover.map(|it| FailoverPolicy {
+                every: Duration::from_secs(it.every),
+                max_age: Duration::from_secs(it.max_age),
+                rate: it.rate,
+            }),
+            last_failover: it.last_failover.map(|it| FailoverRecord {
+                at: Timestamp(it.at),
+                from_host: it.from_host,
+                copied: Timestamp(it.copied),
+                lost_at: Timestamp(it.lost_at),
+            }),
         })
     }
 }
@@ -91,6 +117,7 @@ fn standby(it: types::VolumeStandby) -> Result<StandbyCopy, DecodeError> {
         error: it.error,
         host: it.host,
         engine: it.engine,
+        is_for_failover: it.for_failover,
     })
 }
 

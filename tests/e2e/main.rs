@@ -29,6 +29,7 @@ mod disk;
 mod drills;
 mod engine;
 mod external;
+mod failover;
 mod faults;
 mod first_deployment;
 mod flood;

@@ -1,6 +1,6 @@
 //! Volume operations: manual and scheduled backups to an object store, standby copies, sizes and removal.
 
-mod databases;
+pub(crate) mod databases;
 mod etcd;
 mod site;
 

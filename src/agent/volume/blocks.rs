@@ -33,8 +33,8 @@ pub(super) type BlockDigests = Vec<Digest>;
 pub(super) enum BlockHasher {
     /// SHA-256, which all releases support.
     Sha256,
-    /// A keyed hash of file blocks, with a key that is used for only one volume transfer. It is several times faster than
-    /// SHA-256.
+    /// A keyed hash of file blocks, with a key that is used for only one volume transfer, or for the updates of one
+    /// standby copy. It is several times faster than SHA-256.
     Keyed(Box<AesGcmMacKey>),
 }
 

@@ -1,6 +1,6 @@
 //! Relays frames between a tunnel and the thread that reads or writes a volume.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +26,8 @@ pub(super) struct TransferFrameRelay<'a> {
     /// The bandwidth limit of the volume transfer in bytes per second; 0 means no limit.
     pub(super) rate: AtomicU64,
     pub(super) paused: Mutex<Option<PausedContainers>>,
+    /// Whether the containers stay paused after the volume is read, until the manager resumes them.
+    pub(super) holds_pause: AtomicBool,
 }
 
 impl TransferFrameRelay<'_> {
@@ -38,7 +40,7 @@ impl TransferFrameRelay<'_> {
     ) -> Result<(), TunnelError> {
         let (mut owed, buffers) = (0_u64, BufferPool::new(2 * QUEUE_CAPACITY));
         while let Some(kind) = outgoing.recv().await {
-            if matches!(kind, Frame::Over(_)) {
+            if matches!(kind, Frame::Over(_)) && !self.holds_pause.load(Ordering::Relaxed) {
                 self.unpause().await;
             }
             let length = self.volume_manager.send_routed(route, &buffers, kind).await?;
@@ -75,7 +77,12 @@ impl TransferFrameRelay<'_> {
             let frame = VolumeFrame::decode(data);
             let frame = frame.map_err(|error| TunnelError::Refused(error.to_string()))?;
             let Some(kind) = frame.kind else { continue };
+            if matches!(kind, Frame::Resume(_)) {
+                self.unpause().await;
+                continue;
+            }
             if let Frame::Pass(pass) = &kind {
+                self.holds_pause.store(pass.hold, Ordering::Relaxed);
                 self.rate.store(pass.rate, Ordering::Relaxed);
                 if pass.last {
                     self.volume_manager
@@ -99,9 +106,11 @@ impl TransferFrameRelay<'_> {
     }
 
     pub(super) async fn unpause(&self) {
-        let paused = self.paused.lock().await.take();
-        if let Some(paused) = paused {
+        // The record stays until the containers run, so that the end of the transfer repeats a call that it has cancelled.
+        let mut record = self.paused.lock().await;
+        if let Some(paused) = record.clone() {
             self.volume_manager.unpause_with_retries(paused).await;
+            *record = None;
         }
     }
 }

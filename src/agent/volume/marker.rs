@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 
 use super::tree::{MARKER_FILE, VolumeError};
-use super::{VolumeManager, refused};
+use super::{VolumeManager, refused, staging};
 use crate::domain::Timestamp;
 use crate::domain::volume::copy::{
     ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
@@ -106,10 +106,14 @@ impl VolumeManager {
         wanted: VolumeAdoption,
         tunnel: Tunnel,
     ) -> Result<(), TunnelError> {
-        let VolumeAdoption { volume, begin } = wanted;
+        let VolumeAdoption { volume, begin, as_of, data_set } = wanted;
         let root = self.runtime.volume_dir(&volume).await.map_err(refused)?;
         let root =
             root.ok_or_else(|| TunnelError::Refused(format!("there is no volume {volume}")))?;
+        if as_of > 0 {
+            let version = staging::version(Timestamp(as_of), data_set.parse().ok());
+            self.install_standby(&volume, &root, version).await?;
+        }
         match read(&root) {
             Some(NonCurrentCopyMarker { kind: InactiveVolumeCopyKind::Incomplete, .. }) => {
                 return Err(TunnelError::Refused(format!(
@@ -120,6 +124,7 @@ impl VolumeManager {
             Some(_) if begin => {
                 remove(&root).map_err(TunnelError::Refused)?;
                 self.shared.volume_changes.send_modify(|count| *count += 1);
+                self.discard_staging_in_background(volume, root);
             }
             Some(_) | None => {}
         }

@@ -13,6 +13,7 @@ mod backup;
 mod blocks;
 mod bucket;
 mod content;
+pub(super) mod digest_cache;
 pub(super) mod disk_space;
 mod dump;
 mod exchange;
@@ -29,6 +30,7 @@ mod scratch;
 mod shell;
 mod snapshot;
 mod source;
+mod staging;
 mod storage;
 pub(super) mod tar_reader;
 mod target;
@@ -37,7 +39,7 @@ mod writer;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -45,6 +47,7 @@ use prost::Message as _;
 use tokio::sync::{Mutex, mpsc};
 
 use self::blocks::BlockHasher;
+use self::digest_cache::VolumeDigestCache;
 use self::frame_relay::TransferFrameRelay;
 use self::route::VolumeTransferPath;
 use self::source::VolumeCopySource;
@@ -53,10 +56,11 @@ use self::tree::{VolumeError, VolumeTree};
 use super::blobs::ClusterImageFetcher;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
 use super::shared_state::SharedState;
+use crate::domain::Timestamp;
 use crate::domain::admission::MountAccess;
 use crate::domain::backup::plan::is_bucket;
 use crate::domain::volume::copy::{
-    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
+    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind,
 };
 use crate::env::{AsyncTaskScope, Env, files};
 use crate::runtime::{Error, PauseAction, Runtime};
@@ -165,10 +169,16 @@ impl VolumeManager {
         }
         tunnel.to.send(Bytes::new()).await?;
         let clock = Arc::clone(&self.env.clock);
-        let work =
-            |hasher, frames, out: &_| VolumeCopySource::new(tree, hasher, clock).run(frames, out);
+        let cache = wanted.staged.then(|| self.digest_cache(&wanted.volume));
+        let work = |hasher, frames, out: &_| {
+            VolumeCopySource::new(tree, hasher, clock).with_cache(cache).run(frames, out)
+        };
         let route = self.route_to_target(tunnel, &wanted.peer).await?;
         self.serve(&wanted.volume, route, work).await
+    }
+
+    fn digest_cache(&self, volume: &str) -> VolumeDigestCache {
+        self.shared.volume_digests.of(volume, self.env.entropy.key())
     }
 
     /// Receives a copy of another node's volume.
@@ -177,7 +187,17 @@ impl VolumeManager {
         wanted: VolumeTarget,
         mut tunnel: Tunnel,
     ) -> Result<(), TunnelError> {
-        let VolumeTarget { volume, labels, peer, images, data_set, superseded, .. } = wanted;
+        let VolumeTarget {
+            volume,
+            labels,
+            peer,
+            images,
+            data_set,
+            superseded,
+            staged,
+            committed,
+            ..
+        } = wanted;
         let data_set = data_set.parse().ok();
         let _lock = self.lock_volume(&volume).await?;
         let users = self.runtime.volume_users(&volume).await.map_err(refused)?;
@@ -190,7 +210,7 @@ impl VolumeManager {
             Some(root) => root,
             None => self.runtime.create_volume(&volume, &labels).await.map_err(refused)?,
         };
-        let tree = self.tree(root).await?;
+        let mut tree = self.tree(root).await?;
         let unmarked =
             if superseded { ExistingVolumeCopy::Superseded } else { ExistingVolumeCopy::Unknown };
         let kept = match marker::action(&tree.root, data_set, unmarked)
@@ -206,8 +226,9 @@ impl VolumeManager {
                 )));
             }
         };
-        marker::write(&tree.root, NonCurrentCopyMarker::INCOMPLETE)
-            .map_err(TunnelError::Refused)?;
+        let committed = staged.then(|| staging::version(Timestamp(committed), data_set));
+        tree.root =
+            self.prepare_target(tree.root, committed).await.map_err(TunnelError::Refused)?;
         self.shared.volume_changes.send_modify(|count| *count += 1);
         tunnel.to.send(Bytes::new()).await?;
         // Managers of format 4, which name no data set, would forward this frame to the source.
@@ -228,12 +249,14 @@ impl VolumeManager {
             };
             pulled.map_err(refused)?;
         }
+        let cache = staged.then(|| self.digest_cache(&volume));
+        let hash_key = cache.as_ref().map_or_else(|| self.env.entropy.key(), |it| it.hash_key);
         let work = move |hasher, frames, out: &_| {
-            VolumeCopyTarget::new(tree, hasher).with_data_set(data_set).run(frames, out)
+            let target = VolumeCopyTarget::new(tree, hasher).with_data_set(data_set);
+            target.with_cache(cache).run(frames, out)
         };
-        let ended =
-            async { self.serve(&volume, self.route_from_source(tunnel, &peer).await?, work).await };
-        let ended = ended.await;
+        let route = self.route_from_source(tunnel, &peer, hash_key).await?;
+        let ended = self.serve(&volume, route, work).await;
         // Containers may wait for the end of the copy.
         self.shared.volume_changes.send_modify(|count| *count += 1);
         ended
@@ -292,6 +315,7 @@ impl VolumeManager {
             volume,
             rate: AtomicU64::new(0),
             paused: Mutex::default(),
+            holds_pause: AtomicBool::new(false),
         };
         let worked = self.scope.blocking(move || work(hasher, inbox, &outbox));
         let done = async {
@@ -315,7 +339,8 @@ impl VolumeManager {
             biased;
             ended = &mut done => ended,
             heard = &mut reading => {
-                let ended = done.await;
+                // The worker may be blocked on a connection to a lost node until that times out.
+                let (ended, ()) = tokio::join!(done, traffic.unpause());
                 heard.and(ended)
             }
         };

@@ -104,6 +104,7 @@ impl VolumeManager {
         &self,
         mut manager: Tunnel,
         peer: &[u8],
+        hash_key: [u8; 32],
     ) -> Result<VolumeTransferPath, TunnelError> {
         let (Some(connector), Some(node)) = (self.link.direct(), NodeId::from_slice(peer)) else {
             return Ok(VolumeTransferPath::relayed(manager, None));
@@ -114,7 +115,7 @@ impl VolumeManager {
             return Ok(VolumeTransferPath::relayed(manager, None));
         };
         let endpoint = SocketAddr::new(addr, port).to_string();
-        let key = Bytes::copy_from_slice(&self.env.entropy.key());
+        let key = Bytes::copy_from_slice(&hash_key);
         let opened = VolumeFrame { kind: Some(Frame::Door(endpoint)), key: key.clone() };
         manager.to.send(opened.encode_to_vec().into()).await?;
         let admitted = async {

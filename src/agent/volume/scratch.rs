@@ -162,7 +162,7 @@ impl VolumeManager {
                     ));
                 }
                 Frame::Passed(_) if is_last => {
-                    to_target.send(Frame::End(VolumeEnd { usable: false })).await.ok();
+                    to_target.send(Frame::End(VolumeEnd::default())).await.ok();
                     return Ok(());
                 }
                 Frame::Passed(_) => {

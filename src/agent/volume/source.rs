@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use super::blocks::{
     BlockDigests, BlockHasher, BlockReader, FileBlockSelection, FileBlockStream, block_count,
 };
+use super::digest_cache::{CachedDigests, CachedFileDigests, VolumeDigestCache};
 use super::tree::{ScannedFile, VolumeError, VolumeTree};
 use crate::env::Clock;
 use crate::wire::node::volume_frame::Kind as Frame;
@@ -55,13 +56,39 @@ pub(super) struct VolumeCopySource {
     began: Option<i64>,
     progress: VolumeProgress,
     reported: u64,
+    hasher: BlockHasher,
+    /// The cache of a volume that is sent again and again to update a standby copy.
+    cache: Option<VolumeDigestCache>,
+    /// The digests that an earlier transfer has stored in the cache.
+    cached: CachedDigests,
+    /// The inode numbers and change times of the files when the containers were paused.
+    when_paused: Option<Vec<(u64, i64)>>,
 }
 
 impl VolumeCopySource {
     pub(super) fn new(tree: VolumeTree, hasher: BlockHasher, clock: Arc<dyn Clock>) -> Self {
         let (known, progress) = (BTreeMap::new(), VolumeProgress::default());
-        let reader = Arc::new(BlockReader::new(tree.clone(), hasher));
-        Self { tree, reader, clock, known, began: None, progress, reported: 0 }
+        let reader = Arc::new(BlockReader::new(tree.clone(), hasher.clone()));
+        let (cache, cached) = (None, CachedDigests::new());
+        Self {
+            tree,
+            reader,
+            clock,
+            known,
+            began: None,
+            progress,
+            reported: 0,
+            hasher,
+            cache,
+            cached,
+            when_paused: None,
+        }
+    }
+
+    /// Skips the files that have not changed since an earlier transfer with the same cache, if the target has them.
+    pub(super) fn with_cache(self, cache: Option<VolumeDigestCache>) -> Self {
+        let cached = cache.as_ref().map(|it| it.load(&self.tree, &self.hasher)).unwrap_or_default();
+        Self { cache, cached, ..self }
     }
 
     /// Runs the sending side of a volume transfer: handles protocol messages until the manager ends the transfer.
@@ -75,6 +102,10 @@ impl VolumeCopySource {
                 Frame::Have(file) => self.record_target_file(file),
                 Frame::Pass(pass) => self.pass(&pass, out)?,
                 Frame::Settled(_) => send_frame(out, Frame::Passed(self.progress.clone()))?,
+                Frame::Verify(_) => {
+                    self.verify_unchanged()?;
+                    send_frame(out, Frame::Passed(VolumeProgress::default()))?;
+                }
                 other => {
                     return Err(format!(
                         "the source node of a volume transfer received an unexpected message: \
@@ -99,18 +130,20 @@ impl VolumeCopySource {
             self.progress.differing += 1;
             self.progress.example.clone_from(&file.path);
         }
-        self.known.insert(
-            file.path.clone(),
-            FileStateOnTransferTarget { file, digests, ..FileStateOnTransferTarget::default() },
-        );
+        let cached = self.cached.remove(&file.path);
+        let cached = cached.filter(|it| self.began.is_none() && it.digests == digests);
+        let (inode, changed) = cached.map(|it| (it.inode, it.changed)).unwrap_or_default();
+        self.known
+            .insert(file.path.clone(), FileStateOnTransferTarget { file, digests, inode, changed });
     }
 
     fn pass(&mut self, pass: &VolumePass, out: &mpsc::Sender<Frame>) -> Result<(), VolumeError> {
         let now = i64::try_from(self.clock.now().0).unwrap_or(i64::MAX);
+        // Before the first pass, only files from the cache are known, and it has none that had just changed.
         let since = self
             .began
             .replace(now)
-            .map_or(i64::MIN, |began| began.saturating_sub(TIMESTAMP_TOLERANCE_NANOS));
+            .map_or(i64::MAX, |began| began.saturating_sub(TIMESTAMP_TOLERANCE_NANOS));
         let found = self.tree.scan()?;
         if let Some(it) = found.values().find(|it| it.file.size > MAX_FILE_BYTES) {
             let path = self.tree.display_path(&it.file.path);
@@ -136,11 +169,43 @@ impl VolumeCopySource {
         }
         let due: Vec<_> = due.into_iter().map(FileBlockSelection::all_of).collect();
         let reader = Arc::clone(&self.reader);
+        self.when_paused = (pass.freeze && self.cache.is_some()).then(|| change_times(&found));
         std::thread::scope(|scope| {
             let mut blocks = reader.begin(scope, &due)?;
             found.into_values().try_for_each(|it| self.send_file(it, since, &mut blocks, out))
         })?;
-        send_frame(out, Frame::Over(true))
+        if !pass.hold {
+            self.verify_unchanged()?;
+        }
+        send_frame(out, Frame::Over(true))?;
+        self.store_digests(now.saturating_sub(TIMESTAMP_TOLERANCE_NANOS));
+        Ok(())
+    }
+
+    /// Fails if a file has changed since the containers were paused. Pausing does not hold back a process of the host, or a
+    /// container that is started, stopped or unpaused meanwhile.
+    fn verify_unchanged(&mut self) -> Result<(), VolumeError> {
+        match self.when_paused.take() {
+            Some(before) if before != change_times(&self.tree.scan()?) => {
+                Err("the volume changed while its containers were paused".to_owned())
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Caches the digests of the files that last changed before a time. A later change may not have altered the change time.
+    fn store_digests(&self, changed_before: i64) {
+        let Some(cache) = &self.cache else { return };
+        let stable = self.known.iter().filter(|(_, it)| {
+            it.file.kind() == VolumeFileKind::Regular
+                && it.inode != 0
+                && it.changed < changed_before
+        });
+        let entries = stable.map(|(path, it)| {
+            let (inode, changed, digests) = (it.inode, it.changed, it.digests.clone());
+            (path.clone(), CachedFileDigests { inode, changed, digests })
+        });
+        cache.store(&self.tree, &self.hasher, entries.collect());
     }
 
     /// Whether a file's content may have changed since the volume transfer read it in the previous round of copying.
@@ -211,6 +276,11 @@ impl VolumeCopySource {
         self.reported = self.progress.done;
         send_frame(out, Frame::Progress(self.progress.clone()))
     }
+}
+
+/// The inode numbers and change times of a volume's files, which differ after any write.
+fn change_times(found: &BTreeMap<Bytes, ScannedFile>) -> Vec<(u64, i64)> {
+    found.values().map(|it| (it.inode, it.changed)).collect()
 }
 
 fn is_zero(block: &[u8]) -> bool {

@@ -14,9 +14,12 @@ use tokio::sync::mpsc;
 use super::blocks::{
     BLOCK_SIZE, BlockDigests, BlockHasher, BlockReader, Digest, FileBlockSelection, block_count,
 };
+use super::digest_cache::{CachedFileDigests, VolumeDigestCache};
 use super::marker;
 use super::source::send_frame;
-use super::tree::{OverwrittenPathKind, VolumeError, VolumeTree, hard_link, parent_of};
+use super::tree::{
+    OverwrittenPathKind, ScannedFile, VolumeError, VolumeTree, hard_link, parent_of,
+};
 use super::writer::{BlockWriter, TransferTargetFile};
 use crate::domain::Timestamp;
 use crate::domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
@@ -53,6 +56,8 @@ pub(super) struct VolumeCopyTarget {
     /// The ID of the volume data that is being received, if known. The ID stays the same when a volume moves, and changes
     /// when it is restored.
     data_set: Option<VolumeDataSetId>,
+    /// The cache of a standby copy that is updated again and again.
+    cache: Option<VolumeDigestCache>,
 }
 
 impl VolumeCopyTarget {
@@ -70,6 +75,7 @@ impl VolumeCopyTarget {
             open: None,
             checked_size: 0,
             data_set: None,
+            cache: None,
         }
     }
 
@@ -77,6 +83,11 @@ impl VolumeCopyTarget {
     /// the received volume is kept as a standby copy for failover, the file that marks it as such records this ID.
     pub(super) fn with_data_set(self, data_set: Option<VolumeDataSetId>) -> Self {
         Self { data_set, ..self }
+    }
+
+    /// Does not read the files that are unchanged since an earlier transfer with the same cache.
+    pub(super) fn with_cache(self, cache: Option<VolumeDigestCache>) -> Self {
+        Self { cache, ..self }
     }
 
     /// Runs the receiving side of a volume transfer: handles protocol messages until the manager ends the transfer.
@@ -97,14 +108,18 @@ impl VolumeCopyTarget {
         out: &mpsc::Sender<Frame>,
     ) -> Result<(), VolumeError> {
         let found = self.tree.scan()?;
-        // An interrupted copy may still be in the page cache: one flush is faster than one for each file.
-        self.tree.flush(found.values().map(|it| &it.file))?;
+        self.load_digests(&found);
+        let mut unread = Vec::new();
         for file in found.values().map(|it| &it.file) {
             self.track_file(file);
-            if file.kind() == Kind::Regular {
+            if file.kind() == Kind::Regular && !self.digests.contains_key(&file.path) {
                 self.written.insert(file.path.clone(), (0..block_count(file.size)).collect());
+                unread.push(file);
             }
         }
+        // An interrupted copy may still be in the page cache: one flush is faster than one for each file.
+        unread.extend(self.folders.values());
+        self.tree.flush(unread.into_iter())?;
         let files: Vec<_> = found.into_values().map(|it| it.file).collect();
         self.report_files(&files, out)?;
         send_frame(out, Frame::Ready(true))?;
@@ -133,6 +148,26 @@ impl VolumeCopyTarget {
             }
         }
         Err("the copy was aborted: the volume is marked as unfinished".to_owned())
+    }
+
+    fn load_digests(&mut self, found: &BTreeMap<Bytes, ScannedFile>) {
+        let cached = self.cache.iter().flat_map(|it| it.load(&self.tree, &self.hasher));
+        let unchanged = cached.filter(|(path, cached)| {
+            found
+                .get(path)
+                .is_some_and(|it| (it.inode, it.changed) == (cached.inode, cached.changed))
+        });
+        self.digests = unchanged.map(|(path, cached)| (path, cached.digests)).collect();
+    }
+
+    fn store_digests(&mut self) -> Result<(), VolumeError> {
+        let Some(cache) = &self.cache else { return Ok(()) };
+        let entries = self.tree.scan()?.into_iter().filter_map(|(path, it)| {
+            let digests = self.digests.remove(&path)?;
+            Some((path, CachedFileDigests { inode: it.inode, changed: it.changed, digests }))
+        });
+        cache.store(&self.tree, &self.hasher, entries.collect());
+        Ok(())
     }
 
     fn track_file(&mut self, file: &VolumeFile) {
@@ -295,11 +330,12 @@ impl VolumeCopyTarget {
     /// Ends a volume transfer on the target node. If containers are to use the volume now, removes the file that marks it
     /// as an incomplete copy. Otherwise marks the volume as a complete standby copy, which is kept for failover.
     fn end(&mut self, end: &VolumeEnd) -> Result<(), VolumeError> {
+        self.store_digests()?;
         let place = &self.tree.root;
         if end.usable {
             marker::remove(place)?;
         } else if marker::read(place).is_some() {
-            let (as_of, data_set) = (Timestamp::default(), self.data_set);
+            let (as_of, data_set) = (Timestamp(end.as_of), self.data_set);
             return marker::write(
                 place,
                 NonCurrentCopyMarker { kind: InactiveVolumeCopyKind::Standby, as_of, data_set },

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::blocks::{BLOCK_SIZE, BlockHasher};
+use super::digest_cache::{CachedFileDigests, DigestCaches, VolumeDigestCache};
 use super::marker;
 use super::source::VolumeCopySource;
 use super::target::VolumeCopyTarget;
@@ -27,6 +28,15 @@ fn tree(root: &Path) -> VolumeTree {
 
 /// Copies a directory in two passes, with changes in between. Returns what was sent.
 fn transfer(from: &Path, to: &Path, between: impl FnOnce()) -> [VolumeProgress; 2] {
+    cached_transfer((from, to), [None, None], between)
+}
+
+/// Copies a directory like [`transfer`], with digest caches for the source and the target.
+fn cached_transfer(
+    (from, to): (&Path, &Path),
+    [source_cache, target_cache]: [Option<VolumeDigestCache>; 2],
+    between: impl FnOnce(),
+) -> [VolumeProgress; 2] {
     marker::write(to, NonCurrentCopyMarker::INCOMPLETE).unwrap();
     let (to_source, source_in) = mpsc::channel(2);
     let (to_target, target_in) = mpsc::channel(2);
@@ -37,9 +47,10 @@ fn transfer(from: &Path, to: &Path, between: impl FnOnce()) -> [VolumeProgress; 
     std::thread::scope(|threads| {
         let hasher = BlockHasher::negotiate(&[5; 32]);
         let clock = Arc::new(SystemClock::new());
-        let source = VolumeCopySource::new(tree(from), hasher.clone(), clock);
+        let source =
+            VolumeCopySource::new(tree(from), hasher.clone(), clock).with_cache(source_cache);
         threads.spawn(move || source.run(source_in, &source_out).unwrap());
-        let target = VolumeCopyTarget::new(tree(to), hasher);
+        let target = VolumeCopyTarget::new(tree(to), hasher).with_cache(target_cache);
         threads.spawn(move || target.run(target_in, &target_out).unwrap());
         threads.spawn(move || {
             while let Some(frame) = answered.blocking_recv() {
@@ -64,7 +75,7 @@ fn transfer(from: &Path, to: &Path, between: impl FnOnce()) -> [VolumeProgress; 
         let first = pass(false);
         between();
         let passes = [first, pass(true)];
-        to_target.blocking_send(Frame::End(VolumeEnd { usable: true })).unwrap();
+        to_target.blocking_send(Frame::End(VolumeEnd { usable: true, as_of: 0 })).unwrap();
         drop(orders);
         passes
     })
@@ -124,6 +135,42 @@ fn interrupted_copy_resumes() {
     assert_eq!((first.differing, second.sent), (0, 0));
     assert_eq!(first.sent, BLOCK_SIZE as u64 + 5, "two of its blocks were there");
     assert_eq!(seen(from), seen(to));
+}
+
+#[test]
+fn an_update_reads_only_files_that_are_not_in_the_digest_caches() {
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (from, to) = (from.path(), to.path());
+    let caches = DigestCaches::default();
+    let [source, target] = ["source", "target"].map(|it| caches.of(it, [0; 32]));
+    let update =
+        || cached_transfer((from, to), [Some(source.clone()), Some(target.clone())], || {});
+    fs::write(from.join("cold"), b"cold").unwrap();
+    fs::write(from.join("hot"), b"hot").unwrap();
+    update();
+    // Wrong digests that agree on both sides are noticed only by a side that reads the file.
+    let hasher = BlockHasher::negotiate(&[5; 32]);
+    for (cache, tree) in [(&source, tree(from)), (&target, tree(to))] {
+        let wrong = tree.scan().unwrap().into_iter().filter(|(path, _)| !path.is_empty()).map(
+            |(path, it)| {
+                (
+                    path,
+                    CachedFileDigests {
+                        inode: it.inode,
+                        changed: it.changed,
+                        digests: vec![[9; 32]],
+                    },
+                )
+            },
+        );
+        cache.store(&tree, &hasher, wrong.collect());
+    }
+    fs::write(from.join("next"), b"newer").unwrap();
+    fs::rename(from.join("next"), from.join("hot")).unwrap();
+    assert_eq!(update()[0].sent, 5, "only the changed file is read and sent");
+    assert_eq!(fs::read(to.join("hot")).unwrap(), b"newer");
+    assert_eq!(target.load(&tree(to), &hasher).len(), 2, "the target has cached both files");
+    assert!(target.load(&tree(to), &BlockHasher::Sha256).is_empty());
 }
 
 #[test]

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crate::api::context::HandlerContext;
 use crate::api::{alarms, status};
 use crate::api_types::volumes::{
-    ApiVolume, StandbyCopyStatus, VolumeBackupSchedule, VolumeBackupStatus,
+    ApiVolume, FailoverStatus, LastFailover, StandbyCopyStatus, VolumeBackupSchedule,
+    VolumeBackupStatus,
 };
 use crate::app::Caller;
 use crate::app::volumes::space::VolumeUsageByNode;
@@ -17,6 +18,7 @@ use crate::domain::volume::BackupState;
 use crate::health::volumes::{VolumeCopyStatus, VolumeRow, backup_schedules};
 use crate::health::{RaisedAlarm, name_of};
 use crate::state::View;
+use crate::state::data::failover::FailoverGroup;
 
 /// Converts volumes to JSON, using the data that all volumes in a response share.
 pub(super) struct VolumeConverter<'a> {
@@ -25,6 +27,7 @@ pub(super) struct VolumeConverter<'a> {
     alarms: Vec<RaisedAlarm>,
     /// The backup schedules, by the name of the volume.
     schedules: BTreeMap<String, BackupPlan>,
+    failover_groups: Vec<FailoverGroup<'a>>,
     now: Timestamp,
     time_zones: TimeZoneDatabase,
 }
@@ -37,6 +40,7 @@ impl<'a> VolumeConverter<'a> {
             view,
             alarms: check.raised,
             schedules: backup_schedules(view),
+            failover_groups: FailoverGroup::all(view),
             now: ctx.deps.env.clock.now(),
             time_zones: ctx.deps.env.time_zones.database(),
         }
@@ -77,10 +81,34 @@ impl<'a> VolumeConverter<'a> {
                 of: time_if_set(it.copied),
                 error: it.error.clone(),
             }),
+            failover: self.failover(row),
+            last_failover: self.last_failover(row),
             size: spaces.map(|all| all.get(&(row.node, row.name.clone())).and_then(|it| it.bytes)),
             backup_schedule: self.schedules.get(&row.name).map(|plan| self.schedule(plan)),
             alarms: alarms.map(|it| status::alarm(it, Some(view))).collect(),
         }
+    }
+
+    fn failover(&self, row: &VolumeRow) -> Option<FailoverStatus> {
+        let mut groups = self.failover_groups.iter();
+        let group =
+            groups.find(|it| it.node == row.node && it.volumes().contains(row.name.as_str()))?;
+        let reason = group.plan(self.now).err().map(|it| it.to_string());
+        Some(FailoverStatus {
+            max_age: group.policy()?.max_age.as_secs(),
+            ready: reason.is_none(),
+            reason,
+        })
+    }
+
+    fn last_failover(&self, row: &VolumeRow) -> Option<LastFailover> {
+        let mut claims = self.view.claims_on(row.node, &row.name);
+        claims.find_map(|it| it.last_failover.as_ref()).map(|record| LastFailover {
+            at: record.at.to_string(),
+            from: record.from_host.clone(),
+            as_of: record.copied.to_string(),
+            missing_seconds: record.missing_seconds(),
+        })
     }
 
     fn schedule(&self, plan: &BackupPlan) -> VolumeBackupSchedule {

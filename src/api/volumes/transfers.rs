@@ -40,8 +40,10 @@ async fn begin(
     purpose: VolumeTransferMode,
 ) -> Result<Response, Error> {
     let read = ctx.read(req).await?;
-    let [from, to, limit, every] =
-        ["from", "to", "limit", "every"].map(|it| req.params.non_empty(it));
-    let request = VolumeTransferRequest { volume, purpose, from, to, limit, every };
+    let [from, to, limit, every, max_age] =
+        ["from", "to", "limit", "every", "max-age"].map(|it| req.params.non_empty(it));
+    let failover = req.params.flag("failover");
+    let request =
+        VolumeTransferRequest { volume, purpose, from, to, limit, every, failover, max_age };
     Ok(steps::stream_progress(transfers::begin(&ctx.app, &req.by.caller, &read.view, request)?))
 }

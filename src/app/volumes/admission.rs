@@ -8,6 +8,7 @@ use crate::domain::volume::LABEL_DATA;
 use crate::domain::volume::mount::VolumeAffinity;
 use crate::health::data::waiting_reasons;
 use crate::state::State;
+use crate::state::data::failover::FailoverGroup;
 use crate::state::data::placer::VolumePlacementResolver;
 
 /// The maximum number of a service's replica slots whose volumes are examined for warnings.
@@ -105,8 +106,20 @@ pub(in crate::app) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String>
             _ => None,
         });
     }
+    found.extend(failover_warnings(state, spec));
     let slots = (1..=count.unwrap_or(0).min(MAX_SLOTS_CHECKED_FOR_WARNINGS))
         .map(|number| (service.clone(), Slot::Number(number)));
     found.extend(waiting_reasons(state, slots.collect()));
     found
+}
+
+/// Warns if the services that share volumes with a spec keep these volumes from failing over.
+fn failover_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let warning = |group: &FailoverGroup<'_>| {
+        let is_member = group.members().iter().any(|it| it.service.name == spec.name);
+        let obstacle =
+            group.check_services().err().filter(|_| is_member && group.policy().is_some())?;
+        Some(format!("volume {} cannot fail over: {obstacle}", group.copies()[0].volume()))
+    };
+    FailoverGroup::all(state).iter().filter_map(warning).collect()
 }

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use super::put_claims;
 use super::relocation::{self, VolumeGroupSplitPolicy, claims_to_replace, with_new_data};
 use super::users::{node_with_volume, qualified_name};
+use super::{failover, put_claims};
 use crate::app::{App, ChangeOrigin, Error, lookup};
 use crate::dispatcher::VolumeCopyRole;
 use crate::domain::access::Permission;
@@ -98,6 +98,7 @@ pub(crate) async fn adopt(app: &App, by: &ChangeOrigin, copies: &[String]) -> Re
         Ok(put_claims(state, changed))
     };
     decide(&view)?;
+    failover::complete_update(app, &view, first.node, &first.name).await;
     // The node checks the copies itself, since its last report may be stale.
     adopt_on_node(app, first.node, &rows, VolumeCopyRole::Standby).await?;
     app.change(by, |read| decide(&read.view)).await?;

@@ -10,6 +10,7 @@ pub(crate) mod backups;
 pub(crate) mod choices;
 pub(crate) mod creation;
 pub(crate) mod dumps;
+pub(crate) mod failover;
 pub(crate) mod maintenance;
 mod moves;
 mod permissions;

@@ -28,7 +28,7 @@ use crate::domain::volume::claim::{
     MaintenanceOperation, SupersededCopy, VolumeCutover, VolumeMaintenance,
 };
 use crate::domain::{Format, Node, NodeId, TaskState, VolumeClaim};
-use crate::state::data::group::VolumeGroup;
+use crate::state::data::group::{VolumeGroup, VolumeGroupMember};
 use crate::state::{Change, State};
 
 /// How long a request waits for a volume move that another manager performs.
@@ -76,12 +76,7 @@ impl MovePlan {
         let claims: Vec<_> = group.copies.iter().flat_map(|it| it.claims()).cloned().collect();
         let moved: Vec<_> = claims.iter().map(|it| it.moved(to, state.clock)).collect();
         relocation::check(state, to, &moved, VolumeGroupSplitPolicy::AcceptIfStopped)?;
-        let mut images = Vec::new();
-        for (image, auth) in group.members.iter().flat_map(|it| it.spec.task_template.images()) {
-            if images.iter().all(|(known, _)| known != image) {
-                images.push((image.to_owned(), auth));
-            }
-        }
+        let images = images_of(&group.members);
         Ok(Self { from, to: to.id, volumes, services: group.services(), images, claims })
     }
 
@@ -110,6 +105,17 @@ impl MovePlan {
             ))
         }))
     }
+}
+
+/// The images of the given service replicas, each once and with the credentials to pull it.
+pub(super) fn images_of(members: &[VolumeGroupMember]) -> Vec<(String, Option<RegistryAuth>)> {
+    let mut images = Vec::new();
+    for (image, auth) in members.iter().flat_map(|it| it.spec.task_template.images()) {
+        if images.iter().all(|(known, _)| known != image) {
+            images.push((image.to_owned(), auth));
+        }
+    }
+    images
 }
 
 /// A volume move that is in progress.
@@ -208,6 +214,7 @@ impl RunningVolumeMove {
             images,
             rate: *rate,
             steps: steps.clone(),
+            staged_beside: None,
         }
     }
 

@@ -84,6 +84,7 @@ pub(crate) async fn run(app: App) {
         // Several slots may share a volume.
         let due: BTreeMap<_, _> = claims
             .filter_map(|it| Some(((it.volume.clone(), it.node), it.standby.as_ref()?)))
+            .filter(|(_, standby)| !standby.is_for_failover)
             .filter(|(copy, standby)| standby.is_due(now) && !failed.contains_key(copy))
             .collect();
         for ((volume, from), standby) in due {
@@ -107,6 +108,7 @@ async fn update(app: &App, (volume, from): (&str, NodeId), standby: &StandbyCopy
         images: Vec::new(),
         rate,
         steps,
+        staged_beside: None,
     };
     let updated = match transfer.copy().await {
         Ok(()) => StandbyCopy { copied: begun, error: String::new(), ..standby.clone() },

@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::choices::source_node;
 use super::maintenance::{busy, is_lost};
 use super::moves::{self, MovePlan, await_end, is_under_way};
-use super::standby;
 use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
 use super::users::{qualified_name, tasks_using};
+use super::{failover, standby};
 use crate::app::{App, Caller, Error, lookup};
 use crate::dispatcher::{
     TransferProgress, TransferRequest, TunnelError, VolumeCopyPassKind, VolumeCopyRole,
@@ -19,7 +19,7 @@ use crate::dispatcher::{
 use crate::domain::access::Permission;
 use crate::domain::container::RegistryAuth;
 use crate::domain::volume::claim::StandbyCopy;
-use crate::domain::{Node, NodeId};
+use crate::domain::{Node, NodeId, Timestamp};
 use crate::state::{State, View};
 
 /// The maximum number of incremental copy rounds that a volume transfer runs while containers still write to the volume.
@@ -59,6 +59,10 @@ pub(crate) struct VolumeTransferRequest<'a> {
     pub(crate) limit: Option<&'a str>,
     /// The interval in seconds at which a standby copy is updated.
     pub(crate) every: Option<&'a str>,
+    /// Whether the services fail over to the standby copy automatically.
+    pub(crate) failover: bool,
+    /// The maximum age in seconds of a standby copy for an automatic failover.
+    pub(crate) max_age: Option<&'a str>,
 }
 
 /// The transfer of one volume from one node to another.
@@ -73,6 +77,8 @@ pub(super) struct NodeToNodeVolumeTransfer {
     /// The bandwidth limit in bytes per second; 0 is no limit.
     pub(super) rate: u64,
     pub(super) steps: ProgressSender,
+    /// If set, the destination node writes into a staging directory and keeps its standby version of this time intact.
+    pub(super) staged_beside: Option<Timestamp>,
 }
 
 /// Starts to copy or move a volume to another node.
@@ -103,6 +109,9 @@ fn begin_copy(
 ) -> Result<ProgressReceiver, Error> {
     let volume = request.volume.to_owned();
     let from = source_node(view, &volume, (request.from, Some(to.id)))?;
+    if let Some(steps) = failover::request::begin(app, view, (request, rate), (from, to))? {
+        return Ok(steps);
+    }
     let every = standby::interval(request.every)?;
     if every.is_some() {
         standby::check(view, &volume, from)?;
@@ -124,6 +133,7 @@ fn begin_copy(
             images: Vec::new(),
             rate,
             steps,
+            staged_beside: None,
         };
         if every != Some(0) {
             transfer.copy().await?;
@@ -262,6 +272,7 @@ impl NodeToNodeVolumeTransfer {
             from: *from,
             to: *to,
             images: images.clone(),
+            staged_beside: self.staged_beside,
             data_set: view.data().claimed_copy(*from, volume).and_then(|it| it.data_set()),
             is_target_superseded: view.data().other_copy(*to, volume).is_some_and(|_| {
                 view.data().reported(*to, volume).is_some_and(|it| it.marker.is_none())

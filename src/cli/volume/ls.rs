@@ -64,9 +64,13 @@ fn last_use(at: &str, now: Timestamp) -> String {
 /// standby copy kept for failover, it adds the age of the data: `standby, of 5 minutes ago`.
 pub(super) fn copy_status(volume: &ApiVolume) -> String {
     let word = volume.standing.clone().unwrap_or_default();
-    match &volume.as_of {
-        Some(at) => format!("{word}, of {}", units::ago(at, os::now()).to_lowercase()),
-        None => word,
+    let ago = |at: &str| units::ago(at, os::now()).to_lowercase();
+    match (&volume.as_of, &volume.last_failover) {
+        (Some(at), _) => format!("{word}, of {}", ago(at)),
+        (None, Some(last)) => {
+            format!("{word}, failed over {}, lost {}s", ago(&last.at), last.missing_seconds)
+        }
+        (None, None) => word,
     }
 }
 

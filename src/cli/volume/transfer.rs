@@ -43,21 +43,34 @@ pub(crate) struct VolumeCopyArgs {
     /// Keep the copy up to date by syncing changes at this interval, such as 15m; 0 stops syncing
     #[arg(long, value_name = "TIME", value_parser = duration::parse_extended)]
     every: Option<Nanos>,
+    /// Switch to the copy automatically when the volume's node is lost
+    #[arg(long, requires = "every")]
+    failover: bool,
+    /// Fail over only to a copy of at most this age [default: 3 intervals, at least 1m]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_extended, requires = "failover")]
+    max_age: Option<Nanos>,
 }
 
 impl VolumeCopyArgs {
     /// Runs `swarm volume copy`, which creates a standby copy of a volume: a copy on another node that a service can
     /// later switch to.
     pub(super) async fn copy(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let every = self.every.map(|every| every.duration().as_secs());
-        self.transfer.transfer(shell, VolumeTransferKind::Copy { every }).await?;
+        let [every, max_age] = [self.every, self.max_age].map(|it| Some(it?.duration().as_secs()));
+        let kind = match every {
+            Some(every) if self.failover => VolumeTransferKind::Failover { every, max_age },
+            _ => VolumeTransferKind::Copy { every },
+        };
+        self.transfer.transfer(shell, kind).await?;
         let VolumeTransferArgs { volume, node, .. } = self.transfer;
+        let failover = if self.failover { " and takes over automatically" } else { "" };
         let text = match self.every {
             None => format!("{node} has a standby copy of {volume}; no container uses it"),
             Some(Nanos(0)) => format!("the copy of {volume} on {node} is no longer synced"),
             Some(every) => {
                 let every = short_duration(every.duration());
-                format!("{node} has a standby copy of {volume}, which is synced every {every}")
+                format!(
+                    "{node} has a standby copy of {volume}, which is synced every {every}{failover}"
+                )
             }
         };
         Ok(shell.out.line(text)?)

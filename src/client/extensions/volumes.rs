@@ -41,6 +41,8 @@ pub(crate) enum VolumeTransferKind {
     /// Creates a standby copy of the volume on another node, which a service can later switch to. `every` is the interval
     /// in seconds at which changes are synced to the copy; 0 stops syncing.
     Copy { every: Option<u64> },
+    /// Keeps a standby copy up to date, and fails over to it automatically. Both durations are in seconds.
+    Failover { every: u64, max_age: Option<u64> },
     /// Moves the volume to another node, together with the services that use it.
     Move,
 }
@@ -179,13 +181,19 @@ impl Client {
         kind: VolumeTransferKind,
         limit: i64,
     ) -> anyhow::Result<VolumeProgressStream> {
-        let (action, every) = match kind {
-            VolumeTransferKind::Copy { every } => ("copy", every),
-            VolumeTransferKind::Move => ("move", None),
+        let seconds = |value: Option<u64>| value.map(|it| it.to_string()).unwrap_or_default();
+        let path = match kind {
+            VolumeTransferKind::Copy { every } => {
+                volume.transfer_path("copy", to).query("every", &seconds(every))
+            }
+            VolumeTransferKind::Failover { every, max_age } => volume
+                .transfer_path("copy", to)
+                .query("every", &every.to_string())
+                .query("failover", "1")
+                .query("max-age", &seconds(max_age)),
+            VolumeTransferKind::Move => volume.transfer_path("move", to),
         };
-        let every = every.map(|seconds| seconds.to_string()).unwrap_or_default();
-        let path = volume.transfer_path(action, to).query("limit", &limit.to_string());
-        self.volume_steps(&path.query("every", &every), None).await
+        self.volume_steps(&path.query("limit", &limit.to_string()), None).await
     }
 
     /// Copies a volume to the new volume `name` on the same node.

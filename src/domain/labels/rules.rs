@@ -1,6 +1,6 @@
 //! The rules of each label family. No `match` here has a wildcard arm, so a new family must be added to every rule.
 
-use super::{LabelFamily, SCHEDULE_DEADLINE, TIMEOUT};
+use super::{FAILOVER_EVERY, FAILOVER_MAX_AGE, LabelFamily, SCHEDULE_DEADLINE, TIMEOUT};
 use crate::domain::access::swarm_api;
 use crate::domain::backup::plan::BackupPlan;
 use crate::domain::cluster::ClusterSpec;
@@ -14,6 +14,7 @@ use crate::domain::service::job::JobSchedule;
 use crate::domain::service::placement::labels::{PlacementLabels, PlacementStrategy};
 use crate::domain::service::placement::spread::SpreadConstraint;
 use crate::domain::service::stateful::ReplicaOrderingPolicy;
+use crate::domain::volume::failover::FailoverPolicy;
 use crate::domain::{Format, ServiceSpec};
 
 /// A kind of object that has labels.
@@ -117,6 +118,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Disruption
             | Self::Dns
+            | Self::Failover
             | Self::Front
             | Self::Hook
             | Self::NetworkRules
@@ -164,6 +166,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Disruption
             | Self::Dns
+            | Self::Failover
             | Self::Hook
             | Self::NetworkRules
             | Self::NonRoot
@@ -193,6 +196,7 @@ impl LabelFamily {
             Self::Balance => BalanceAlgorithm::validate(&spec.labels),
             Self::Disruption => DisruptionBudget::of(spec).map(drop),
             Self::Dns => not_ready_names::validate(spec),
+            Self::Failover => FailoverPolicy::of(spec).map(drop),
             Self::Hook => Hooks::of(spec).map(drop),
             Self::NetworkRules => rules_from_labels(&spec.labels).map(drop),
             Self::Once => spec.check_once(),
@@ -247,6 +251,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Disruption
             | Self::Dns
+            | Self::Failover
             | Self::Front
             | Self::Hook
             | Self::ImageStore
@@ -305,6 +310,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Disruption
             | Self::Dns
+            | Self::Failover
             | Self::Front
             | Self::ImageStore
             | Self::NetworkRules
@@ -341,6 +347,7 @@ impl LabelFamily {
     pub const fn minimum_format(self) -> Option<DataFormatRequirement> {
         let (format, feature) = match self {
             Self::Api => (Format::ACCESS, "containers with access to the swarm API"),
+            Self::Failover => (Format::VOLUME_FAILOVER, "volumes with failover"),
             Self::NetworkRules => (Format::NETWORK_RULES, "network policies"),
             Self::Schedule => (Format::SCHEDULES, "cron jobs"),
             Self::Acme
@@ -395,6 +402,7 @@ impl LabelFamily {
                     .map(|plan| plan.timeout)
                     .collect();
             }
+            Self::Failover => vec![FAILOVER_EVERY.to_owned(), FAILOVER_MAX_AGE.to_owned()],
             Self::Probe => Probes::duration_labels().collect(),
             Self::Schedule => vec![SCHEDULE_DEADLINE.to_owned()],
             Self::Timeout => vec![TIMEOUT.to_owned()],
@@ -453,6 +461,7 @@ impl LabelFamily {
             | Self::DataGroup
             | Self::Disruption
             | Self::Dns
+            | Self::Failover
             | Self::Front
             | Self::ImageStore
             | Self::NetworkRules

@@ -111,6 +111,10 @@ label_table! {
     Dns "swarm.dns" {
         DNS_PUBLISH_NOT_READY = "swarm.dns.publish-not-ready": "The service's name or aliases, separated by commas, that resolve to the addresses of all its tasks, ready or not.",
     }
+    Failover "swarm.failover" {
+        FAILOVER_EVERY = "swarm.failover.every": "Keeps a standby copy of the service's volumes on another node, updated at this interval, and fails over to it when their node is lost. Needs `swarm.once`.",
+        FAILOVER_MAX_AGE = "swarm.failover.max-age": "The longest period of writes that an automatic failover may lose; default three intervals, and at least `1m`.",
+    }
     Front "swarm.front" {
         FRONT = "swarm.front": "Carries the reverse proxy's settings to the nodes.",
         FRONT_OFF = "swarm.front.off": "Tells the reverse proxy that a service is scaled to zero.",

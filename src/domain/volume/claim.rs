@@ -4,6 +4,7 @@
 //! with the same node and volume; these claims agree in all fields that describe the copy, and change together.
 
 use super::data_set::VolumeDataSetId;
+use super::failover::{FailoverPolicy, FailoverRecord};
 use crate::domain::task::Slot;
 use crate::domain::{ClaimId, Format, Meta, Node, NodeId, Timestamp};
 
@@ -59,6 +60,10 @@ pub struct VolumeClaim {
     pub superseded: Vec<SupersededCopy>,
     /// The move or restore during which no task may use the volume.
     pub maintenance: Option<VolumeMaintenance>,
+    /// The failover policy that `volume copy --failover` has set. It takes precedence over the services' labels.
+    pub failover: Option<FailoverPolicy>,
+    /// The automatic failover by which this copy has become the current one, if any.
+    pub last_failover: Option<FailoverRecord>,
 }
 
 /// How a service replica uses a volume whose location the cluster records: it writes to the volume, only reads it, or
@@ -159,6 +164,8 @@ pub struct StandbyCopy {
     pub copied: Timestamp,
     /// The error of the last attempt to update the standby copy; empty if it succeeded.
     pub error: String,
+    /// Whether the copy is kept for automatic failover, which then chooses its node and updates it.
+    pub is_for_failover: bool,
 }
 
 impl StandbyCopy {
@@ -224,6 +231,8 @@ impl VolumeClaim {
             presence: VolumeExistenceCertainty::Used,
             superseded: Vec::new(),
             maintenance: None,
+            failover: None,
+            last_failover: None,
         }
     }
 
@@ -266,6 +275,7 @@ impl VolumeClaim {
             presence: VolumeExistenceCertainty::Used,
             superseded,
             maintenance: None,
+            last_failover: None,
             ..self.clone()
         }
     }
@@ -281,6 +291,8 @@ impl VolumeClaim {
             switch: None,
             superseded: self.with_own_copy_superseded(at),
             maintenance: None,
+            failover: None,
+            last_failover: None,
             ..self.clone()
         }
     }
@@ -308,6 +320,8 @@ impl VolumeClaim {
             presence: VolumeExistenceCertainty::Used,
             superseded: Vec::new(),
             maintenance: None,
+            failover: None,
+            last_failover: None,
             ..self
         }
     }

@@ -4,6 +4,7 @@
 //! current copy of a volume, [`placer`] the nodes on which a task may run, and [`group`] the volumes that move together.
 
 pub mod copies;
+pub mod failover;
 pub mod group;
 pub mod placement;
 pub mod placer;

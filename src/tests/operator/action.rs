@@ -72,7 +72,7 @@ impl Action {
                     "{} {}{}",
                     copy(host, volume),
                     host_name(*to),
-                    every.map_or("", |_| " --every")
+                    every.map(|it| format!(" --every {it}")).unwrap_or_default()
                 )
             }
             Self::Use(copies) => format!("use {}", copies.join(" ")),

@@ -9,7 +9,7 @@ use super::action::Action;
 use super::commands::{Command, ServiceChange};
 use super::hosts::{HOSTS, host_id, host_name};
 use super::oracle::Standing;
-use super::stack::mount_of;
+use super::stack::{FAILOVER_INTERVAL, mount_of};
 use crate::app::services::{self, PullCredentials, ServiceUpdate};
 use crate::app::volumes::backups::{self, RestoreVolumeRequest};
 use crate::app::volumes::choices;
@@ -55,6 +55,8 @@ impl Operator {
                     to,
                     limit: None,
                     every: *every,
+                    failover: *every == Some(FAILOVER_INTERVAL),
+                    max_age: None,
                 };
                 finished(transfers::begin(app, &Caller::Root, view, wish)).await
             }

@@ -61,6 +61,8 @@ pub(super) enum Command {
     Move(Row, usize),
     Copy(Row, usize),
     Standby(Row, usize),
+    /// `swarm volume copy --failover`.
+    Failover(Row, usize),
     Use(Row),
     Detach(Row),
     Backup(Row),

@@ -1,6 +1,6 @@
 //! Simulated hosts: their volumes, and agents that run containers which write to these all the time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::blob_stores::SimulatedBlobStore;
@@ -39,6 +39,8 @@ pub(super) struct World {
     /// How many commands of a person may be changing which data is current: containers neither start nor write until the oracle
     /// knows their results.
     pub(super) open_choices: usize,
+    /// The automatic failovers that the oracle has judged, by time and volume.
+    pub(super) failovers: BTreeSet<(Timestamp, String)>,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +48,8 @@ pub(super) struct Host {
     /// When the host was switched off.
     pub(super) off_since: Option<Timestamp>,
     pub(super) volumes: BTreeMap<String, Volume>,
+    /// The staging directories of standby copies.
+    pub(super) staged: BTreeMap<String, Volume>,
     /// Data that an agent has kept under another name.
     pub(super) kept: Vec<Content>,
     /// The histories of volumes that the engine has removed.
@@ -129,7 +133,9 @@ impl World {
     pub(super) fn create_volume(&mut self, host: usize, name: &str) -> &mut Volume {
         let Self { hosts, oracle, .. } = self;
         hosts[host].is_report_due = true;
-        hosts[host].pruned.remove(name);
+        if hosts[host].pruned.remove(name).is_some() {
+            hosts[host].staged.remove(name);
+        }
         hosts[host].volumes.entry(name.to_owned()).or_insert_with(|| Volume {
             content: oracle.begin(name, 0, Standing::Current),
             marker: None,
@@ -161,6 +167,7 @@ impl World {
 
     /// Lets the agents carry out their assignments, and returns their reports.
     pub(super) fn run_agents(&mut self, view: &View, now: Timestamp) -> Vec<Change> {
+        self.judge_failovers(view, now);
         for task in view.tasks.values().filter(|it| it.is_live() && it.node.is_some()) {
             let current = view.service(task.service).and_then(|it| view.current_spec(it));
             let spec = &view.spec(task.service, task.spec).unwrap().spec;

@@ -15,6 +15,7 @@ mod cluster;
 mod commands;
 mod deployers;
 mod devices;
+mod failover;
 mod git_sources;
 mod hosts;
 mod images;
@@ -60,8 +61,10 @@ fn run(seed: u64, commands: &[Command]) -> Outcome {
         let clock = std::sync::Arc::clone(&operator.cluster.env.clock);
         let played = clock.timeout(SEQUENCE_TIMEOUT, operator.play(commands)).await;
         let violation = played.unwrap_or_else(|_| Err("a command never returns".to_owned())).err();
+        let failovers = operator.cluster.world().failovers.len() as u64;
         let state = violation.iter().flat_map(|_| operator.cluster.describe());
         operator.transcript.extend(state.map(|line| format!("  | {line}")));
+        operator.successes.insert("failover", failovers);
         Outcome { transcript: operator.transcript, violation, successes: operator.successes }
     })
 }

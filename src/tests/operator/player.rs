@@ -9,7 +9,7 @@ use super::commands::{Command, Row, ServiceChange};
 use super::hosts::{HOSTS, host_id, host_name};
 use super::oracle::{HistoryId, Standing};
 use super::rules::Before;
-use super::stack::ServiceFile;
+use super::stack::{FAILOVER_INTERVAL, ServiceFile};
 use crate::app::Error;
 use crate::app::volumes::transfers::VolumeTransferMode;
 use crate::domain::volume::claim::VolumeExistenceCertainty;
@@ -69,6 +69,9 @@ impl Operator {
             Command::Move(row, to) => transfer(row, to, VolumeTransferMode::Move, None),
             Command::Copy(row, to) => transfer(row, to, VolumeTransferMode::Copy, None),
             Command::Standby(row, to) => transfer(row, to, VolumeTransferMode::Copy, Some("60")),
+            Command::Failover(row, to) => {
+                transfer(row, to, VolumeTransferMode::Copy, Some(FAILOVER_INTERVAL))
+            }
             Command::Use(row) => {
                 let (host, volume) = pick(row, false);
                 Action::Use(vec![format!("{}/{volume}", host_name(host))])

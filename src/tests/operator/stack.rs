@@ -7,6 +7,8 @@ use super::hosts::{HOSTS, host_name};
 use crate::domain::ServiceSpec;
 
 pub(super) const SERVICES: [&str; 3] = ["db", "web", "job"];
+/// The interval in seconds of standby copies with failover. A `volume copy` with this interval has `--failover`.
+pub(super) const FAILOVER_INTERVAL: &str = "20";
 const VOLUMES: [&str; 6] = ["a", "a", "a", "b", "b", "own-{{.Task.Slot}}"];
 
 /// A service of a stack file.
@@ -42,6 +44,8 @@ pub(super) enum Access {
 pub(super) enum ServiceOption {
     StartFirst,
     Once,
+    /// Runs at most once, and fails over by its labels.
+    Failover,
     /// Reserves so much that the smallest host cannot run the task.
     Large,
     NoRestart,
@@ -120,6 +124,10 @@ impl ServiceFile {
         match self.option {
             Some(ServiceOption::StartFirst) => spec["UpdateConfig"]["Order"] = "start-first".into(),
             Some(ServiceOption::Once) => spec["Labels"]["swarm.once"] = "true".into(),
+            Some(ServiceOption::Failover) => {
+                spec["Labels"]["swarm.once"] = "true".into();
+                spec["Labels"]["swarm.failover.every"] = FAILOVER_INTERVAL.into();
+            }
             Some(ServiceOption::Large) => {
                 spec["TaskTemplate"]["Resources"] =
                     json!({"Reservations": {"MemoryBytes": 1 << 30}});
@@ -136,6 +144,10 @@ impl ServiceFile {
         let mut spec: ServiceSpec = serde_json::from_value(spec).unwrap();
         spec.fill_in();
         spec
+    }
+
+    pub(super) fn has_written_volume(&self) -> bool {
+        self.mounts.iter().any(|(_, access)| matches!(access, Access::Write | Access::SharedWrite))
     }
 
     /// The same service with one detail less.

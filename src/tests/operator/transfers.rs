@@ -55,6 +55,16 @@ async fn receive(line: &mut Tunnel) -> Result<Frame, TunnelError> {
     Ok(VolumeFrame::decode(data).unwrap().kind.unwrap())
 }
 
+fn parse_content(text: &str) -> Content {
+    let (history, writes) = text.split_once(' ').unwrap();
+    Content { history: history.parse().unwrap(), writes: writes.parse().unwrap() }
+}
+
+fn standby_version(as_of: u64, data_set: &str) -> NonCurrentCopyMarker {
+    let (kind, as_of) = (InactiveVolumeCopyKind::Standby, Timestamp(as_of));
+    NonCurrentCopyMarker { kind, as_of, data_set: data_set.parse().ok() }
+}
+
 impl VolumeAgent {
     fn world(&self) -> MutexGuard<'_, World> {
         self.world.lock().unwrap()
@@ -129,6 +139,7 @@ impl VolumeAgent {
                     self.work().await;
                     send(line, Frame::Door(format!("{history} {writes}"))).await?;
                 }
+                Frame::Resume(_) => {}
                 _ => send(line, Frame::Passed(VolumeProgress::default())).await?,
             }
         }
@@ -154,19 +165,23 @@ impl VolumeAgent {
             ExistingVolumeCopyAction::Update => {}
             ExistingVolumeCopyAction::KeepAside => {
                 self.world().hosts[self.host].kept.extend(present.map(|it| it.content));
+                self.edit(name, |volume| volume.marker = None);
             }
             ExistingVolumeCopyAction::Refuse => return Err(refused("it has data of its own")),
         }
+        if wanted.staged {
+            self.install(name, standby_version(wanted.committed, &wanted.data_set));
+            return self.stage(wanted, line).await;
+        }
+        self.world().hosts[self.host].staged.remove(name);
         self.edit(name, |volume| volume.marker = Some(NonCurrentCopyMarker::INCOMPLETE));
         line.to.send(Bytes::new()).await?;
         send(line, Frame::Ready(true)).await?;
         loop {
             match receive(line).await? {
                 Frame::Door(text) => {
-                    let (history, writes) = text.split_once(' ').unwrap();
-                    let (history, writes) = (history.parse().unwrap(), writes.parse().unwrap());
                     self.volume(name).ok_or_else(|| refused("the volume is gone"))?;
-                    self.edit(name, |volume| volume.content = Content { history, writes });
+                    self.edit(name, |volume| volume.content = parse_content(&text));
                     send(line, Frame::Settled(true)).await?;
                 }
                 Frame::End(end) => {
@@ -180,6 +195,44 @@ impl VolumeAgent {
                 other => panic!("unexpected frame for the target of a copy: {other:?}"),
             }
         }
+    }
+
+    /// Receives a new version of a standby copy beside the volume.
+    async fn stage(&self, wanted: &VolumeTarget, line: &mut Tunnel) -> Served {
+        let name = &wanted.volume;
+        self.edit(name, |it| it.marker = it.marker.or(Some(NonCurrentCopyMarker::INCOMPLETE)));
+        self.world().hosts[self.host].staged.remove(name);
+        line.to.send(Bytes::new()).await?;
+        send(line, Frame::Ready(true)).await?;
+        let mut content = None;
+        loop {
+            match receive(line).await? {
+                Frame::Door(text) => {
+                    content = Some(parse_content(&text));
+                    send(line, Frame::Settled(true)).await?;
+                }
+                Frame::End(end) => {
+                    let marker = Some(standby_version(end.as_of, &wanted.data_set));
+                    let staged = Volume { content: content.unwrap(), marker };
+                    self.world().hosts[self.host].staged.insert(name.clone(), staged);
+                    return Ok(());
+                }
+                other => panic!("unexpected frame for the target of a copy: {other:?}"),
+            }
+        }
+    }
+
+    /// Makes a staged version the content of a copy. Returns whether the copy has that version afterwards.
+    fn install(&self, name: &str, version: NonCurrentCopyMarker) -> bool {
+        let marker = || self.volume(name).and_then(|it| it.marker);
+        let action = marker().map(|it| ExistingVolumeCopy::Marked(it).action(version.data_set));
+        let staged = self.world().hosts[self.host].staged.get(name).copied();
+        if let Some(staged) = staged.filter(|it| it.marker == Some(version))
+            && action == Some(ExistingVolumeCopyAction::Update)
+        {
+            self.edit(name, |volume| *volume = staged);
+        }
+        marker() == Some(version)
     }
 
     /// Lets only one copy at a time be written into a volume.
@@ -196,6 +249,10 @@ impl VolumeAgent {
     }
 
     async fn adopt(&self, wanted: &VolumeAdoption, line: &mut Tunnel) -> Served {
+        let version = standby_version(wanted.as_of, &wanted.data_set);
+        if wanted.as_of > 0 && !self.install(&wanted.volume, version) {
+            return Err(refused("it does not have that standby copy"));
+        }
         let volume =
             self.volume(&wanted.volume).ok_or_else(|| refused("there is no such volume"))?;
         if volume.marker == Some(NonCurrentCopyMarker::INCOMPLETE) {

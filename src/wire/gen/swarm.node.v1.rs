@@ -549,6 +549,9 @@ pub struct VolumeSource {
     /// the id of the node that gets the copy; empty: there is no direct way
     #[prost(bytes = "bytes", tag = "2")]
     pub peer: ::prost::bytes::Bytes,
+    /// as in VolumeTarget: digests are cached, and a pass with `freeze` fails if a file changes
+    #[prost(bool, tag = "3")]
+    pub staged: bool,
 }
 /// The node takes a copy of a volume. The messages of the line are VolumeFrames.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -576,6 +579,12 @@ pub struct VolumeTarget {
     /// data that the node has under this name without a marker is a superseded copy
     #[prost(bool, tag = "31")]
     pub superseded: bool,
+    /// write into the staging directory of the standby copy, not into the volume
+    #[prost(bool, tag = "32")]
+    pub staged: bool,
+    /// with `staged`: the time of the version that must stay intact; 0: none
+    #[prost(uint64, tag = "33")]
+    pub committed: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NeededImage {
@@ -596,7 +605,7 @@ pub struct VolumeFrame {
     pub key: ::prost::bytes::Bytes,
     #[prost(
         oneof = "volume_frame::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 30"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 30, 31, 32"
     )]
     pub kind: ::core::option::Option<volume_frame::Kind>,
 }
@@ -655,6 +664,12 @@ pub mod volume_frame {
         /// T to M, first: the volume that has the data which was there under the name
         #[prost(string, tag = "30")]
         Kept(::prost::alloc::string::String),
+        /// M to S: unpause the containers after a pass with `hold`
+        #[prost(bool, tag = "31")]
+        Resume(bool),
+        /// M to S: fail if the volume has changed since that pass; else answer `passed`
+        #[prost(bool, tag = "32")]
+        Verify(bool),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -717,6 +732,9 @@ pub struct VolumePass {
     /// with `last`: the tasks have stopped, so containers that are left will not; fail instead of waiting
     #[prost(bool, tag = "30")]
     pub stopped: bool,
+    /// with `freeze`: the containers stay paused until `resume`
+    #[prost(bool, tag = "31")]
+    pub hold: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeSize {
@@ -745,6 +763,9 @@ pub struct VolumeEnd {
     /// containers may use the volume from now on; otherwise it stays a copy
     #[prost(bool, tag = "1")]
     pub usable: bool,
+    /// the time whose data the copy has; 0: now
+    #[prost(uint64, tag = "2")]
+    pub as_of: u64,
 }
 /// The node writes a volume into an archive, and says VolumeArchive.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -886,6 +907,12 @@ pub struct VolumeAdoption {
     /// containers may start on it; otherwise this is only a question
     #[prost(bool, tag = "2")]
     pub begin: bool,
+    /// first install the standby version of this time, and refuse without it; 0: take the volume as it is
+    #[prost(uint64, tag = "3")]
+    pub as_of: u64,
+    /// of that version; empty: not known
+    #[prost(string, tag = "4")]
+    pub data_set: ::prost::alloc::string::String,
 }
 /// The node removes a volume, and ends the line.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

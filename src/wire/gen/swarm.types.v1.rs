@@ -600,6 +600,36 @@ pub struct Claim {
     pub superseded: ::prost::alloc::vec::Vec<SupersededCopy>,
     #[prost(message, optional, tag = "20")]
     pub maintenance: ::core::option::Option<VolumeMaintenance>,
+    /// set by a command; labels are not copied here
+    #[prost(message, optional, tag = "21")]
+    pub failover: ::core::option::Option<FailoverPolicy>,
+    /// by which this copy has become the current one
+    #[prost(message, optional, tag = "22")]
+    pub last_failover: ::core::option::Option<FailoverRecord>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailoverPolicy {
+    /// seconds
+    #[prost(uint64, tag = "1")]
+    pub every: u64,
+    /// seconds
+    #[prost(uint64, tag = "2")]
+    pub max_age: u64,
+    /// bytes per second; 0: no limit
+    #[prost(uint64, tag = "3")]
+    pub rate: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailoverRecord {
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+    #[prost(string, tag = "2")]
+    pub from_host: ::prost::alloc::string::String,
+    /// the time whose data the standby copy had
+    #[prost(uint64, tag = "3")]
+    pub copied: u64,
+    #[prost(uint64, tag = "4")]
+    pub lost_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SupersededCopy {
@@ -661,6 +691,8 @@ pub struct VolumeStandby {
     /// id of its engine
     #[prost(string, tag = "7")]
     pub engine: ::prost::alloc::string::String,
+    #[prost(bool, tag = "8")]
+    pub for_failover: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EndpointSet {

@@ -11,7 +11,7 @@ const DATABASES: [&str; 2] = ["postgres", "sqlite"];
 const PACKAGES: [&str; 5] =
     ["postgresql-15", "postgresql-client-15", "sqlite3", "redis-server", "redis-tools"];
 
-pub(super) const POSTGRES: &str = "
+pub(crate) const POSTGRES: &str = "
     cd /data && chown nobody . && export PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
     [ -e PG_VERSION ] || su -ps /bin/sh nobody -c 'initdb -N --no-locale -A trust -U postgres -D . &&
         echo host all all all trust >>pg_hba.conf' || exit
@@ -41,7 +41,7 @@ pub(super) fn load_image(lab: &Lab) {
 }
 
 /// Makes an image of Debian packages, and loads it on the three hosts of a lab.
-pub(super) fn load_packages(lab: &Lab, image: &str, packages: &[&str]) {
+pub(crate) fn load_packages(lab: &Lab, image: &str, packages: &[&str]) {
     let (tar, copy) = (state().join("databases.tar"), state().join("databases-copy.tar"));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh");
     let file = std::fs::File::create(&tar).unwrap();

@@ -63,6 +63,22 @@ fn a_claim_stores_its_data_set_its_former_copies_and_its_move() {
 }
 
 #[test]
+fn a_claim_stores_its_failover_policy_and_its_last_failover() {
+    use swarm::domain::volume::failover::{FailoverPolicy, FailoverRecord};
+    let [every, max_age] = [30, 90].map(std::time::Duration::from_secs);
+    let [at, copied, lost_at] = [9, 7, 8].map(Timestamp);
+    let claim = VolumeClaim {
+        failover: Some(FailoverPolicy { every, max_age, rate: 5 }),
+        last_failover: Some(FailoverRecord { at, from_host: "n1".to_owned(), copied, lost_at }),
+        ..format_4_claim()
+    };
+    let record = [vec![0x08, 9], field(&[0x12], b"n1"), vec![0x18, 7, 0x20, 8]];
+    let end =
+        [field(&[0xaa, 1], &[0x08, 30, 0x10, 90, 0x18, 5]), field(&[0xb2, 1], &record.concat())];
+    assert_ends_with(Object::Claim(Arc::new(claim)), &end.concat());
+}
+
+#[test]
 fn a_cluster_image_stores_its_name_its_content_and_its_holders() {
     let blob = format!(r#"{{"Digest":"{}","Size":5}}"#, ContentDigest([4; 32]));
     let layer = format!(r#"{{"DiffID":"{}","Blob":{blob}}}"#, ContentDigest([6; 32]));

@@ -74,6 +74,8 @@ fn format_4_claim() -> swarm::domain::VolumeClaim {
         data_set: None,
         presence: swarm::domain::volume::claim::VolumeExistenceCertainty::Used,
         superseded: Vec::new(),
+        failover: None,
+        last_failover: None,
         maintenance: None,
     }
 }

@@ -23,7 +23,7 @@ function relatedPages({ Name, Subject, Service }, { nodes }) {
     isAboutGit && [`Stack ${Subject}`, ["stacks", Subject]],
     !isAboutGit && Service && [`Service ${Service}`, ["services", Service]],
     node && [`Node ${node.Name}`, ["nodes", node.Name]],
-    ["volume-backup", "copy-old"].includes(Name) && [`Volume ${lastPart}`, ["volumes", lastPart]],
+    ["volume-backup", "copy-old", "failed-over", "failover-unready"].includes(Name) && [`Volume ${lastPart}`, ["volumes", lastPart]],
     (Name.startsWith("route-") || Name === "certificate-missing") && ["Routes", ["routes"]],
     Name === "access-suspended" && ["Accounts", ["access"]],
   ];

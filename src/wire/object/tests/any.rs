@@ -40,6 +40,7 @@ use crate::domain::volume::claim::{
     VolumeExistenceCertainty, VolumeMaintenance,
 };
 use crate::domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
+use crate::domain::volume::failover::{FailoverPolicy, FailoverRecord};
 use crate::domain::{
     ClaimId, Cluster, ClusterId, Config, Extra, Labels, Meta, Nanos, Network, NetworkNode, Node,
     Position, RaftId, Secret, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus,
@@ -528,6 +529,7 @@ fn claim() -> impl Strategy<Value = VolumeClaim> {
         copied: Timestamp(copied),
         host: error.to_uppercase(),
         engine: error.to_lowercase(),
+        is_for_failover: rate % 2 == 0,
         error,
     });
     let switch = (node_id(), node_id(), any::<u64>(), vec(text(), 0..3))
@@ -562,6 +564,14 @@ fn claim() -> impl Strategy<Value = VolumeClaim> {
                 ][choice % 3],
                 superseded: vec![SupersededCopy { node, data_set, until: since }; choice % 3],
                 maintenance,
+                failover: FailoverPolicy::new(std::time::Duration::from_secs(generation % 9), None)
+                    .ok(),
+                last_failover: detached.then(|| FailoverRecord {
+                    at: since,
+                    from_host: volume.clone(),
+                    copied: Timestamp(generation),
+                    lost_at: Timestamp(7),
+                }),
                 id,
                 meta,
                 service,

@@ -1,0 +1,246 @@
+//! The leader's duty that carries out the decisions of `state/data/failover`: it keeps standby copies up to date, and makes
+//! them current when their node is lost.
+//!
+//! A failover ends like a move: one commit gives all claims of the group to the new node, and `maintenance` then has that
+//! node activate its copies.
+
+pub(super) mod request;
+mod update;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::put_claims;
+use crate::app::audit::AuditActor;
+use crate::app::{App, ChangeOrigin, Error};
+use crate::dispatcher::StandbyVersion;
+use crate::domain::access::audit::AuditEvent;
+use crate::domain::volume::claim::{StandbyCopy, VolumeCutover};
+use crate::domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use crate::domain::volume::failover::FailoverRecord;
+use crate::domain::{NodeId, Timestamp, VolumeClaim};
+use crate::env::AsyncTaskScope;
+use crate::raft::Store;
+use crate::state::data::failover::{FailoverGroup, FailoverPlan, FailoverStep, standby_on};
+use crate::state::{Change, Object, Precondition, State, View};
+
+/// How often the leader decides the next step of each group of volumes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay before a failed update or failover is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// Identifies a group of volumes in any state, by its node and one of its volumes.
+#[derive(Clone, Debug)]
+struct FailoverGroupKey {
+    node: NodeId,
+    volume: String,
+}
+
+impl FailoverGroupKey {
+    fn find<'a>(&self, state: &'a State) -> Result<FailoverGroup<'a>, Error> {
+        FailoverGroup::of(state, self.node, &self.volume).ok_or_else(changed_meanwhile)
+    }
+}
+
+fn changed_meanwhile() -> Error {
+    Error::conflict("another command has changed the volume or its standby copy meanwhile")
+}
+
+/// Cancels the updates and failovers of a leader when its term ends, so that they do not compete with the next leader's.
+struct TermScope(AsyncTaskScope);
+
+impl Drop for TermScope {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+/// Keeps standby copies up to date and fails volumes over, while this manager is the leader.
+pub(crate) async fn run(app: App) {
+    app.run_while_leading(|store| reconcile(&app, store)).await;
+}
+
+async fn reconcile(app: &App, store: Store) {
+    let term = TermScope(app.scope.child("volume-failover"));
+    loop {
+        app.env.clock.sleep(POLL_INTERVAL).await;
+        let view = store.view();
+        for group in FailoverGroup::all(&view) {
+            let step = group.next_step(app.env.clock.now());
+            let key = FailoverGroupKey {
+                node: group.node,
+                volume: group.copies()[0].volume().to_owned(),
+            };
+            match step {
+                FailoverStep::Wait => {}
+                // One after the other, so that two replicas with volumes of the same name do not get the same node.
+                FailoverStep::SetStandby(_) | FailoverStep::RemoveStandby => {
+                    if let Err(error) = assign_standby(app, &key).await {
+                        tracing::warn!(volume = key.volume, %error, "failed to assign a standby node");
+                    }
+                }
+                FailoverStep::UpdateStandby(_) | FailoverStep::FailOver(_) => {
+                    let names: Vec<_> =
+                        group.volumes().iter().map(|it| format!("{it}/failover")).collect();
+                    let Some(lock) = app.volume_locks.lock(group.node, &names) else { continue };
+                    let app = app.clone();
+                    term.0.spawn("standby", async move {
+                        update_or_fail_over(&app, &key).await;
+                        drop(lock);
+                    });
+                }
+            }
+        }
+    }
+}
+
+async fn assign_standby(app: &App, key: &FailoverGroupKey) -> Result<(), Error> {
+    app.change(&ChangeOrigin::daemon(), |read| {
+        let group = key.find(&read.view)?;
+        let node = match group.next_step(app.env.clock.now()) {
+            FailoverStep::SetStandby(node) => read.view.node(node),
+            FailoverStep::RemoveStandby => None,
+            FailoverStep::Wait | FailoverStep::UpdateStandby(_) | FailoverStep::FailOver(_) => {
+                return Ok(Vec::new());
+            }
+        };
+        let assigned = |claim: &Arc<VolumeClaim>| VolumeClaim {
+            standby: node.zip(group.policy()).map(|(node, policy)| standby_on(claim, node, policy)),
+            ..VolumeClaim::clone(claim)
+        };
+        Ok(put_claims(&read.view, group.claims().map(assigned)))
+    })
+    .await
+}
+
+/// Carries out a step that needs the nodes, and records its error in the claims.
+async fn update_or_fail_over(app: &App, key: &FailoverGroupKey) {
+    let Ok(read) = app.read_to_change().await else { return };
+    let Ok(group) = key.find(&read.view) else { return };
+    let (to, outcome) = match group.next_step(app.env.clock.now()) {
+        FailoverStep::UpdateStandby(to) => (to, update::run(app, key, &group, to).await),
+        FailoverStep::FailOver(plan) => (plan.to, fail_over(app, key, &group, plan).await),
+        FailoverStep::Wait | FailoverStep::SetStandby(_) | FailoverStep::RemoveStandby => return,
+    };
+    let Err(error) = outcome else { return };
+    tracing::warn!(volume = key.volume, %error, "failed to update or activate a standby copy");
+    let failed = |it: StandbyCopy| StandbyCopy { error: error.message.clone(), ..it };
+    let origin = ChangeOrigin::daemon();
+    let recorded = app
+        .change(&origin, |read| Ok(edit_standby(&read.view, &key.find(&read.view)?, to, failed)));
+    if let Err(error) = recorded.await {
+        tracing::debug!(volume = key.volume, %error, "failed to record the error of a standby copy");
+    }
+    app.env.clock.sleep(RETRY_DELAY).await;
+}
+
+/// Returns the changes that edit a group's standby copies on the node `to`.
+fn edit_standby(
+    state: &State,
+    group: &FailoverGroup<'_>,
+    to: NodeId,
+    edit: impl Fn(StandbyCopy) -> StandbyCopy,
+) -> Vec<Change> {
+    let edited = |claim: &Arc<VolumeClaim>| {
+        let standby =
+            Some(edit(claim.standby.clone().filter(|it| it.is_for_failover && it.node == to)?));
+        (standby != claim.standby).then(|| VolumeClaim { standby, ..VolumeClaim::clone(claim) })
+    };
+    put_claims(state, group.claims().filter_map(edited))
+}
+
+/// Has the standby node install the version of the given time of all copies, unless it has done so already.
+async fn install(
+    app: &App,
+    group: &FailoverGroup<'_>,
+    to: NodeId,
+    as_of: Timestamp,
+) -> Result<(), Error> {
+    let tunnels = app.tunnels()?;
+    for copy in group.copies() {
+        let version = StandbyVersion { as_of, data_set: copy.data_set() };
+        tunnels.install_standby(to, copy.volume(), version).await?;
+    }
+    Ok(())
+}
+
+/// Completes an update of the standby copies on `node` that was interrupted after its commit, so that a user who chooses
+/// these copies gets all of them as of the same time. Copies that cannot be completed stay as they are.
+pub(super) async fn complete_update(app: &App, view: &View, node: NodeId, volume: &str) {
+    for group in FailoverGroup::all(view) {
+        let is_meant =
+            group.volumes().contains(volume) && group.standby().is_some_and(|it| it.node == node);
+        if let Some(copied) = group.copied().filter(|_| is_meant)
+            && let Err(error) = install(app, &group, node, copied).await
+        {
+            tracing::debug!(volume, %error, "failed to install the last update of a standby copy");
+        }
+    }
+}
+
+async fn fail_over(
+    app: &App,
+    key: &FailoverGroupKey,
+    group: &FailoverGroup<'_>,
+    plan: FailoverPlan,
+) -> Result<(), Error> {
+    install(app, group, plan.to, plan.copied).await?;
+    app.change(&ChangeOrigin::daemon(), |read| {
+        let group = key.find(&read.view)?;
+        match group.next_step(app.env.clock.now()) {
+            FailoverStep::FailOver(now) if (now.to, now.copied) == (plan.to, plan.copied) => {
+                failover_changes(app, &read.view, &group, now)
+            }
+            _ => Err(changed_meanwhile()),
+        }
+    })
+    .await?;
+    tracing::warn!(volume = key.volume, node.id = %plan.to, "a volume has failed over to its standby copy");
+    Ok(())
+}
+
+/// Returns the changes that make the standby copies of a group the current ones, with their audit records.
+fn failover_changes(
+    app: &App,
+    view: &View,
+    group: &FailoverGroup<'_>,
+    plan: FailoverPlan,
+) -> Result<Vec<Change>, Error> {
+    let to = view.node(plan.to).ok_or_else(changed_meanwhile)?;
+    let by = app.control.state().node.ok_or_else(Error::no_leader)?;
+    let switch = VolumeCutover { from: group.node, by, rate: 0, constraints: Vec::new() };
+    let (mut changes, mut events) = (Vec::new(), Vec::new());
+    for copy in group.copies() {
+        let (at, from_host) = (app.env.clock.now(), view.data().host(copy));
+        let record = FailoverRecord { at, from_host, copied: plan.copied, lost_at: plan.lost_at };
+        // The lost node has writes that the standby copy lacks, so neither copy may be updated from the other.
+        let data_set = VolumeDataSetId::new(VolumeDataOrigin::Copy, app.env.entropy.id());
+        let moved = |claim: &Arc<VolumeClaim>| VolumeClaim {
+            data_set: copy.data_set().map(|_| data_set),
+            switch: Some(switch.clone()),
+            last_failover: Some(record.clone()),
+            ..claim.moved(to, at)
+        };
+        changes.extend(put_claims(view, copy.claims().iter().map(moved)));
+        events.push(audit_event(copy.volume(), &to.title(), &record));
+    }
+    // Writing the lost node unchanged makes the commit fail if the node has just come back.
+    changes.extend(view.node(group.node).map(|node| Change::Put {
+        object: Object::Node(Arc::clone(node)),
+        expect: Precondition::At(node.meta.revision),
+    }));
+    let actor = AuditActor::new("swarm".to_owned(), String::new(), String::new());
+    changes.extend(app.records_of_events(view, &actor, events));
+    Ok(changes)
+}
+
+fn audit_event(volume: &str, to_host: &str, record: &FailoverRecord) -> AuditEvent {
+    let values = BTreeMap::from([
+        ("from".to_owned(), record.from_host.clone()),
+        ("to".to_owned(), to_host.to_owned()),
+        ("missing-seconds".to_owned(), record.missing_seconds().to_string()),
+    ]);
+    let [action, what, name] = ["failover", "volume", volume].map(str::to_owned);
+    AuditEvent { action, what, name, values, ..AuditEvent::default() }
+}

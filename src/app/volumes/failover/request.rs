@@ -1,0 +1,148 @@
+//! `swarm volume copy --failover`, and the other forms of `volume copy` for a volume that has failover.
+//!
+//! The command only stores the policy and the standby node. The leader makes the copies, so that they have one writer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{FailoverGroupKey, POLL_INTERVAL, changed_meanwhile};
+use crate::app::admit::require_format;
+use crate::app::volumes::put_claims;
+use crate::app::volumes::steps::{self, ProgressReceiver, ProgressSender};
+use crate::app::volumes::transfers::{VolumeTransferRequest, check_route};
+use crate::app::{App, ChangeOrigin, Error};
+use crate::domain::labels::{FAILOVER_EVERY, FAILOVER_MAX_AGE};
+use crate::domain::volume::claim::StandbyCopy;
+use crate::domain::volume::failover::FailoverPolicy;
+use crate::domain::{Format, Node, NodeId, VolumeClaim};
+use crate::state::data::failover::{FailoverGroup, standby_on};
+use crate::state::{Change, State};
+
+/// Handles a request to copy a volume from the node `from`, if the request concerns failover. Returns `None` if it is an
+/// ordinary copy.
+pub(in crate::app::volumes) fn begin(
+    app: &App,
+    state: &State,
+    (request, rate): (VolumeTransferRequest<'_>, u64),
+    (from, to): (NodeId, &Node),
+) -> Result<Option<ProgressReceiver>, Error> {
+    let (own, volume, to_id) = (app.clone(), request.volume, to.id);
+    let key = FailoverGroupKey { node: from, volume: volume.to_owned() };
+    if request.failover {
+        let policy = FailoverPolicy { rate, ..requested_policy(request)? };
+        enabling_changes(state, &key, to_id, policy)?;
+        return Ok(Some(steps::begin(app, |steps| async move {
+            let origin = ChangeOrigin::daemon();
+            own.change(&origin, |read| enabling_changes(&read.view, &key, to_id, policy)).await?;
+            await_copy(&own, &key, to_id, &steps).await
+        })));
+    }
+    if request.max_age.is_some() {
+        return Err(Error::invalid("max-age: only a copy with failover has a maximum age"));
+    }
+    let Some(group) = FailoverGroup::of(state, from, volume).filter(|it| it.policy().is_some())
+    else {
+        return Ok(None);
+    };
+    match request.every {
+        Some("0") => {
+            disabling_changes(state, &key)?;
+            Ok(Some(steps::begin(app, |_| async move {
+                own.change(&ChangeOrigin::daemon(), |read| disabling_changes(&read.view, &key))
+                    .await
+            })))
+        }
+        None if group.standby().is_none_or(|it| it.node != to_id) => Ok(None),
+        None | Some(_) => Err(Error::conflict(format!(
+            "volume {volume} has failover, which keeps its standby copy up to date: change that \
+             with --failover, or end it with --every 0"
+        ))),
+    }
+}
+
+fn requested_policy(request: VolumeTransferRequest<'_>) -> Result<FailoverPolicy, Error> {
+    let seconds = |name: &str, text: &str| {
+        let invalid = |_| Error::invalid(format!("{name}: expected a number of seconds"));
+        text.parse().map(Duration::from_secs).map_err(invalid)
+    };
+    let every = request.every.ok_or_else(|| Error::invalid("every: failover needs an interval"))?;
+    let max_age = request.max_age.map(|it| seconds("max-age", it)).transpose()?;
+    FailoverPolicy::new(seconds("every", every)?, max_age)
+        .map_err(|it| Error::invalid(it.message("--every", "--max-age")))
+}
+
+fn enabling_changes(
+    state: &State,
+    key: &FailoverGroupKey,
+    to: NodeId,
+    policy: FailoverPolicy,
+) -> Result<Vec<Change>, Error> {
+    require_format(state, Format::VOLUME_FAILOVER, "volumes with failover")?;
+    let (volume, to) = (&key.volume, state.node(to).ok_or_else(changed_meanwhile)?);
+    let refused =
+        |reason: &str| Error::conflict(format!("volume {volume} cannot have failover: {reason}"));
+    let group = FailoverGroup::of(state, key.node, volume).filter(|it| !it.members().is_empty());
+    let group = group.ok_or_else(|| refused("no service has its data in it"))?;
+    check_route(state, volume, key.node, to)?;
+    if group.is_lost() {
+        return Err(refused("its node is down; `swarm status` lists the recovery options"));
+    }
+    if group.is_in_transition() {
+        return Err(refused(
+            "it is being created, moved or restored; try again when its service runs",
+        ));
+    }
+    group.check_services().map_err(|it| refused(&it.to_string()))?;
+    group.check_standby_node(to).map_err(|it| refused(&it))?;
+    let enabled = |claim: &Arc<VolumeClaim>| VolumeClaim {
+        failover: Some(policy),
+        standby: Some(StandbyCopy { error: String::new(), ..standby_on(claim, to, policy) }),
+        ..VolumeClaim::clone(claim)
+    };
+    Ok(put_claims(state, group.claims().map(enabled)))
+}
+
+fn disabling_changes(state: &State, key: &FailoverGroupKey) -> Result<Vec<Change>, Error> {
+    let group = key.find(state)?;
+    if let Some(service) = group.labelled_service() {
+        return Err(Error::conflict(format!(
+            "the labels of {service} request failover for volume {}: first remove \
+             {FAILOVER_EVERY} and {FAILOVER_MAX_AGE} from the service",
+            key.volume
+        )));
+    }
+    let disabled = |claim: &Arc<VolumeClaim>| VolumeClaim {
+        failover: None,
+        standby: None,
+        ..VolumeClaim::clone(claim)
+    };
+    Ok(put_claims(state, group.claims().map(disabled)))
+}
+
+/// Waits until the volumes could fail over to the node `to`, or an attempt to copy them has failed.
+async fn await_copy(
+    app: &App,
+    key: &FailoverGroupKey,
+    to: NodeId,
+    steps: &ProgressSender,
+) -> Result<(), Error> {
+    while !steps.0.is_closed() {
+        let view = app.read_to_change().await?.view;
+        let group = key.find(&view)?;
+        let standby = group.standby().filter(|it| it.node == to).ok_or_else(changed_meanwhile)?;
+        let Err(obstacle) = group.plan(app.env.clock.now()) else { break };
+        let is_stuck = group.is_lost()
+            || group.members().is_empty()
+            || group.check_services().is_err()
+            || view.node(to).is_none_or(|it| group.check_standby_node(it).is_err());
+        if is_stuck || !standby.error.is_empty() {
+            let reason = if is_stuck { obstacle.to_string() } else { standby.error.clone() };
+            return Err(Error::unavailable(format!(
+                "{reason}; failover stays enabled and the copy is retried: see `swarm status`, or \
+                 end it with --every 0"
+            )));
+        }
+        app.env.clock.sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}

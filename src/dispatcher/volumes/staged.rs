@@ -1,0 +1,95 @@
+//! Requests for standby copies that are updated in a staging directory, so that their last complete version stays intact.
+
+use super::{VolumeTransfer, encoded};
+use crate::dispatcher::tunnels::NodeTunnels;
+use crate::domain::volume::data_set::VolumeDataSetId;
+use crate::domain::{NodeId, Timestamp};
+use crate::transport::TunnelError;
+use crate::wire::node::line_request::Kind as Request;
+use crate::wire::node::volume_frame::Kind as Frame;
+use crate::wire::node::{LineRequest, VolumeAdoption, VolumeEnd, VolumePass};
+
+/// One complete version of a standby copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StandbyVersion {
+    /// The point in time whose data the version has, in whole seconds.
+    pub as_of: Timestamp,
+    /// The data set of the original volume.
+    pub data_set: Option<VolumeDataSetId>,
+}
+
+/// When the containers that are paused for a pass continue. They also continue when the transfer ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContainerResumption {
+    /// The containers continue as soon as the volume is read.
+    AfterReading,
+    /// The containers continue on [`VolumeTransfer::resume_containers`].
+    OnRequest,
+}
+
+impl NodeTunnels {
+    /// Makes a version of a standby copy the content of its volume, if it is still in the staging directory.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable or does not have that version; the error names the node.
+    pub async fn install_standby(
+        &self,
+        node: NodeId,
+        volume: &str,
+        version: StandbyVersion,
+    ) -> Result<(), TunnelError> {
+        let wanted = VolumeAdoption {
+            volume: volume.to_owned(),
+            begin: false,
+            as_of: version.as_of.0,
+            data_set: version.data_set.map(String::from).unwrap_or_default(),
+        };
+        self.open(node, LineRequest { kind: Some(Request::VolumeAdoption(wanted)) }).await.map(drop)
+    }
+}
+
+impl VolumeTransfer {
+    /// Runs a pass while the volume's containers are paused. It has no bandwidth limit, which would prolong the pause.
+    ///
+    /// # Errors
+    /// Fails if a node is lost, or if the target's disk does not return what was written.
+    pub async fn paused_pass(
+        &mut self,
+        resumption: ContainerResumption,
+    ) -> Result<(), TunnelError> {
+        let hold = resumption == ContainerResumption::OnRequest;
+        let pass = VolumePass { freeze: true, hold, ..VolumePass::default() };
+        self.run_pass(pass, drop).await?.damaged.map_or(Ok(()), |path| {
+            Err(TunnelError::Refused(format!(
+                "{path}: the data read back from the standby node's disk differs from what was \
+                 written: check the disk"
+            )))
+        })
+    }
+
+    /// Checks that the volume has not changed since the pass after which its containers have stayed paused.
+    ///
+    /// # Errors
+    /// Fails if it has, or if the source node is lost.
+    pub async fn verify_unchanged(&mut self) -> Result<(), TunnelError> {
+        self.source.send(encoded(Frame::Verify(true))).await?;
+        while !matches!(self.next().await?, Frame::Passed(_)) {}
+        Ok(())
+    }
+
+    /// Lets the containers continue that have stayed paused after a pass.
+    ///
+    /// # Errors
+    /// Fails if the source node is lost.
+    pub async fn resume_containers(&mut self) -> Result<(), TunnelError> {
+        self.source.send(encoded(Frame::Resume(true))).await
+    }
+
+    /// Ends a transfer into a staging directory, which then has the complete version of the given time.
+    ///
+    /// # Errors
+    /// Fails if the target does not confirm it.
+    pub async fn end_staged(self, as_of: Timestamp) -> Result<(), TunnelError> {
+        self.send_end(VolumeEnd { usable: false, as_of: as_of.0 }).await
+    }
+}

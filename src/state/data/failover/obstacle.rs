@@ -1,0 +1,87 @@
+//! The reasons why volumes do not fail over automatically.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::domain::volume::failover::seconds_rounded_up;
+
+/// The reason why a group of volumes does not fail over automatically. Its text includes the next step, if there is one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FailoverObstacle {
+    /// Neither a command nor a label requests failover, or no service uses the volumes.
+    NotRequested,
+    /// The named global service has its own data in one of the volumes.
+    GlobalService(String),
+    /// The named service writes to one of the volumes, and a disconnected node would not stop it.
+    NotAtMostOnce(String),
+    /// A task on the lost node writes to one of the volumes, and the node does not stop it.
+    UnfencedTask {
+        /// The name of the task's service.
+        service: String,
+        /// The name of the lost node.
+        host: String,
+    },
+    /// The daemon of the named node has exited, so that nothing stops its containers.
+    DaemonExited(String),
+    /// No node was chosen for the standby copies. Holds the reason why the first other node is unsuitable, if any.
+    NoStandbyNode(Option<String>),
+    /// The named node with the standby copies is down or was removed.
+    StandbyLost(String),
+    /// The node with the standby copies cannot take over, for the given reason.
+    UnsuitableStandby(String),
+    /// The named node does not have complete standby copies of all volumes.
+    NoCopy(String),
+    /// The standby copies lack more writes than the policy allows.
+    TooOld {
+        /// The name of the node with the standby copies.
+        host: String,
+        /// The period whose writes the copies lack.
+        age: Duration,
+        /// The longest such period that the policy allows.
+        max_age: Duration,
+    },
+}
+
+impl fmt::Display for FailoverObstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let remove =
+            |host: &str| format!("once {host} is switched off, run `swarm node rm --force {host}`");
+        match self {
+            Self::NotRequested => write!(f, "failover is not enabled"),
+            Self::GlobalService(service) => write!(
+                f,
+                "the global service {service} has its own data in one of the volumes, which \
+                 cannot leave its node"
+            ),
+            Self::NotAtMostOnce(service) => write!(
+                f,
+                "a disconnected node would not stop {service}, which writes to the data: run \
+                 `swarm service update --once {service}`, or give it the label swarm.once=true in \
+                 its stack file"
+            ),
+            Self::UnfencedTask { service, host } => {
+                write!(f, "a task of {service} may still write on {host}: {}", remove(host))
+            }
+            Self::DaemonExited(host) => write!(
+                f,
+                "the daemon of {host} has exited, so its containers may still run: {}",
+                remove(host)
+            ),
+            Self::NoStandbyNode(None) => write!(f, "no other node has a standby copy"),
+            Self::NoStandbyNode(Some(reason)) => {
+                write!(f, "no other node can keep a standby copy: {reason}")
+            }
+            Self::StandbyLost(host) => {
+                write!(f, "{host}, which has the standby copy, is down or was removed")
+            }
+            Self::UnsuitableStandby(reason) => f.write_str(reason),
+            Self::NoCopy(host) => write!(f, "{host} has no complete standby copy"),
+            Self::TooOld { host, age, max_age } => write!(
+                f,
+                "the standby copy on {host} lacks {}s of writes, and the maximum age is {}s",
+                seconds_rounded_up(*age),
+                max_age.as_secs()
+            ),
+        }
+    }
+}

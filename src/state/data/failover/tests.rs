@@ -1,0 +1,200 @@
+//! Tests of the failover decision. The model-based test plays it together with the planner and the use cases.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::domain::node::Availability;
+use crate::domain::volume::ReportedVolume;
+use crate::domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
+use crate::domain::{ClaimId, Cluster, Task, TaskState};
+use crate::state::fixtures::{
+    cluster, commit, create, node, node_id, placed, put, service, small, version,
+};
+use crate::state::{Change, Object, Precondition};
+
+const VOLUMES: [&str; 2] = ["data", "wal"];
+
+fn at(seconds: u64) -> Timestamp {
+    Timestamp(1_800_000_000_000_000_000).after(Duration::from_secs(seconds))
+}
+
+fn failover_labels() -> Value {
+    json!({"swarm.once": "true", "swarm.failover.every": "30s"})
+}
+
+/// A cluster in which `web1` runs on n1 with two volumes.
+struct Fixture(State);
+
+impl Fixture {
+    fn new(labels: &Value) -> Self {
+        let mut fixture = Self(small());
+        let cluster = Cluster { format: Format::NEWEST, ..cluster() };
+        fixture.commit(vec![put(cluster, Precondition::Any)]);
+        for number in 1..=3 {
+            fixture.edit_node(number, |node| {
+                node.description.as_mut().unwrap().agent_format = Some(Format::NEWEST.0);
+            });
+        }
+        fixture.deploy(2, labels);
+        fixture.commit(vec![create(Task { spec: 2, ..placed(1, 1, 1, TaskState::Running) })]);
+        for (id, volume) in (1..).zip(VOLUMES) {
+            let slot = ("web1", Slot::Number(1));
+            fixture.put_claim(VolumeClaim::new(
+                ClaimId::from_bytes([id; 16]),
+                slot,
+                volume,
+                &node(1),
+            ));
+        }
+        fixture
+    }
+
+    /// The same cluster with standby copies of second 100 on n2.
+    fn with_standby(labels: &Value) -> Self {
+        let mut fixture = Self::new(labels);
+        for volume in VOLUMES {
+            fixture.set_standby(volume, at(100));
+            fixture.report_copy(2, volume);
+        }
+        fixture
+    }
+
+    fn commit(&mut self, changes: Vec<Change>) {
+        commit(&mut self.0, changes).0.unwrap();
+    }
+
+    fn deploy(&mut self, number: u64, labels: &Value) {
+        let mounts =
+            VOLUMES.map(|it| json!({"Type": "volume", "Source": it, "Target": format!("/{it}")}));
+        let template = json!({"ContainerSpec": {"Mounts": mounts}});
+        let spec = json!({"Name": "web1", "Labels": labels, "TaskTemplate": template});
+        let version = version(1, number, serde_json::from_value(spec).unwrap());
+        self.commit(vec![create(version), put(service(1, number), Precondition::Any)]);
+    }
+
+    fn edit_node(&mut self, number: u8, edit: impl FnOnce(&mut Node)) {
+        let mut node = Node::clone(self.0.node(node_id(number)).unwrap());
+        edit(&mut node);
+        self.commit(vec![put(node, Precondition::Any)]);
+    }
+
+    fn lose(&mut self, number: u8, since: Timestamp) {
+        self.edit_node(number, |node| {
+            (node.status.reachability, node.status.since) = (Reachability::Unreachable, since);
+        });
+    }
+
+    fn report_copy(&mut self, number: u8, volume: &str) {
+        let kind = InactiveVolumeCopyKind::Standby;
+        let marker = Some(NonCurrentCopyMarker { kind, as_of: at(100), data_set: None });
+        let copy = ReportedVolume { name: volume.to_owned(), marker, ..ReportedVolume::default() };
+        self.edit_node(number, |node| node.description.as_mut().unwrap().volumes.push(copy));
+    }
+
+    fn put_claim(&mut self, claim: VolumeClaim) {
+        let object = Object::Claim(Arc::new(claim));
+        self.commit(vec![Change::Put { object, expect: Precondition::Any }]);
+    }
+
+    fn claim(&self, volume: &str) -> VolumeClaim {
+        VolumeClaim::clone(self.0.claims_on(node_id(1), volume).next().unwrap())
+    }
+
+    fn set_standby(&mut self, volume: &str, copied: Timestamp) {
+        let claim = self.claim(volume);
+        let standby = StandbyCopy { copied, ..standby_on(&claim, &node(2), policy()) };
+        self.put_claim(VolumeClaim { standby: Some(standby), ..claim });
+    }
+
+    fn group(&self) -> FailoverGroup<'_> {
+        let mut all = FailoverGroup::all(&self.0);
+        assert_eq!(all.len(), 1, "the volumes of one service are one group");
+        all.remove(0)
+    }
+
+    fn step(&self, second: u64) -> FailoverStep {
+        self.group().next_step(at(second))
+    }
+
+    /// The reason why the volumes never fail over.
+    fn obstacle(&self) -> FailoverObstacle {
+        assert_eq!(self.step(9_000), FailoverStep::Wait);
+        self.group().plan(at(9_000)).unwrap_err()
+    }
+}
+
+fn policy() -> FailoverPolicy {
+    FailoverPolicy::new(Duration::from_secs(30), None).unwrap()
+}
+
+#[test]
+fn a_standby_is_chosen_updated_and_given_up_with_the_labels() {
+    let mut fixture = Fixture::new(&failover_labels());
+    assert_eq!(fixture.step(0), FailoverStep::SetStandby(node_id(2)));
+    fixture.report_copy(3, "data");
+    assert_eq!(fixture.step(0), FailoverStep::SetStandby(node_id(3)), "it has an earlier copy");
+
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    assert_eq!(fixture.step(129), FailoverStep::Wait);
+    assert_eq!(fixture.step(130), FailoverStep::UpdateStandby(node_id(2)));
+    fixture.deploy(3, &json!({"swarm.once": "true"}));
+    assert_eq!(fixture.step(130), FailoverStep::RemoveStandby);
+}
+
+#[test]
+fn a_standby_that_stays_down_or_is_drained_is_replaced() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    fixture.lose(2, at(110));
+    assert_eq!(fixture.step(200), FailoverStep::Wait);
+    assert_eq!(fixture.step(201), FailoverStep::SetStandby(node_id(3)));
+
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    fixture.edit_node(2, |node| node.spec.availability = Availability::Drain);
+    assert_eq!(fixture.step(101), FailoverStep::SetStandby(node_id(3)));
+}
+
+#[test]
+fn volumes_fail_over_only_after_the_fencing_delay() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    fixture.lose(1, at(120));
+    assert_eq!(fixture.step(158), FailoverStep::Wait);
+    let FailoverStep::FailOver(plan) = fixture.step(159) else { panic!("no failover") };
+    assert_eq!((plan.to, plan.copied, plan.lost_at), (node_id(2), at(100), at(120)));
+    assert_eq!(fixture.step(9_000), FailoverStep::FailOver(plan), "the age counts up to the loss");
+}
+
+#[test]
+fn a_copy_beyond_the_maximum_age_is_not_used() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    fixture.lose(1, at(191));
+    let expected = "the standby copy on n2 lacks 91s of writes, and the maximum age is 90s";
+    assert_eq!(fixture.obstacle().to_string(), expected);
+}
+
+#[test]
+fn copies_of_different_times_are_not_used() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    fixture.set_standby("wal", at(70));
+    fixture.lose(1, at(120));
+    assert_eq!(fixture.obstacle(), FailoverObstacle::NoCopy("n2".to_owned()));
+}
+
+#[test]
+fn a_node_whose_daemon_has_exited_may_still_write() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    fixture.lose(1, at(120));
+    fixture.edit_node(1, |node| node.status.message = NodeStatus::DAEMON_CLOSED.to_owned());
+    assert_eq!(fixture.obstacle(), FailoverObstacle::DaemonExited("n1".to_owned()));
+}
+
+#[test]
+fn both_the_service_and_its_task_must_run_at_most_once() {
+    let mut fixture = Fixture::with_standby(&json!({}));
+    let claim = fixture.claim("data");
+    fixture.put_claim(VolumeClaim { failover: Some(policy()), ..claim });
+    fixture.lose(1, at(120));
+    assert_eq!(fixture.obstacle(), FailoverObstacle::NotAtMostOnce("web1".to_owned()));
+    fixture.deploy(3, &json!({"swarm.once": "true"}));
+    let (service, host) = ("web1".to_owned(), "n1".to_owned());
+    assert_eq!(fixture.obstacle(), FailoverObstacle::UnfencedTask { service, host });
+}

@@ -1,0 +1,62 @@
+//! Automatic failover of volumes, with real daemons and engines.
+
+mod full;
+
+use crate::lab::{IMAGE, Lab};
+
+/// Writes the same increasing number to two volumes, first to `a`.
+const COUNTER: &str = "
+    n=$(cat /b/n || echo 0); echo $n $(cat /a/n) >/b/found
+    while :; do n=$((n + 1)); for v in a b; do echo $n >/$v/next; mv /$v/next /$v/n; done; sleep 0.01; done";
+
+fn swarm(lab: &Lab, line: &str) -> String {
+    lab.swarm(1, &line.split(' ').collect::<Vec<_>>())
+}
+
+fn refusal(lab: &Lab, line: &str) -> String {
+    let said = lab.try_swarm(1, &line.split(' ').collect::<Vec<_>>());
+    assert!(!said.ok, "{line}: {}", said.out);
+    said.err
+}
+
+#[test]
+fn two_volumes_fail_over_together_when_their_host_is_cut_off() {
+    let lab = Lab::cluster(3, 1);
+    swarm(&lab, "node update --availability pause host-1");
+    swarm(&lab, "node update --availability pause host-3");
+    let create = "service create --no-resolve-image --name db --stop-grace-period 1s \
+                  --update-monitor 1s --mount source=db-a,target=/a --mount source=db-b,target=/b";
+    let create: Vec<_> = create.split_whitespace().chain([IMAGE, "sh", "-c", COUNTER]).collect();
+    lab.swarm(1, &create);
+    swarm(&lab, "node update --availability active host-1");
+    swarm(&lab, "node update --availability active host-3");
+
+    let enable = "volume copy db-a host-3 --every 5s --failover";
+    assert!(refusal(&lab, enable).contains("swarm service update --once db"));
+    swarm(&lab, "service update --once db");
+    swarm(&lab, enable);
+    assert_eq!(swarm(&lab, "volume inspect host-2/db-b --format {{.Failover.Ready}}"), "true");
+    assert!(refusal(&lab, "volume copy db-b host-3").contains("has failover"));
+
+    lab.act(&["cut", "2"]);
+    lab.until("the service runs on the standby", || !lab.containers(3, "db").is_empty());
+    assert_eq!(lab.containers(2, "db"), [], "the old task has stopped");
+    let (container, _) = lab.containers(3, "db").remove(0);
+    let found = || lab.try_docker(3, &["exec", &container, "cat", "/b/found"]).out;
+    lab.until("the task has read its volumes", || found().contains(' '));
+    let numbers: Vec<u64> = found().split(' ').map(|it| it.parse().unwrap()).collect();
+    assert!(
+        numbers[0] > 0 && [0, 1].contains(&(numbers[1] - numbers[0])),
+        "one moment: {numbers:?}"
+    );
+
+    let listed = || swarm(&lab, "volume ls --format {{.Node}}/{{.Name}}:{{.Copy}}");
+    assert!(listed().contains("host-3/db-a:current, failed over "), "{}", listed());
+    let status = || lab.try_swarm(1, &["status"]).out;
+    lab.until("an alarm names the loss", || status().contains("of writes are missing"));
+    lab.until("there is a new standby", || listed().contains("host-1/db-b:standby"));
+    lab.act(&["mend", "2"]);
+    lab.until("the old host is back", || lab.ready() == 3);
+    assert!(listed().contains("host-2/db-a:superseded"), "{}", listed());
+    assert_eq!(lab.containers(2, "db"), []);
+}
