@@ -30,6 +30,7 @@ mod disk;
 mod drills;
 mod engine;
 mod external;
+mod failover;
 mod faults;
 mod first_deployment;
 mod flood;

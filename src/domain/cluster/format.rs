@@ -126,6 +126,8 @@ impl Format {
     pub const DEVICE_ASSIGNMENTS: Self = Self(5);
     /// The first data format version with cluster volumes, and in which nodes report their CSI plugins.
     pub const CLUSTER_VOLUMES: Self = Self(5);
+    /// The first data format version in which volumes fail over automatically, and whose agents stage standby copies.
+    pub const VOLUME_FAILOVER: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 
