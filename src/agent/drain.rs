@@ -19,16 +19,16 @@ const PROXY_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until a task of `service`, whose shutdown was just assigned to this node, is drained.
 pub(super) async fn wait(shared: &SharedState, env: &Env, timing: &Timing, service: ServiceId) {
-    let (withdrawn, has_routes) = {
+    let (withdrawn, is_proxied) = {
         let set = shared.assignments.borrow();
-        let mut sets = set.endpoints.values().filter(|it| it.service == service);
-        (set.position.index, sets.any(|it| !it.routes.is_empty()))
+        let is_proxied = set.reverse_proxy_backends().any(|it| it.service == service);
+        (set.position.index, is_proxied)
     };
     let mut settled = shared.settled.subscribe();
     shared.draining.send_modify(|count| *count += 1);
     env.clock.sleep(timing.drain).await;
     let confirmed = settled.wait_for(|known| known.is_none_or(|index| index >= withdrawn));
-    let longest = if has_routes { PROXY_DRAIN_TIMEOUT } else { timing.drain_max };
+    let longest = if is_proxied { PROXY_DRAIN_TIMEOUT } else { timing.drain_max };
     let rest = longest.saturating_sub(timing.drain);
     if env.clock.timeout(rest, confirmed).await.is_err() {
         tracing::debug!(

@@ -33,7 +33,7 @@ use connection_rates::ServiceConnectionRates;
 use history::UsageHistory;
 use kernel::{CgroupMounts, ContainerCgroups};
 use recent::RecentReadings;
-use routes::RouteTrafficWindow;
+use routes::{RouteTrafficWindow, TrafficDelta};
 
 /// Interval between two periodic readings of resource usage. A reading costs about 150 µs per task.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -215,15 +215,14 @@ impl UsageCollector {
                 return vec![NodeUsage { service_totals, ..about }];
             }
             UsageReportKind::Connections => {
-                return vec![NodeUsage { links: self.links(), ..about }];
+                let calls = self.last_minute().calls;
+                return vec![NodeUsage { links: self.links(), calls, ..about }];
             }
             UsageReportKind::Refusals => {
                 return vec![NodeUsage { refused: self.refused(), ..about }];
             }
             UsageReportKind::Routes => {
-                let now = self.env.clock.instant();
-                let routes = self.routes.update(Arc::clone(&self.shared.traffic.borrow()), now);
-                return vec![NodeUsage { routes, ..about }];
+                return vec![NodeUsage { routes: self.last_minute().routes, ..about }];
             }
             UsageReportKind::Series => {
                 let readings = self.recent.after_history(self.history.read(query.series_start()));
@@ -243,6 +242,12 @@ impl UsageCollector {
         let mut readings: Vec<_> = self.history.read(since).collect();
         readings.push(now);
         query.downsample(readings)
+    }
+
+    /// Returns the requests that the reverse proxy has handled in the last minute.
+    fn last_minute(&mut self) -> TrafficDelta {
+        let traffic = Arc::clone(&self.shared.traffic.borrow());
+        self.routes.update(traffic, self.env.clock.instant())
     }
 
     /// Returns the latest resource usage measurements of the host and of all its tasks.
@@ -340,7 +345,7 @@ impl UsageCollector {
             return opened;
         }
         let assignments = Arc::clone(&self.shared.assignments.borrow());
-        let sets = assignments.endpoints.values().filter(|set| !set.routes.is_empty());
+        let sets = assignments.reverse_proxy_backends();
         let ids: BTreeMap<&str, ServiceId> = sets.map(|it| (&*it.name, it.service)).collect();
         for (name, count) in &traffic.services {
             if let Some(service) = ids.get(&**name) {

@@ -13,10 +13,11 @@ use super::extract::{ApiRequest, QueryParams};
 use super::lookup;
 use crate::api_types::usage::{
     CumulativeUsageResponse, CumulativeUsageRow, NodeUsageReadings, ResourceUsageValues,
-    ServiceConnectionRate, ServiceConnectionsResponse, ServiceRequestRate, TaskUsageReadings,
-    UsageReading, UsageResponse,
+    ServiceCallMetrics, ServiceConnectionRate, ServiceConnectionsResponse, ServiceRequestRate,
+    TaskUsageReadings, UsageReading, UsageResponse,
 };
 use crate::domain::container::resources::Limits;
+use crate::domain::node::usage::series::RequestCounts;
 use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals};
 use crate::domain::{Node, NodeId, ServiceId, Task, TaskId, Timestamp};
 use crate::health::name_of;
@@ -119,28 +120,44 @@ fn bill(node: &str, bill: &UsageTotals) -> CumulativeUsageRow {
 }
 
 /// `GET /x/v1/usage/links`: returns the number of network connections for each pair of client service and destination
-/// service.
+/// service, and the metrics of the calls that went through the reverse proxy.
 pub(super) async fn links(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let query = UsageQuery { about: UsageReportKind::Connections, ..UsageQuery::default() };
-    let mut sums: BTreeMap<(Option<ServiceId>, ServiceId), u64> = BTreeMap::new();
+    let mut sums: BTreeMap<(Option<ServiceId>, ServiceId), (u64, RequestCounts)> = BTreeMap::new();
     for reading in ctx.deps.usage.usage(&query).await {
         for (ends, count) in reading.links {
-            *sums.entry(ends).or_default() += count;
+            sums.entry(ends).or_default().0 += count;
+        }
+        for ((caller, service), counts) in &reading.calls {
+            let ends = read.view.service_named(caller).zip(read.view.service_named(service));
+            if let Some((from, to)) = ends {
+                sums.entry((Some(from.id), to.id)).or_default().1.add(counts);
+            }
         }
     }
     let links = sums.into_iter().filter(|((_, to), _)| read.view.service(*to).is_some());
     let sees = |service| req.by.caller.sees_service(&read.view, service);
     let links = links.filter(|((from, to), _)| sees(*to) && from.is_none_or(sees));
-    let links = links.map(|((from, to), count)| ServiceConnectionRate {
+    let links = links.map(|((from, to), (count, calls))| ServiceConnectionRate {
         from: from.map(|from| from.to_string()),
         to: to.to_string(),
         count,
+        last_minute: (calls.requests > 0).then(|| call_metrics(&calls)),
     });
     Ok(read.json(&ServiceConnectionsResponse { links: links.collect() }))
+}
+
+fn call_metrics(calls: &RequestCounts) -> ServiceCallMetrics {
+    let [p50_microseconds, p95_microseconds] = [50, 95].map(|percent| {
+        let latency = calls.latency_percentile(percent).unwrap_or_default();
+        u64::try_from(latency.as_micros()).unwrap_or(u64::MAX)
+    });
+    let RequestCounts { requests, errors, .. } = *calls;
+    ServiceCallMetrics { requests, errors, p50_microseconds, p95_microseconds }
 }
 
 pub(super) fn query(

@@ -123,6 +123,23 @@ pub(crate) struct ServiceConnectionRate {
     /// The ID of the service that accepted the connections.
     pub(crate) to: String,
     pub(crate) count: u64,
+    /// The calls that went through the reverse proxy in the last minute; absent if there were none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_minute: Option<ServiceCallMetrics>,
+}
+
+/// The requests, errors and latency of the calls from one service to another.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct ServiceCallMetrics {
+    /// The number of HTTP requests, and of TCP connections that were balanced by least connections.
+    pub(crate) requests: u64,
+    /// The requests that got a server error (5xx), and the connections that reached no task.
+    pub(crate) errors: u64,
+    /// The median time to the response head, estimated from a histogram.
+    pub(crate) p50_microseconds: u64,
+    /// The 95th percentile of that time.
+    pub(crate) p95_microseconds: u64,
 }
 
 /// One value for each step of a series; `None` where nothing was measured.

@@ -27,6 +27,7 @@ impl RouteDiagnostics {
             if has_routing_labels(&spec.labels)
                 && !traefik.routing_labels(&spec.labels).is_empty()
                 && state.proxy_network(spec, traefik).is_none()
+                && !state.is_canary_without_routes(spec)
             {
                 let text = "its routes are not served, because the reverse proxy reaches none of its \
                             networks: attach it to an overlay network that is not internal";

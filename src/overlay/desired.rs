@@ -183,6 +183,12 @@ impl DesiredNetworkState {
         next.gone = self.next_removed_addresses(&next, &changed);
         next.published = self.next_published_ports(&next, &changed, local);
         next.fragments = self.next_fragments(&next, &changed);
+        let key = RulesetFragmentKey::ServiceTraffic;
+        let proxy = local.reverse_proxy;
+        match proxy.and_then(|proxy| rules::service_traffic(&set.proxied_vip_ports(), proxy)) {
+            Some(fragment) => drop(next.fragments.insert(key, Arc::new(fragment))),
+            None => drop(next.fragments.remove(&key)),
+        }
         next
     }
 

@@ -13,6 +13,7 @@ mod base;
 mod batch;
 mod dual_stack;
 mod ipv6;
+mod service_traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -22,6 +23,7 @@ use balance::LoadBalancingRule;
 pub(super) use balance::{LoadBalancedService, counted, service};
 pub(super) use base::{anti_spoofing, fixed, network, node, removed_task};
 pub(super) use ipv6::IPV6_CLIENT_MARK;
+pub(super) use service_traffic::service_traffic;
 
 use super::difference::differences;
 use crate::domain::{NetworkId, ServiceId, Table};
@@ -51,6 +53,8 @@ pub(super) enum RulesetFragmentKey {
     /// The nftables chains through which packets enter the network policy checks. They are empty while no service has
     /// policy rules.
     PolicyChains,
+    /// The chains that redirect calls between services to the reverse proxy.
+    ServiceTraffic,
 }
 
 /// All fragments of the nftables ruleset, by key.
@@ -76,6 +80,8 @@ enum ChainRules {
     Text(String),
     /// Load balancing rules for the tasks of a service, which change most often.
     Balanced(Vec<LoadBalancingRule>),
+    /// The rules of a base chain, with the chain's type, hook and priority as `nft` reads them.
+    Base { hook: &'static str, rules: Vec<String> },
 }
 
 impl RulesetFragment {
@@ -194,8 +200,15 @@ impl<'a> RulesetTransaction<'a> {
         };
         for (chain, rules) in &self.written {
             let chain = qualified(chain);
-            line(format_args!("add chain {chain}\nflush chain {chain}"));
+            let definition = match rules {
+                ChainRules::Base { hook, .. } => format!(" {{ {hook}; policy accept; }}"),
+                ChainRules::Text(_) | ChainRules::Balanced(_) => String::new(),
+            };
+            line(format_args!("add chain {chain}{definition}\nflush chain {chain}"));
             match rules {
+                ChainRules::Base { rules, .. } => rules.iter().for_each(|rule| {
+                    line(format_args!("add rule {chain} {rule}"));
+                }),
                 ChainRules::Text(rules) => rules.lines().for_each(|rule| {
                     line(format_args!("add rule {chain} {rule}"));
                 }),

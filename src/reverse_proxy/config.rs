@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
+use super::service_ports::{self, ServicePorts};
 use crate::domain::certificate::{CERTIFICATE, StoredAcmeRecordKind};
 use crate::domain::network::endpoint::EndpointSet;
 use crate::domain::route::canary::{Canary, weights};
@@ -19,6 +20,7 @@ pub(super) struct ProxyConfig {
     pub(super) routes: Arc<RouteTable>,
     /// The tasks of each service; `None` if the service is scaled to zero.
     tasks: BTreeMap<String, Option<Vec<TaskEndpoint>>>,
+    service_ports: ServicePorts,
     certificates: Vec<CertificatePem>,
     /// Whether the node is waiting for a manager to resend the TLS certificates, which the node lost when it rebooted.
     pub(super) are_certificates_pending: bool,
@@ -39,7 +41,7 @@ impl ProxyConfig {
         node: NodeId,
         local: &BTreeMap<TaskId, bool>,
     ) -> Self {
-        let mut next = Self::default();
+        let mut next = Self { service_ports: service_ports::of(set, local), ..Self::default() };
         // A service in several networks is reached through the first one that the node is in.
         let sets = set.endpoints.values().filter(|it| !it.routes.is_empty());
         for it in sets.filter(|it| is_reachable(set, it.network, node)) {
@@ -49,7 +51,8 @@ impl ProxyConfig {
             let mut labels = it.routes.clone();
             let settings = labels.remove(ProxySpec::LABEL);
             next.settings = settings.as_deref().map(read_settings).unwrap_or_default();
-            let (tasks, is_off) = (tasks(it, local), labels.remove(ProxySpec::OFF).is_some());
+            let (tasks, is_off) =
+                (serving_tasks(it, local), labels.remove(ProxySpec::OFF).is_some());
             next.labels.insert(it.name.clone(), (labels, tcp_ports(it)));
             next.tasks.insert(it.name.clone(), Some(tasks).filter(|it| !is_off || !it.is_empty()));
         }
@@ -109,9 +112,9 @@ impl ProxyConfig {
         }
     }
 
-    /// Whether there is at least one route to serve.
+    /// Whether there is at least one route or one caller of a service to serve.
     pub(super) fn is_needed(&self) -> bool {
-        !self.routes.routes.is_empty()
+        !self.routes.routes.is_empty() || !self.service_ports.is_empty()
     }
 
     /// Returns the commands that change the proxy's configuration from the earlier configuration `before` to this one.
@@ -123,6 +126,10 @@ impl ProxyConfig {
                 let (service, tasks) = (service.clone(), tasks.clone());
                 commands.push(ProxyCommand::Tasks { service, tasks });
             }
+        }
+        let service_ports = service_ports::changes(&before.service_ports, &self.service_ports);
+        if !service_ports.is_empty() {
+            commands.push(ProxyCommand::ServicePorts(service_ports));
         }
         if self.settings != before.settings {
             commands.push(ProxyCommand::Settings(self.settings.clone()));
@@ -149,7 +156,9 @@ impl ProxyConfig {
 
     /// Whether the proxy configuration contains a task, so that the task receives new requests.
     pub(super) fn has_task(&self, id: &str) -> bool {
-        self.tasks.values().flatten().flatten().any(|task| task.id == id)
+        let backends = self.service_ports.values().flat_map(|port| &port.backends);
+        let of_routes = self.tasks.values().flatten().flatten();
+        of_routes.chain(backends.flat_map(|it| &it.tasks)).any(|task| task.id == id)
     }
 }
 
@@ -170,7 +179,11 @@ fn tcp_ports(set: &EndpointSet) -> Vec<u16> {
     ports.map(|port| port.target_port).collect()
 }
 
-fn tasks(set: &EndpointSet, local: &BTreeMap<TaskId, bool>) -> Vec<TaskEndpoint> {
+/// Returns the tasks and external instances of a service that receive requests.
+pub(super) fn serving_tasks(
+    set: &EndpointSet,
+    local: &BTreeMap<TaskId, bool>,
+) -> Vec<TaskEndpoint> {
     let serves = |task| local.get(&task) != Some(&false);
     let tasks = set.endpoints.iter().filter(|it| it.serving && serves(it.task)).map(|it| {
         TaskEndpoint { id: it.task.to_string(), addr: it.addr, port: it.port, weight: 1 }

@@ -1,5 +1,5 @@
 //! The reverse proxy: accepts HTTP requests on ports 80 and 443 of this node and forwards them to service tasks on any
-//! node.
+//! node. It also balances the calls of this node's tasks to services that have opted in (`domain/network/traffic`).
 //!
 //! ```text
 //!   assignments ─▶ config ─▶ supervisor ═ socket ═▶ swarm front (unprivileged process)
@@ -11,9 +11,9 @@
 //! while a crashed proxy is replaced. The proxy keeps serving its last configuration while the daemon is down. A new
 //! daemon starts its own proxy, redirects the ports to it, and lets the old one drain.
 //!
-//! `protocol`: the messages between agent and proxy · `config` (pure): assignments → commands · `process`: supervises the
-//! proxy process · `pid_files`: finds and signals earlier ones · `dashboard_socket`: the proxy's way to the managers ·
-//! `server`: the code that runs in that process.
+//! `protocol`: the messages between agent and proxy · `config`, `service_ports` (pure): assignments → commands ·
+//! `process`: supervises the proxy process · `pid_files`: finds and signals earlier ones · `dashboard_socket`: the proxy's
+//! way to the managers · `server`: the code that runs in that process.
 
 mod config;
 mod dashboard_socket;
@@ -21,6 +21,7 @@ mod pid_files;
 mod process;
 mod protocol;
 pub mod server;
+mod service_ports;
 
 pub use dashboard_socket::DashboardConnection;
 pub use pid_files::stop_leftover_process;

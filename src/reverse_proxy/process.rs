@@ -1,4 +1,4 @@
-//! Supervises the proxy process: starts it with the first route, sends it configuration changes, and restarts it if it
+//! Supervises the proxy process: starts it when it is first needed, sends it configuration changes, and restarts it if it
 //! exits.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use super::config::ProxyConfig;
 use super::dashboard_socket::DashboardSocket;
 use super::pid_files;
-use super::protocol::{ProxyCommand, ProxyReport, RouteMetricsReport};
+use super::protocol::{MetricsSubject, ProxyCommand, ProxyReport, RouteMetricsReport};
 use super::{ProxyConfigSources, ReverseProxySettings};
 use crate::domain::Position;
 use crate::domain::node::connectivity::ProxyStatus;
@@ -95,7 +95,7 @@ impl ProxySupervisor {
             self.applied_position.send_replace(None);
             match ended {
                 Ok(ProxySupervisionEndReason::AgentShutdown) => return,
-                Ok(ProxySupervisionEndReason::NoRoutes) => continue,
+                Ok(ProxySupervisionEndReason::NotNeeded) => continue,
                 Err(error) => {
                     tracing::warn!(%error, "the reverse proxy process exited; restarting it");
                     self.set_error(Some(format!("its process exits or cannot start ({error})")));
@@ -206,7 +206,7 @@ impl ProxySupervisor {
         })
     }
 
-    /// Sends configuration changes to a proxy process until it exits or no route is left. Once this process receives the
+    /// Sends configuration changes to a proxy process until it exits or is no longer needed. Once this process receives the
     /// client connections, earlier proxy processes are signalled to drain.
     async fn supervise(
         &mut self,
@@ -256,7 +256,7 @@ impl ProxySupervisor {
             *config = self.current_config(config);
             self.set_routes(config);
             if !config.is_needed() {
-                return Ok(ProxySupervisionEndReason::NoRoutes);
+                return Ok(ProxySupervisionEndReason::NotNeeded);
             }
             proxy.send_config(config, self.position()).await?;
         }
@@ -273,8 +273,16 @@ fn add_usage(all: &mut ProxyTraffic, usage: &[RouteMetricsReport]) {
         let (received, sent) = it.bytes;
         let RouteMetricsReport { statuses, times, total_us, .. } = *it;
         let more = RouteTraffic { statuses, times, total_us, received, sent };
-        if !it.route.is_empty() {
-            all.routes.entry((it.route.clone(), it.service.clone())).or_default().add(&more);
+        match &it.subject {
+            MetricsSubject::Unrouted => {}
+            MetricsSubject::Route(route) => {
+                all.routes.entry((route.clone(), it.service.clone())).or_default().add(&more);
+            }
+            MetricsSubject::Call { caller, called } => {
+                // An error that the proxy has generated itself counts for the called service.
+                let service = if it.service.is_empty() { called } else { &it.service };
+                all.calls.entry((caller.clone(), service.clone())).or_default().add(&more);
+            }
         }
         if !it.service.is_empty() {
             *all.services.entry(it.service.clone()).or_default() += more.requests();
@@ -286,8 +294,8 @@ fn add_usage(all: &mut ProxyTraffic, usage: &[RouteMetricsReport]) {
 enum ProxySupervisionEndReason {
     /// The agent is shutting down.
     AgentShutdown,
-    /// Supervision ended because no service has an HTTP route any more, so the proxy process is not needed.
-    NoRoutes,
+    /// Supervision ended because there are no more routes and no callers of services to serve.
+    NotNeeded,
 }
 
 impl ProxyProcess {

@@ -6,6 +6,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::domain::network::traffic::RequestPolicy;
+use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
 use crate::domain::route::RouteTable;
 
 /// A command from the agent to the proxy process. Each command replaces the configuration that the previous command of
@@ -21,6 +23,8 @@ pub(super) enum ProxyCommand {
         /// The service's tasks; `None` if the service was removed or scaled to zero, so that requests fail at once.
         tasks: Option<Vec<TaskEndpoint>>,
     },
+    /// Adds or replaces proxied ports of virtual IPs by name, and removes those that are `None`. Other ports stay.
+    ServicePorts(BTreeMap<String, Option<ServicePort>>),
     /// Replaces all TLS certificates of the proxy. If several certificates match a host, one with the exact name takes
     /// precedence over a wildcard, and after that the one that expires last.
     Certificates(Vec<CertificatePem>),
@@ -54,6 +58,34 @@ pub(super) struct TaskEndpoint {
     /// The task's share of new clients, relative to the other tasks of the pool. With 0, it only serves existing sticky
     /// sessions.
     pub weight: u32,
+}
+
+/// A port of a virtual IP to which this node's tasks connect through the proxy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ServicePort {
+    /// The name of the called service.
+    pub service: String,
+    /// The virtual IP in each address family.
+    pub vips: Vec<IpAddr>,
+    /// The port; `None` for all ports of the virtual IP that have no entry of their own.
+    pub port: Option<u16>,
+    pub protocol: ProxiedProtocol,
+    pub policy: RequestPolicy,
+    /// The addresses of the tasks that may use the port, each with the service for which its calls count.
+    pub callers: BTreeMap<IpAddr, String>,
+    pub backends: Vec<ServicePortBackends>,
+    /// Whether calls wait for a task if none is ready. Otherwise they fail at once.
+    pub expects_tasks: bool,
+}
+
+/// The tasks of one service that responds to the calls to a port.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ServicePortBackends {
+    pub service: String,
+    /// The service's share of the calls, in millionths.
+    pub share: u32,
+    /// The ready tasks. One without a port is reached on the port that the caller has used.
+    pub tasks: Vec<TaskEndpoint>,
 }
 
 /// A TLS certificate chain with its private key.
@@ -100,11 +132,23 @@ pub(super) enum ProxyReport {
     Problem(String),
 }
 
-/// The request metrics of one route and service.
+/// What a set of request metrics counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum MetricsSubject {
+    /// The requests that match no route.
+    #[default]
+    Unrouted,
+    /// The requests for the route with this name.
+    Route(String),
+    /// The calls from one service to another.
+    Call { caller: String, called: String },
+}
+
+/// The request metrics of one route or caller, and of one responding service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct RouteMetricsReport {
-    /// The route's name; empty for requests that match no route.
-    pub route: String,
+    /// What the requests were for.
+    pub subject: MetricsSubject,
     /// The service whose tasks responded; empty if the proxy itself responded.
     pub service: String,
     /// The number of responses by status class, from 1xx to 5xx.

@@ -3,7 +3,8 @@
 //! The process is unprivileged and reads no settings or files. Its standard input is a socket to the agent; standard
 //! output and standard error are the listening sockets. One thread communicates with the agent (`agent`). The worker
 //! threads serve clients, each with its own runtime and connections (`connection_balancer`, `fairness`). A request passes
-//! through `listen`, `serve`, `matcher`, `middleware`, `forward`, `pools` and `connect`.
+//! through `listen`, `serve`, `matcher`, `middleware`, `forward`, `pools` and `connect`. A call from another service
+//! passes through `service_calls` instead of `matcher` and `middleware`.
 
 mod access_log;
 mod agent;
@@ -29,6 +30,8 @@ mod pages;
 mod pools;
 pub(super) mod proxy_protocol;
 mod serve;
+mod service_calls;
+mod service_index;
 mod shutdown;
 mod socket;
 mod state;
@@ -58,7 +61,7 @@ use self::state::{ConfigSnapshot, ProxyState};
 use self::worker::{CrossThreadProxyState, WorkerThreadState};
 use crate::env::crypto::task_tls_config;
 use crate::env::{AsyncTaskScope, Env};
-use crate::reverse_proxy::protocol::ProxyReport;
+use crate::reverse_proxy::protocol::{MetricsSubject, ProxyReport};
 
 /// How often a worker thread that is shutting down checks whether requests are still in flight.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -147,7 +150,7 @@ async fn serve_all(
         snapshot: ArcSwap::new(Arc::new(ConfigSnapshot::default())),
         changed: watch::Sender::new(()),
         certificates,
-        unrouted_metrics: state.metrics_registry.for_route(""),
+        unrouted_metrics: state.metrics_registry.for_subject(MetricsSubject::Unrouted),
         backend_tls_config: Arc::new(task_tls_config()?),
         reports,
         dropped_reports: AtomicUsize::new(0),
@@ -251,11 +254,9 @@ fn run_worker(
             loop {
                 clock.sleep(IDLE_SWEEP_INTERVAL).await;
                 let snapshot = shared.snapshot.load_full();
-                let tasks =
-                    snapshot.backend_pools.values().flat_map(|backend_pool| &backend_pool.members);
-                tasks.for_each(|(task, _)| {
-                    task.connection_pools[thread].close_expired(clock.instant())
-                });
+                snapshot
+                    .backends()
+                    .for_each(|task| task.connection_pools[thread].close_expired(clock.instant()));
             }
         });
         listen::listen(worker, acceptor).await?;

@@ -49,6 +49,8 @@ pub struct EndpointIndex {
     with_error_page: BTreeSet<ServiceId>,
     /// The services that run a Traefik.
     traefiks: BTreeSet<ServiceId>,
+    /// The services whose calls go through the reverse proxy.
+    with_proxied_calls: BTreeSet<ServiceId>,
 }
 
 impl EndpointIndex {
@@ -95,8 +97,6 @@ pub fn all(view: &View, previous: Option<&EndpointIndex>) -> EndpointIndex {
     for id in nodes {
         set(&mut index.peers, id, view.node(id).and_then(|node| peer(view, node, port)));
     }
-    let networks: BTreeSet<_> =
-        before.networks.iter().chain(view.networks.iter()).map(|(id, _)| *id).collect();
     for id in view.secrets.differences(&before.secrets) {
         let secret = view.secrets.get(id).filter(|it| certificate::is_needed_by_proxy(it));
         set(&mut index.proxy_secrets, *id, secret.map(|it| Secret::clone(it)));
@@ -114,15 +114,33 @@ pub fn all(view: &View, previous: Option<&EndpointIndex>) -> EndpointIndex {
     if index.traefik() != traefik {
         touched = all_services(view, &before);
     }
+    update_sets(&mut index, &before, touched);
+    index
+}
+
+/// Recomputes the endpoint sets of the services that may have changed since an earlier state snapshot.
+fn update_sets(index: &mut EndpointIndex, before: &View, mut touched: BTreeSet<ServiceId>) {
+    let view = &index.view.clone();
+    let networks: BTreeSet<_> =
+        before.networks.iter().chain(view.networks.iter()).map(|(id, _)| *id).collect();
+    // The shares of a service's calls depend on the specs of its canaries and of the services in its split.
+    let version = |view: &View, id| view.service(id).map(|it| (it.current, it.removing));
+    if touched.iter().any(|id| version(view, *id) != version(before, *id)) {
+        touched.extend(&index.with_proxied_calls);
+    }
     for service in touched {
         let sets = view.service(service).map(|it| sets_of(view, it, index.traefik()));
         let sets = sets.unwrap_or_default();
+        if sets.iter().any(|it| it.traffic.is_some()) {
+            index.with_proxied_calls.insert(service);
+        } else {
+            index.with_proxied_calls.remove(&service);
+        }
         let mut sets: BTreeMap<_, _> = sets.into_iter().map(|it| (it.network, it)).collect();
         for network in &networks {
             set(&mut index.sets, (*network, service), sets.remove(network));
         }
     }
-    index
 }
 
 impl EndpointIndex {
@@ -323,7 +341,7 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
     }
     let set = |on: (NetworkId, Vec<Endpoint>)| {
         let mut set = endpoint_set(view, service, spec, on);
-        if view.resolve_canary(spec).is_ok() {
+        if view.resolve_canary(spec).is_ok() && !view.is_canary_without_routes(spec) {
             set.routes = view.route_table_labels(version, traefik);
         }
         add_proxy_settings(view, &mut set.routes);
@@ -388,12 +406,13 @@ fn endpoint_set(
         ports: service.published(spec),
         endpoints,
         vip: vip_of(service, network),
-        balance: BalanceAlgorithm::of(&spec.labels),
+        balance: BalanceAlgorithm::of(&spec.labels).in_kernel(),
         external_addrs: service.healthy().map(|it| it.at).collect(),
         routes: Labels::new(),
         // Specs with an invalid label are never accepted.
         port_mappings: vip_port_mappings(&spec.labels).unwrap_or_default(),
         rules: view.enforced_rules(service),
+        traffic: view.traffic_of(service),
     }
 }
 

@@ -43,6 +43,7 @@ mod route_claims;
 mod rows;
 mod rules;
 pub mod service_changes;
+mod service_traffic;
 mod stack_history;
 pub mod subnets;
 pub mod topology;

@@ -119,6 +119,8 @@ export interface Link {
   From?: string | null;
   To: string;
   Count: number;
+  /** The calls that went through the reverse proxy. */
+  LastMinute?: { Requests: number; Errors: number; P50Microseconds: number; P95Microseconds: number };
 }
 
 /** The response of `GET /x/v1/usage`. */

@@ -14,6 +14,7 @@ mod network;
 pub mod object;
 pub(crate) mod parts;
 mod service;
+mod service_traffic;
 mod stack;
 mod task;
 mod usage;

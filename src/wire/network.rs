@@ -18,7 +18,7 @@ use crate::domain::service::{EndpointMode, PortConfig, Protocol};
 use crate::domain::{Network, NetworkId, NetworkNode, NodeId, ServiceId, TaskId};
 
 numbered!(EndpointMode { Vip = 0, Dnsrr = 1 });
-numbered!(BalanceAlgorithm { RoundRobin = 0, SourceAddress = 1 });
+numbered!(BalanceAlgorithm { RoundRobin = 0, SourceAddress = 1, LeastConnections = 2 });
 
 /// An IPv6 address that may be absent (empty).
 fn ipv6_opt(field: &'static str, bytes: &[u8]) -> Result<Option<Ipv6Addr>, DecodeError> {
@@ -193,6 +193,7 @@ impl From<&EndpointSet> for types::EndpointSet {
             routes: it.routes.clone().into_iter().collect(),
             led: it.port_mappings.iter().map(encode_port_mapping).collect(),
             rules: it.rules.iter().map(ToString::to_string).collect(),
+            traffic: it.traffic.as_ref().map(Into::into),
         }
     }
 }
@@ -221,6 +222,7 @@ impl TryFrom<types::EndpointSet> for EndpointSet {
                 .map(|port| ((port.protocol, port.published_port), port.target_port))
                 .collect(),
             rules: parse_all("rules", &it.rules)?,
+            traffic: it.traffic.map(TryInto::try_into).transpose()?,
         })
     }
 }

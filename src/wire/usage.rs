@@ -51,6 +51,7 @@ impl From<&NodeUsage> for types::NodeUsage {
             bills: it.service_totals.iter().map(types::Bill::from).collect(),
             links: it.links.iter().map(link).collect(),
             routes: it.routes.iter().map(route).collect(),
+            calls: it.calls.iter().map(encode_calls).collect(),
             refused: it.refused.iter().map(refusal).collect(),
             service_requests: it.service_requests.iter().map(service_requests).collect(),
             series: it.series.iter().map(types::UsagePoint::from).collect(),
@@ -122,6 +123,20 @@ fn route(((route, service), it): (&(String, String), &RouteTraffic)) -> types::R
     }
 }
 
+fn encode_calls(
+    ((caller, service), counts): (&(String, String), &RequestCounts),
+) -> types::ServiceCalls {
+    types::ServiceCalls {
+        caller: caller.clone(),
+        service: service.clone(),
+        counts: Some(counts.into()),
+    }
+}
+
+fn decode_calls(it: types::ServiceCalls) -> ((String, String), RequestCounts) {
+    ((it.caller, it.service), it.counts.unwrap_or_default().into())
+}
+
 fn refusal(((from, to), count): (&(String, String), &u64)) -> types::Refusal {
     types::Refusal { from: from.clone(), to: to.clone(), count: *count }
 }
@@ -188,6 +203,7 @@ impl TryFrom<types::NodeUsage> for NodeUsage {
             service_totals: it.bills.into_iter().map(UsageTotals::from).collect(),
             links: it.links.into_iter().map(link).collect::<Result<_, DecodeError>>()?,
             routes: it.routes.into_iter().map(traffic).collect(),
+            calls: it.calls.into_iter().map(decode_calls).collect(),
             refused: it.refused.into_iter().map(|it| ((it.from, it.to), it.count)).collect(),
             task_versions,
             service_requests: service_requests.collect::<Result<_, DecodeError>>()?,

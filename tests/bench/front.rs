@@ -1,10 +1,11 @@
 //! Compares the reverse proxy with HAProxy, nginx and Traefik: `cargo bench --bench front`.
 //!
 //! Each proxy in turn forwards the same `h2load` requests to the same backend, on loopback. Proxies that are not
-//! installed are skipped. `SWARM_BIN` selects another build of ours.
+//! installed are skipped. `SWARM_BIN` selects another build of ours. The argument `between-services` runs only the
+//! case of calls between services.
 //!
-//! Goals: per request, at most 1.25 times HAProxy's CPU time and a third of Traefik's, also with TLS, with HTTP/2 and
-//! with 1,000 routes; at half load, a 99th percentile no worse than HAProxy's; for bodies of any size, a constant time
+//! Goals: per request, at most 1.25 times HAProxy's CPU time and a third of Traefik's, also with TLS, with HTTP/2, with
+//! 1,000 routes and between services; at half load, a 99th percentile no worse than HAProxy's; for bodies of any size, a constant time
 //! per byte and no additional memory.
 #![expect(
     clippy::unwrap_used,
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, SysconfVar, sysconf};
+use swarm::domain::network::traffic::RequestPolicy;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -140,7 +142,8 @@ fn free_ports() -> [u16; 2] {
     [listen(), listen()].map(|it| it.local_addr().unwrap().port())
 }
 
-fn swarm(task: u16, dir: &Path) -> Proxy {
+/// Starts our proxy with the commands that `configure` returns for its HTTP port.
+fn start_swarm(configure: impl FnOnce(u16) -> Vec<serde_json::Value>) -> Proxy {
     let listen = || std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let (http, https) = (listen(), listen());
     let ports = [&http, &https].map(|it| it.local_addr().unwrap().port());
@@ -154,6 +157,37 @@ fn swarm(task: u16, dir: &Path) -> Proxy {
         .stderr(OwnedFd::from(https));
     let child = command.process_group(0).spawn().unwrap();
     drop(command);
+    for order in configure(ports[0]).into_iter().chain([serde_json::json!("Begin")]) {
+        writeln!(ours, "{order}").unwrap();
+    }
+    let mut ready = String::new();
+    BufReader::new(&ours).read_line(&mut ready).unwrap();
+    assert_eq!(ready.trim(), "\"Ready\"");
+    Proxy { name: "swarm", ports, child, _agent: Some(ours) }
+}
+
+/// Starts our proxy for calls between services. Its own HTTP address stands for the virtual IP of one of them.
+fn swarm_between_services(task: u16) -> Proxy {
+    start_swarm(|http| {
+        let service = |number: usize| {
+            let vip =
+                Ipv4Addr::from(u32::from(Ipv4Addr::LOCALHOST) + u32::try_from(number).unwrap());
+            let name = format!("service-{number}");
+            let tasks =
+                [serde_json::json!({"id": name, "addr": "127.0.0.1", "port": task, "weight": 1})];
+            let port = serde_json::json!({
+                "service": name, "vips": [vip], "port": http, "protocol": "Http", "policy": RequestPolicy::default(),
+                "callers": {"127.0.0.1": "web"}, "expects_tasks": true,
+                "backends": [{"service": name, "share": 1_000_000, "tasks": tasks}],
+            });
+            (name, port)
+        };
+        let ports: serde_json::Map<_, _> = (0..ROUTES).map(service).collect();
+        vec![serde_json::json!({"ServicePorts": ports})]
+    })
+}
+
+fn swarm(task: u16, dir: &Path) -> Proxy {
     let route = |number: usize| {
         serde_json::json!({
             "name": format!("site-{number}"), "service": "web", "pool": "web", "priority": 1, "http": true, "https": true,
@@ -166,18 +200,12 @@ fn swarm(task: u16, dir: &Path) -> Proxy {
     let tasks = [serde_json::json!({"id": "task", "addr": "127.0.0.1", "port": task, "weight": 1})];
     let routes: Vec<_> = (0..ROUTES).map(route).collect();
     let pem = std::fs::read_to_string(dir.join("tls.pem")).unwrap();
-    for order in [
+    let orders = vec![
         serde_json::json!({"Routes": {"routes": routes, "pools": {"web": pool}, "notes": []}}),
         serde_json::json!({"Tasks": {"service": "web", "tasks": tasks}}),
         serde_json::json!({"Certificates": [{"chain": pem, "key": pem}]}),
-        serde_json::json!("Begin"),
-    ] {
-        writeln!(ours, "{order}").unwrap();
-    }
-    let mut ready = String::new();
-    BufReader::new(&ours).read_line(&mut ready).unwrap();
-    assert_eq!(ready.trim(), "\"Ready\"");
-    Proxy { name: "swarm", ports, child, _agent: Some(ours) }
+    ];
+    start_swarm(|_| orders)
 }
 
 fn haproxy(task: u16, dir: &Path) -> Option<Proxy> {
@@ -340,6 +368,25 @@ fn costs(proxies: &[Proxy]) -> f64 {
     rate
 }
 
+/// Compares the processor time for a call between services with that of another proxy for a plain request.
+fn costs_between_services(other: &Proxy, own: &Proxy) {
+    let mut costs = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        for (proxy, costs) in [other, own].into_iter().zip(&mut costs) {
+            let before = proxy.cpu_time();
+            let answers = f64::from(proxy.load(0, &["-D", &WINDOW.to_string()]));
+            costs.push((proxy.cpu_time() - before) / answers * 1e6);
+        }
+    }
+    let [other_cost, own_cost] = costs.clone().map(median);
+    println!("\n| processor time for a call between services | {} | {} |", other.name, own.name);
+    println!("|---|---:|---:|");
+    println!(
+        "| HTTP/1.1 | {other_cost:.0} µs | {own_cost:.0} µs ({:.2}) |",
+        ratio(&costs[1], &costs[0])
+    );
+}
+
 /// Measures the latency of requests at a constant rate.
 fn latencies(proxies: &[Proxy], rate: f64, dir: &Path) {
     println!("\n| {rate:.0} requests a second | median | 99th percentile |\n|---|---:|---:|");
@@ -416,9 +463,14 @@ async fn main() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
+    let between_services = || costs_between_services(&proxies[0], &swarm_between_services(task));
+    if std::env::args().any(|it| it == "between-services") {
+        return tokio::task::block_in_place(between_services);
+    }
     // Traefik listens before it has read its routes.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let rate = tokio::task::block_in_place(|| costs(&proxies));
+    tokio::task::block_in_place(between_services);
     tokio::task::block_in_place(|| latencies(&proxies, rate / 2.0, dir.path()));
     bodies(&proxies).await;
 }

@@ -138,6 +138,7 @@ impl ClusterSize {
                 routes: swarm::domain::Labels::new(),
                 port_mappings: std::collections::BTreeMap::new(),
                 not_ready_names: Vec::new(),
+                traffic: None,
                 rules: Vec::new(),
             })));
         }

@@ -61,6 +61,7 @@ mod remote;
 mod rotation;
 mod secret_leaks;
 mod segments;
+mod service_traffic;
 #[path = "../support/skip.rs"]
 mod skip;
 mod ssh_hosts;

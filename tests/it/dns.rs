@@ -63,6 +63,7 @@ fn set(tasks: u16) -> Arc<AssignmentSet> {
         routes: swarm::domain::Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
+        traffic: None,
         rules: Vec::new(),
     })));
     Arc::new(set)

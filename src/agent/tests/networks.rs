@@ -153,6 +153,7 @@ async fn endpoints_reach_the_journal_after_a_failed_write() {
         routes: Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
+        traffic: None,
         rules: Vec::new(),
     })));
     let mut life = world.start().await;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::routes::TrafficDelta;
 use crate::domain::node::usage::series::RequestCounts;
 use crate::domain::node::usage::{NodeUsage, ProxyTraffic};
 use crate::domain::route::RouteTable;
@@ -34,13 +35,18 @@ impl RecentReadings {
         assignments: &AssignmentSet,
     ) -> BTreeMap<ServiceId, RequestCounts> {
         let before = std::mem::replace(&mut self.counted, traffic);
-        let routed = assignments.endpoints.values().filter(|set| !set.routes.is_empty());
+        let routed = assignments.reverse_proxy_backends();
         let ids: BTreeMap<&str, ServiceId> = routed.map(|it| (&*it.name, it.service)).collect();
         let owners: BTreeMap<&str, &str> =
             table.routes.iter().map(|it| (&*it.name, &*it.service)).collect();
         let mut sums: BTreeMap<ServiceId, RequestCounts> = BTreeMap::new();
-        for (key, total) in &self.counted.routes {
-            let new = total.delta_since(&before.routes.get(key).copied().unwrap_or_default());
+        let TrafficDelta { routes, calls } = TrafficDelta::between(&before, &self.counted);
+        for ((_, service), counts) in &calls {
+            if let Some(id) = ids.get(service.as_str()) {
+                sums.entry(*id).or_default().add(counts);
+            }
+        }
+        for (key, new) in routes {
             let (route, responder) = (key.0.as_str(), key.1.as_str());
             let (service, counts) = if responder.is_empty() {
                 (owners.get(route).copied(), RequestCounts::unanswered(&new))

@@ -1,9 +1,10 @@
-//! Computes the reverse proxy's requests per route in the last minute, from its cumulative counters.
+//! Computes the reverse proxy's requests per route and per caller in the last minute, from its cumulative counters.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::domain::node::usage::series::RequestCounts;
 use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
 use crate::env::Instant;
 
@@ -19,26 +20,48 @@ pub(super) struct RouteTrafficWindow {
 }
 
 impl RouteTrafficWindow {
-    /// Records a snapshot, and returns the traffic of each route in the last minute.
-    pub(super) fn update(
-        &mut self,
-        count: Arc<ProxyTraffic>,
-        now: Instant,
-    ) -> BTreeMap<(String, String), RouteTraffic> {
+    /// Records a snapshot, and returns the traffic of each route and of each caller in the last minute.
+    pub(super) fn update(&mut self, count: Arc<ProxyTraffic>, now: Instant) -> TrafficDelta {
         // The newest snapshot that is older than the window stays, so that the result covers the whole window.
         while self.counts.get(1).is_some_and(|(at, _)| now.since(*at) >= WINDOW) {
             self.counts.pop_front();
         }
         let nothing = ProxyTraffic::default();
         let before = self.counts.front().map_or(&nothing, |(_, count)| count);
-        let more = count.routes.iter().map(|(route, traffic)| {
-            let before = before.routes.get(route).copied().unwrap_or_default();
-            (route.clone(), traffic.delta_since(&before))
-        });
-        let more = more.filter(|(_, traffic)| traffic.requests() > 0).collect();
+        let delta = TrafficDelta::between(before, &count);
         if self.counts.back().is_none_or(|(at, _)| now.since(*at) >= SNAPSHOT_INTERVAL) {
             self.counts.push_back((now, count));
         }
-        more
+        delta
     }
+}
+
+/// The requests that the reverse proxy has handled between two snapshots of its counters.
+#[derive(Debug)]
+pub(super) struct TrafficDelta {
+    /// The requests by route and responding service.
+    pub(super) routes: BTreeMap<(String, String), RouteTraffic>,
+    /// The calls by calling service and responding service.
+    pub(super) calls: BTreeMap<(String, String), RequestCounts>,
+}
+
+impl TrafficDelta {
+    pub(super) fn between(before: &ProxyTraffic, after: &ProxyTraffic) -> Self {
+        let calls = growth(&before.calls, &after.calls).into_iter();
+        Self {
+            routes: growth(&before.routes, &after.routes),
+            calls: calls.map(|(ends, it)| (ends, RequestCounts::answered(&it))).collect(),
+        }
+    }
+}
+
+/// Subtracts earlier counters from later ones, and leaves out those without new requests.
+fn growth(
+    before: &BTreeMap<(String, String), RouteTraffic>,
+    after: &BTreeMap<(String, String), RouteTraffic>,
+) -> BTreeMap<(String, String), RouteTraffic> {
+    let more = after.iter().map(|(key, traffic)| {
+        (key.clone(), traffic.delta_since(&before.get(key).copied().unwrap_or_default()))
+    });
+    more.filter(|(_, traffic)| traffic.requests() > 0).collect()
 }

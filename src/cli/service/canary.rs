@@ -10,6 +10,7 @@ use crate::client::follow::AwaitedServiceChange;
 use crate::client::is_not_found;
 use crate::client::reply::ApiService;
 use crate::domain::ServiceSpec;
+use crate::domain::network::traffic::TrafficSettings;
 use crate::domain::route::canary::percent;
 use crate::domain::route::has_routing_labels;
 use crate::values::UsageError;
@@ -63,9 +64,10 @@ pub(super) fn spec(
     next: &ServiceSpec,
     share: u32,
 ) -> anyhow::Result<ServiceSpec> {
-    if !has_routing_labels(&service.labels) {
+    let has_proxied_calls = matches!(TrafficSettings::of(&service.labels), Ok(Some(_)));
+    if !has_routing_labels(&service.labels) && !has_proxied_calls {
         let text = "--canary splits the traffic of a route, but the service has none: add one with \
-             --route-add";
+             --route-add, or use --traffic-http-add to split the calls of other services";
         bail!(UsageError(text.to_owned()));
     }
     let Some(replicas) = service.replicas() else {

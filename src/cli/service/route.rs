@@ -1,9 +1,10 @@
 //! The `--route` flags, which write the labels that make the reverse proxy route HTTP requests on ports 80 and 443 to a
-//! service.
+//! service, and the `--traffic-http` flags for the requests of other services.
 
 use clap::Args;
 
 use crate::domain::Labels;
+use crate::domain::network::traffic::{edit_http_ports, has_http_port};
 use crate::domain::route::RouteAddress;
 use crate::domain::route::writer::{edit_routes, has_route, write_route_port};
 
@@ -17,6 +18,9 @@ pub(super) struct RouteFlags {
     /// Container port for --route (default: the only port that is published, or that the container listens on)
     #[arg(long, value_name = "PORT", value_parser = port)]
     route_port: Option<u16>,
+    /// Balance each HTTP request that other services send to this port, with retries and metrics
+    #[arg(long, value_name = "PORT", value_parser = port)]
+    traffic_http: Vec<u16>,
 }
 
 /// The route flags of `service update`.
@@ -31,6 +35,12 @@ pub(super) struct RouteEditFlags {
     /// Container port for the service's routes
     #[arg(long, value_name = "PORT", value_parser = port)]
     route_port: Option<u16>,
+    /// Balance each HTTP request that other services send to this port, with retries and metrics
+    #[arg(long, value_name = "PORT", value_parser = port)]
+    traffic_http_add: Vec<u16>,
+    /// Balance the calls of other services to this port by connection again
+    #[arg(long, value_name = "PORT", value_parser = port)]
+    traffic_http_rm: Vec<u16>,
 }
 
 /// Parses a container port number.
@@ -42,17 +52,25 @@ fn port(text: &str) -> Result<u16, String> {
 impl RouteFlags {
     pub(super) fn apply(&self, labels: &mut Labels) {
         edit(labels, &self.route, &[], self.route_port);
+        edit_http_ports(labels, &self.traffic_http, &[]);
     }
 }
 
 impl RouteEditFlags {
     pub(super) fn apply(&self, labels: &mut Labels) {
         edit(labels, &self.route_add, &self.route_rm, self.route_port);
+        edit_http_ports(labels, &self.traffic_http_add, &self.traffic_http_rm);
     }
 
     /// Returns the `--route-rm` values that match none of the routes in the service's labels.
     pub(super) fn absent(&self, labels: &Labels) -> Vec<String> {
         let absent = self.route_rm.iter().filter(|route| !has_route(labels, route));
+        absent.map(ToString::to_string).collect()
+    }
+
+    /// Returns the `--traffic-http-rm` values that are not among the HTTP ports in the service's labels.
+    pub(super) fn absent_http_ports(&self, labels: &Labels) -> Vec<String> {
+        let absent = self.traffic_http_rm.iter().filter(|port| !has_http_port(labels, **port));
         absent.map(ToString::to_string).collect()
     }
 }

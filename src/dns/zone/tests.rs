@@ -111,6 +111,7 @@ pub(in crate::dns) fn set() -> AssignmentSet {
             routes: crate::domain::Labels::new(),
             port_mappings: std::collections::BTreeMap::new(),
             not_ready_names: Vec::new(),
+            traffic: None,
             rules: Vec::new(),
         })));
     };

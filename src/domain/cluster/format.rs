@@ -124,6 +124,8 @@ impl Format {
     pub const DASHBOARD_ROUTE: Self = Self(5);
     /// The first data format version in which nodes report their devices, and tasks record those that they are assigned.
     pub const DEVICE_ASSIGNMENTS: Self = Self(5);
+    /// The first data format version whose managers tell the nodes which calls between services to proxy.
+    pub const SERVICE_TRAFFIC: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 

@@ -15,6 +15,7 @@ pub use rules::{
 pub use table::*;
 pub use warnings::suggestion;
 
+use super::network::endpoint::BalanceAlgorithm;
 use super::service::job_times::has_extended_syntax;
 use super::text::duration::is_unreadable_before_format_5;
 use super::{Format, Labels, ServiceSpec};
@@ -85,7 +86,12 @@ impl ServiceSpec {
             format: Format::EXTENDED_SCHEDULES,
             feature: "schedules with ? or @every",
         });
-        of_families.chain(of_durations).chain(of_schedule)
+        let is_proxied = BalanceAlgorithm::of(&self.labels) == BalanceAlgorithm::LeastConnections;
+        let of_balance = is_proxied.then_some(DataFormatRequirement {
+            format: Format::SERVICE_TRAFFIC,
+            feature: "services that balance by least connections",
+        });
+        of_families.chain(of_durations).chain(of_schedule).chain(of_balance)
     }
 
     /// The data format version that a node's agent must support to act on the service's labels.

@@ -235,7 +235,11 @@ proptest! {
 fn enumerations_and_switches_round_trip() {
     let mode = Mode::Replicated { replicas: Some(1) };
     let mut spec = ServiceSpec { mode, ..ServiceSpec::default() };
-    for algorithm in [BalanceAlgorithm::SourceAddress, BalanceAlgorithm::RoundRobin] {
+    for algorithm in [
+        BalanceAlgorithm::SourceAddress,
+        BalanceAlgorithm::LeastConnections,
+        BalanceAlgorithm::RoundRobin,
+    ] {
         algorithm.write(&mut spec.labels);
         assert_eq!(BalanceAlgorithm::validate(&spec.labels), Ok(()));
         assert_eq!(BalanceAlgorithm::of(&spec.labels), algorithm);

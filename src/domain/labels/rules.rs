@@ -1,6 +1,6 @@
 //! The rules of each label family. No `match` here has a wildcard arm, so a new family must be added to every rule.
 
-use super::{LabelFamily, SCHEDULE_DEADLINE, TIMEOUT};
+use super::{LabelFamily, SCHEDULE_DEADLINE, TIMEOUT, TRAFFIC_EJECTION_TIME, TRAFFIC_TIMEOUT};
 use crate::domain::access::swarm_api;
 use crate::domain::backup::plan::BackupPlan;
 use crate::domain::cluster::ClusterSpec;
@@ -9,6 +9,7 @@ use crate::domain::container::probe::Probes;
 use crate::domain::network::endpoint::{BalanceAlgorithm, vip_port_mappings};
 use crate::domain::network::not_ready_names;
 use crate::domain::network::rule::rules_from_labels;
+use crate::domain::network::traffic::TrafficSettings;
 use crate::domain::service::disruption::DisruptionBudget;
 use crate::domain::service::job::JobSchedule;
 use crate::domain::service::placement::labels::{PlacementLabels, PlacementStrategy};
@@ -133,7 +134,8 @@ impl LabelFamily {
             | Self::Stateful
             | Self::Stopped
             | Self::Timeout
-            | Self::Tolerate => &[LabelTarget::Service],
+            | Self::Tolerate
+            | Self::Traffic => &[LabelTarget::Service],
         }
     }
 
@@ -179,6 +181,7 @@ impl LabelFamily {
             | Self::Stateful
             | Self::Stopped
             | Self::Timeout
+            | Self::Traffic
             | Self::Writable => LabelPermission::Deployer,
         }
     }
@@ -206,6 +209,7 @@ impl LabelFamily {
             Self::Spread => SpreadConstraint::all_of(spec).map(drop),
             Self::Stateful => ReplicaOrderingPolicy::of(spec).map(drop),
             Self::Timeout => spec.time_limit().map(drop),
+            Self::Traffic => TrafficSettings::validate(spec),
             // `app::admit` validates these labels, because it must accept invalid values that the service already has.
             Self::Data | Self::Route => Ok(()),
             // Every value is accepted.
@@ -274,6 +278,7 @@ impl LabelFamily {
             | Self::Taint
             | Self::Timeout
             | Self::Tolerate
+            | Self::Traffic
             | Self::Writable => Ok(()),
         }
     }
@@ -331,6 +336,7 @@ impl LabelFamily {
             | Self::Taint
             | Self::Timeout
             | Self::Tolerate
+            | Self::Traffic
             | Self::Writable => TaskReplacementOnLabelChange::Never,
         }
     }
@@ -343,6 +349,7 @@ impl LabelFamily {
             Self::Api => (Format::ACCESS, "containers with access to the swarm API"),
             Self::NetworkRules => (Format::NETWORK_RULES, "network policies"),
             Self::Schedule => (Format::SCHEDULES, "cron jobs"),
+            Self::Traffic => (Format::SERVICE_TRAFFIC, "settings for traffic between services"),
             Self::Acme
             | Self::Backup
             | Self::Balance
@@ -398,6 +405,7 @@ impl LabelFamily {
             Self::Probe => Probes::duration_labels().collect(),
             Self::Schedule => vec![SCHEDULE_DEADLINE.to_owned()],
             Self::Timeout => vec![TIMEOUT.to_owned()],
+            Self::Traffic => vec![TRAFFIC_EJECTION_TIME.to_owned(), TRAFFIC_TIMEOUT.to_owned()],
             Self::Acme
             | Self::Api
             | Self::Balance
@@ -479,6 +487,7 @@ impl LabelFamily {
             | Self::Stopped
             | Self::Taint
             | Self::Tolerate
+            | Self::Traffic
             | Self::Writable => Format::FIRST,
         }
     }

@@ -83,7 +83,7 @@ label_table! {
         BACKUP_TO = "swarm.backup.to": "The destination: a directory on the node, or `s3://BUCKET/PREFIX`.",
     }
     Balance "swarm.balance" {
-        BALANCE = "swarm.balance": "Load balancing: `round-robin` (default), or `source` for affinity by client address.",
+        BALANCE = "swarm.balance": "Load balancing: `round-robin` (default), `source` for affinity by client address, or `least-connections` for TCP connections from other services.",
     }
     Builder "swarm.builder" {
         BUILDER = "swarm.builder": "`true`: this node builds the images of stacks that follow a git repository; `offline`: it does so without a network.",
@@ -225,6 +225,15 @@ label_table! {
     }
     Tolerate "swarm.tolerate" {
         TOLERATE = "swarm.tolerate": "The taints that the service tolerates, separated by commas.",
+    }
+    Traffic "swarm.traffic" {
+        TRAFFIC_EJECTION_TIME = "swarm.traffic.ejection-time": "How long the circuit breaker first ejects a failing task; default `10s`.",
+        TRAFFIC_HTTP = "swarm.traffic.http": "The HTTP ports of the virtual IP, separated by spaces or commas. The caller's node balances each request to them.",
+        TRAFFIC_MAX_FAILURES = "swarm.traffic.max-failures": "The number of consecutive failures that eject a task; default 5, and 0 ejects none.",
+        TRAFFIC_MAX_REQUESTS = "swarm.traffic.max-requests": "The limit of concurrent requests or connections from one node to one task; default 1024.",
+        TRAFFIC_RETRIES = "swarm.traffic.retries": "How often an idempotent request without a response is retried; default 2.",
+        TRAFFIC_SPLIT = "swarm.traffic.split": "The services of the stack that respond to the service's calls, with their weights, such as `v1=90 v2=10`.",
+        TRAFFIC_TIMEOUT = "swarm.traffic.timeout": "How long a task may take to begin its response to another service; default `5m`.",
     }
     Writable "swarm.writable" {
         WRITABLE = "swarm.writable": "Makes a new volume writable for all users. The value is the id of the group that owns it, or `0`.",

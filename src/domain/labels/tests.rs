@@ -54,6 +54,8 @@ fn labels_require_a_format_of_managers_and_agents() {
     assert_eq!(formats(json!({ROUTE: "shop.test", "team": "a"})), (1, 1));
     assert_eq!(formats(json!({SCHEDULE: "@daily"})), (4, 1));
     assert_eq!(formats(json!({PROBE_READINESS: "tcp://:80"})), (1, 4));
+    assert_eq!(formats(json!({TRAFFIC_HTTP: "80"})), (5, 1));
+    assert_eq!(formats(json!({BALANCE: "least-connections"})), (5, 1));
     assert_eq!(formats(json!({API: "viewer"})), (4, 4));
     assert_eq!(formats(json!({API: "engine"})), (1, 4));
 }

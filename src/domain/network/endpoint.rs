@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use super::rule::NetworkRule;
+use super::traffic::ServiceTraffic;
 use crate::domain::service::{EndpointMode, PortConfig, Protocol};
 use crate::domain::task::Slot;
 use crate::domain::{Labels, NetworkId, NodeId, ServiceId, TaskId};
@@ -41,6 +42,8 @@ pub struct EndpointSet {
     pub port_mappings: VipPortMappings,
     /// The service's network policy rules.
     pub rules: Vec<NetworkRule>,
+    /// How the reverse proxy forwards calls from other services; absent if they do not go through it.
+    pub traffic: Option<ServiceTraffic>,
 }
 
 /// Maps ports of a service's virtual IP to different container ports.
@@ -132,6 +135,9 @@ pub enum BalanceAlgorithm {
     RoundRobin,
     /// The same task for the same client address, as long as the service's tasks stay the same.
     SourceAddress,
+    /// The task with the fewest connections from the caller's node. The reverse proxy does this for TCP connections from
+    /// other services; all other connections go to each task in turn.
+    LeastConnections,
 }
 
 impl BalanceAlgorithm {
@@ -144,6 +150,7 @@ impl BalanceAlgorithm {
         match text {
             "round-robin" => Some(Self::RoundRobin),
             "source" => Some(Self::SourceAddress),
+            "least-connections" => Some(Self::LeastConnections),
             _ => None,
         }
     }
@@ -153,6 +160,15 @@ impl BalanceAlgorithm {
         match self {
             Self::RoundRobin => "round-robin",
             Self::SourceAddress => "source",
+            Self::LeastConnections => "least-connections",
+        }
+    }
+
+    /// The algorithm for the connections that nftables balances. Agents of all releases know it.
+    pub(crate) const fn in_kernel(self) -> Self {
+        match self {
+            Self::RoundRobin | Self::LeastConnections => Self::RoundRobin,
+            Self::SourceAddress => Self::SourceAddress,
         }
     }
 
@@ -164,7 +180,10 @@ impl BalanceAlgorithm {
     /// Validates the service label that selects the load-balancing algorithm, if the label is set.
     pub(crate) fn validate(labels: &Labels) -> Result<(), String> {
         if labels.get(Self::LABEL).is_some_and(|text| Self::parse(text).is_none()) {
-            return Err(format!("the label {} must be round-robin or source", Self::LABEL));
+            return Err(format!(
+                "the label {} must be round-robin, source or least-connections",
+                Self::LABEL
+            ));
         }
         Ok(())
     }
@@ -237,7 +256,8 @@ impl EndpointSet {
             && self.external_addrs == next.external_addrs
             && self.routes == next.routes
             && self.port_mappings == next.port_mappings
-            && self.rules == next.rules;
+            && self.rules == next.rules
+            && self.traffic == next.traffic;
         if !is_same {
             return None;
         }

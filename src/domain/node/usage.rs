@@ -95,6 +95,9 @@ pub struct NodeUsage {
     pub links: BTreeMap<(Option<ServiceId>, ServiceId), u64>,
     /// The requests that the node's reverse proxy served in the last minute, by route and service.
     pub routes: BTreeMap<(String, String), RouteTraffic>,
+    /// The calls that the node's reverse proxy forwarded in the last minute, by the names of the calling service and of
+    /// the responding service.
+    pub calls: BTreeMap<(String, String), RequestCounts>,
     /// The packets that the network policy denied on the node in the last hour, by source and destination.
     pub refused: BTreeMap<(String, String), u64>,
     /// The service and spec version of each task. Nodes keep them in their history, which outlasts the tasks' records.
@@ -160,6 +163,8 @@ impl RouteTraffic {
 pub struct ProxyTraffic {
     /// The metrics by route name and service name.
     pub routes: BTreeMap<(String, String), RouteTraffic>,
+    /// The metrics of calls between services, by the names of the calling service and of the responding service.
+    pub calls: BTreeMap<(String, String), RouteTraffic>,
     /// The number of requests that tasks have served, by service name.
     pub services: BTreeMap<String, u64>,
 }

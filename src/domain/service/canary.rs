@@ -7,6 +7,7 @@
 use super::autoscale::Autoscale;
 use super::{Mode, ServiceSpec};
 use crate::domain::access::stack_of;
+use crate::domain::labels::TRAFFIC_SPLIT;
 use crate::domain::route::ROUTE;
 use crate::domain::route::canary::Canary;
 
@@ -44,13 +45,14 @@ impl ServiceSpec {
     }
 
     /// Turns the spec of a service's new version into that of its managed canary, which gets `percent` of the traffic and
-    /// of the service's `replicas`. The canary publishes no ports and has no routes of its own.
+    /// of the service's `replicas`. The canary publishes no ports and has no routes or traffic split of its own.
     pub(crate) fn into_managed_canary(mut self, percent: u32, replicas: u64) -> Self {
         let name = self.managed_canary_name();
         let canary = Canary { of: std::mem::replace(&mut self.name, name), percent };
         self.labels.retain(|label, _| {
             !label.starts_with(ROUTE) && !label.to_ascii_lowercase().starts_with("traefik.")
         });
+        self.labels.remove(TRAFFIC_SPLIT);
         canary.write(&mut self.labels);
         self.mode = Mode::Replicated { replicas: Some(canary.share_of(replicas)) };
         if let Some(endpoint) = &mut self.endpoint_spec {

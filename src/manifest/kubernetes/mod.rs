@@ -11,6 +11,7 @@ mod env;
 mod external_endpoints;
 mod hook;
 mod indexed_job;
+mod istio;
 mod kustomize;
 mod lifecycle;
 mod load;
@@ -97,6 +98,7 @@ pub(super) fn stack(documents: &[YamlNode], name: &str, log: &Diagnostics) -> St
     disruption::apply_all(&objects, &mut workloads);
     let names = service::apply_all(&objects, &mut workloads, &store);
     route::apply_all(&objects, &names, &mut workloads, &store);
+    istio::apply_all(&objects, &names, &mut workloads);
     let scalers = objects.iter().filter(|object| object.kind == "HorizontalPodAutoscaler");
     scalers.for_each(|object| scale::apply(object, &mut workloads));
     let allowed = policy::rules(&objects, &workloads);

@@ -38,6 +38,30 @@ struct ServicePort {
     protocol: Protocol,
     /// The port that is published on all nodes, if any.
     published: Option<u16>,
+    application_protocol: ApplicationProtocol,
+}
+
+/// What a port of a Service carries, as Istio reads it from `appProtocol` or else from the prefix of the port's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ApplicationProtocol {
+    /// HTTP/1.1, HTTP/2 or gRPC, without TLS.
+    Http,
+    /// A protocol that the reverse proxy cannot read.
+    Opaque,
+    /// The port names no protocol that Istio knows.
+    Undeclared,
+}
+
+impl ApplicationProtocol {
+    fn named(name: &str) -> Self {
+        match name.to_ascii_lowercase().split('-').next().unwrap_or_default() {
+            "http" | "http2" | "grpc" | "kubernetes.io/h2c" | "kubernetes.io/ws" => Self::Http,
+            "https" | "tls" | "tcp" | "udp" | "mongo" | "mysql" | "redis" | "kubernetes.io/wss" => {
+                Self::Opaque
+            }
+            _ => Self::Undeclared,
+        }
+    }
 }
 
 impl ServicePort {
@@ -48,6 +72,22 @@ impl ServicePort {
 }
 
 impl KubeService {
+    /// Whether the Service selects a workload's pods.
+    pub(super) fn selects(&self, workload: &Workload<'_>) -> bool {
+        workload.matches_service_selector(&self.namespace, &self.selector)
+    }
+
+    /// Whether the Service has this TCP port.
+    pub(super) fn has_tcp_port(&self, port: u16) -> bool {
+        self.ports.iter().any(|it| it.port == port && it.protocol == Protocol::Tcp)
+    }
+
+    /// Returns the Service's TCP ports that carry an application protocol.
+    pub(super) fn tcp_ports_with(&self, protocol: ApplicationProtocol) -> Vec<u16> {
+        let tcp = self.ports.iter().filter(|it| it.protocol == Protocol::Tcp);
+        tcp.filter(|it| it.application_protocol == protocol).map(|it| it.port).collect()
+    }
+
     /// Whether the Service publishes this TCP port on all nodes.
     pub(super) fn publishes(&self, port: u16) -> bool {
         let is_it = |it: &ServicePort| it.published == Some(port) && it.protocol == Protocol::Tcp;
@@ -197,9 +237,11 @@ fn read(
         let target = item.text("targetPort").filter(|target| !matches!(target.as_str(), "" | "0"));
         item.report_unconverted(unconverted::SERVICE_PORT);
         let name = item.text("name").unwrap_or_default();
+        let declared = item.text("appProtocol");
+        let application_protocol = ApplicationProtocol::named(declared.as_ref().unwrap_or(&name));
         unused_fields::reject_unknown(&item);
         let target = target.unwrap_or_else(|| port.to_string());
-        ServicePort { name, port, target, protocol, published }
+        ServicePort { name, port, target, protocol, published, application_protocol }
     });
     KubeService {
         name: object.name.clone(),

@@ -40,7 +40,7 @@ pub(super) fn report(object: &KubeObject<'_>) {
     let (kind, shown) = (object.kind, object.display_name());
     let harmless = unconverted::KINDS.iter().map(|it| it.name);
     let mut known = SUPPORTED_KINDS.into_iter().chain(workload::KINDS).chain(harmless);
-    if known.clone().any(|it| it == kind) {
+    if known.clone().any(|it| it == kind) || super::istio::is_converted(object) {
         return;
     }
     let log = object.fields.log;

@@ -286,7 +286,6 @@ pub(in crate::manifest) const SERVICE: &[UnconvertedField] = &[
 ];
 
 pub(in crate::manifest) const SERVICE_PORT: &[UnconvertedField] = &[
-    harmless("appProtocol", "it is only a hint, and ports forward any protocol"),
     // This field is converted for the type NodePort.
     ignored_unless("nodePort", &["0"]),
 ];

@@ -5,6 +5,7 @@
 
 pub(super) mod annotations;
 pub(super) mod compose;
+pub(super) mod istio;
 pub(super) mod kubernetes;
 pub(super) mod routes;
 

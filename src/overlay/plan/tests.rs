@@ -86,6 +86,7 @@ fn set() -> AssignmentSet {
         routes: Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
+        traffic: None,
         rules: Vec::new(),
     })));
     set

@@ -52,7 +52,9 @@ impl LoadBalancedService {
     /// destination port; `None` if there are no backends.
     fn rule(&self, protocol: Option<Protocol>, port: Option<u16>) -> Option<LoadBalancingRule> {
         let backends = match self.balance {
-            BalanceAlgorithm::RoundRobin => self.backends.iter().copied().collect(),
+            BalanceAlgorithm::RoundRobin | BalanceAlgorithm::LeastConnections => {
+                self.backends.iter().copied().collect()
+            }
             BalanceAlgorithm::SourceAddress => assign_buckets(&self.backends),
         };
         let to = |backend: SocketAddrV4| match (backend.port(), port) {
@@ -123,7 +125,9 @@ impl LoadBalancingRule {
         let only = protocol.map(|it| format!("meta l4proto {} ", it.as_str())).unwrap_or_default();
         let count = backends.len();
         let pick = match balance {
-            BalanceAlgorithm::RoundRobin => format!("numgen inc mod {count}"),
+            BalanceAlgorithm::RoundRobin | BalanceAlgorithm::LeastConnections => {
+                format!("numgen inc mod {count}")
+            }
             BalanceAlgorithm::SourceAddress => {
                 format!("jhash {family} saddr mod {count} seed {SEED:#x}")
             }

@@ -191,7 +191,7 @@ fn expressions(rule: &LoadBalancingRule, map: AnonymousRuleMap<'_>) -> Vec<Vec<u
     all.push(expression("objref", &[number(1, 1), text(2, &rule.counter)]));
     let (modulus, kind) = (count(rule), 0);
     match rule.balance {
-        BalanceAlgorithm::RoundRobin => {
+        BalanceAlgorithm::RoundRobin | BalanceAlgorithm::LeastConnections => {
             let pick = [number(1, FIRST), number(2, modulus), number(3, kind), number(4, 0)];
             all.push(expression("numgen", &pick));
         }

@@ -13,7 +13,8 @@ use super::{ChainRules, RulesetFragment};
 /// The static IPv6 sets and chains of the nftables table `inet swarm`, for dual-stack networks.
 ///
 /// `output6` drops redirects, so that traffic between tasks keeps passing the host; for IPv4, a sysctl does that.
-/// `input6` rejects at once, so that clients fall back to IPv4.
+/// `input6` accepts calls to a virtual IP that were redirected to the reverse proxy. It rejects other connections at
+/// once, so that clients fall back to IPv4.
 pub(super) const FIXED: &str = "	set mygw6 { type ifname . ipv6_addr; }
 	set astray6 { type ifname . ipv6_addr; }
 	set self6 { type ipv6_addr . ipv6_addr; }
@@ -53,6 +54,7 @@ pub(super) const FIXED: &str = "	set mygw6 { type ifname . ipv6_addr; }
 	chain input6 {
 		icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept
 		iifname . ip6 daddr @mygw6 icmpv6 type echo-request accept
+		ct status dnat ct original ip6 daddr @virtual6 accept
 		reject with icmpx type admin-prohibited
 	}
 ";

@@ -94,6 +94,10 @@ impl AgentConnection {
                 self.state.set_tasks(&service, tasks, now);
                 Vec::new()
             }
+            Ok(ProxyCommand::ServicePorts(ports)) => {
+                self.state.set_service_ports(&ports, now);
+                Vec::new()
+            }
             Ok(ProxyCommand::Certificates(certificates)) => {
                 self.shared.certificates.set(&certificates)
             }

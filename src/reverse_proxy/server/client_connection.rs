@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::headers::ForwardedHeaders;
+use super::service_index::ServiceCall;
 use crate::env::{Clock, Instant};
 
 /// How often a connection's timeouts are checked.
@@ -19,7 +20,7 @@ const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout between two chunks of a request body.
 const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a connection stays open without a request.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The HTTP version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub(super) struct ConnectionInfo {
     /// Whether the connection uses TLS.
     pub(super) secure: bool,
     pub(super) http_version: HttpVersion,
+    /// The ends of the connection if the client is a task that calls a service; `None` for a client of routes.
+    pub(super) service_call: Option<ServiceCall>,
     pub(super) at: Instant,
 }
 
@@ -57,6 +60,8 @@ pub(super) struct ClientConnection {
     pub(super) client_port_and_local_ip: (u16, IpAddr),
     /// The values of the `X-Forwarded-*` headers that describe this client connection to backend tasks.
     pub(super) forwarded_headers: ForwardedHeaders,
+    /// The ends of the connection if the client is a task that calls a service; `None` for a client of routes.
+    pub(super) service_call: Option<ServiceCall>,
     /// Set when the process shuts down, so that the next response closes the connection.
     pub(super) is_draining: AtomicBool,
     /// The number of requests in flight.
@@ -93,6 +98,7 @@ impl ClientConnection {
             secure,
             client_port_and_local_ip,
             forwarded_headers,
+            service_call: connection_info.service_call,
             is_draining,
             requests,
             state,

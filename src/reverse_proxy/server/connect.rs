@@ -175,8 +175,7 @@ pub(super) async fn open(
         let stream = worker.with_timeout(CONNECT_TIMEOUT, connected).await?;
         return http_handshake(stream, http_version).await.map_err(io::Error::other);
     }
-    let stream = worker.with_timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await?;
-    let mut stream = PeerSocket::new(stream)?;
+    let mut stream = open_socket(worker, addr).await?;
     if let Some(proxy_header) = &proxy_header {
         worker.with_timeout(CONNECT_TIMEOUT, stream.write_all(proxy_header)).await?;
     }
@@ -193,6 +192,14 @@ pub(super) async fn open(
         http_handshake(stream, http_version).await
     };
     connection.map_err(io::Error::other)
+}
+
+/// Opens a TCP connection to an address of a task.
+pub(super) async fn open_socket(
+    worker: &WorkerThreadState,
+    addr: SocketAddr,
+) -> io::Result<PeerSocket> {
+    PeerSocket::new(worker.with_timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await?)
 }
 
 async fn http_handshake<S>(stream: S, http_version: HttpVersion) -> hyper::Result<BackendConnection>

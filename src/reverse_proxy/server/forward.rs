@@ -25,10 +25,13 @@ use super::lazy_futures::LazyTimer;
 use super::pages::ProxyError;
 use super::pools::{Backend, BackendChoice, BackendPool, BackendSelectionInput, InFlightRequest};
 use super::proxy_protocol;
+use super::service_index::ServiceCall;
+use super::socket::PeerSocket;
+use super::state::PoolName;
 use super::worker::WorkerThreadState;
-use crate::domain::route::{
-    BackendScheme, DEFAULT_RESPONSE_TIMEOUT, ProxyProtocolVersion, StickyCookie,
-};
+use crate::domain::network::traffic::RequestPolicy;
+use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
+use crate::domain::route::{BackendScheme, ProxyProtocolVersion, StickyCookie};
 use crate::env::Instant;
 
 /// How long a request waits for an available task.
@@ -39,8 +42,6 @@ const MAX_QUEUED_REQUESTS: usize = 1000;
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long a body is held back while waiting for the task's `100 Continue`.
 const EXPECT_CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of retries of a request that a task may already have received.
-const MAX_RETRIES: u32 = 2;
 /// The largest request body that is buffered for retries.
 const MAX_REPLAY_BODY_BYTES: u64 = 64 << 10;
 
@@ -74,8 +75,7 @@ struct SelectedBackend {
     scheme: BackendScheme,
     /// The version of the PROXY protocol header that the task expects, if any.
     proxy_protocol: Option<ProxyProtocolVersion>,
-    /// How long the task may take to send the response head.
-    response_timeout: Duration,
+    policy: RequestPolicy,
     /// The sticky session cookie to set, unless the client already has it.
     cookie: Option<HeaderValue>,
 }
@@ -101,7 +101,7 @@ pub(super) fn is_retryable(method: &Method, body: &Incoming) -> bool {
 /// be streamed for as long as `context` lives.
 pub(super) async fn forward(
     context: &mut RequestContext,
-    pool: &str,
+    pool: PoolName<'_>,
     head: &mut Parts,
 ) -> Result<Response<Incoming>, ProxyError> {
     context.worker.deposit_retry_token();
@@ -110,39 +110,34 @@ pub(super) async fn forward(
     let mut prepared = None;
     loop {
         let found = select_task(&context.worker, context.client, pool, &head.headers, &mut search);
-        let SelectedBackend { in_flight, scheme, proxy_protocol, response_timeout, cookie } =
-            found.await?;
+        let SelectedBackend { in_flight, scheme, proxy_protocol, policy, cookie } = found.await?;
         let backend = in_flight.backend();
         let http_version = match prepared {
             Some(http_version) => http_version,
-            None => *prepared.insert(prepare(head, scheme)?),
+            None => *prepared.insert(prepare(head, scheme, pool)?),
         };
         let proxy_header = proxy_protocol.map(|version| proxy_protocol_header(context, version));
         context.is_dedicated_connection = proxy_header.is_some();
         let options = ConnectOptions { scheme, http_version, proxy_header };
-        let reuse = if context.is_retryable {
+        let reuse = if context.is_retryable && policy.retries > 0 {
             ConnectionReusePolicy::AnyIdle
         } else {
             ConnectionReusePolicy::RecentlyActive
         };
         let opened = connect::get_or_connect(&context.worker, backend, options, reuse).await;
         let Ok((connection, was_reused)) = opened else {
-            backend.record_failure(context.worker.clock.instant());
+            backend.record_failure(&policy, context.worker.clock.instant());
             search.tried.push(Arc::clone(backend));
             continue;
         };
         let copy = context.is_retryable.then(|| copy_headers(&head.headers));
         let sent_at = context.worker.clock.instant();
-        match send(context, connection, head, sent_at, response_timeout).await {
+        match send(context, connection, head, sent_at, policy.timeout).await {
             SendOutcome::Response(mut response) => {
                 if let Some(cookie) = cookie {
                     response.headers_mut().append(SET_COOKIE, cookie);
                 }
-                let now = context.worker.clock.instant();
-                if let Some(connection) = &mut context.backend_connection {
-                    connection.responded_at = now;
-                }
-                backend.record_success(now.since(sent_at), now);
+                record_outcome(context, backend, &policy, response.status(), sent_at);
                 context.in_flight = Some(in_flight);
                 return Ok(response);
             }
@@ -157,11 +152,11 @@ pub(super) async fn forward(
                 retries += 1;
                 let copy = copy.filter(|_| {
                     proxy_error == ProxyError::ConnectionClosed
-                        && retries <= MAX_RETRIES
+                        && retries <= policy.retries
                         && context.worker.try_withdraw_retry()
                 });
                 let Some(copy) = copy else {
-                    backend.record_failure(context.worker.clock.instant());
+                    backend.record_failure(&policy, context.worker.clock.instant());
                     return Err(proxy_error);
                 };
                 head.headers = copy.into_iter().collect();
@@ -170,9 +165,55 @@ pub(super) async fn forward(
         // A pooled connection may simply have been closed while idle; only a failure on a new one counts against the
         // task.
         if !was_reused {
-            backend.record_failure(context.worker.clock.instant());
+            backend.record_failure(&policy, context.worker.clock.instant());
             search.tried.push(Arc::clone(backend));
         }
+    }
+}
+
+/// Records a task's response for load balancing and for the circuit breaker.
+fn record_outcome(
+    context: &mut RequestContext,
+    backend: &Backend,
+    policy: &RequestPolicy,
+    status: StatusCode,
+    sent_at: Instant,
+) {
+    let now = context.worker.clock.instant();
+    if let Some(connection) = &mut context.backend_connection {
+        connection.responded_at = now;
+    }
+    // Server errors do not count for routes, whose clients could otherwise have tasks ejected at will.
+    if context.client_connection.service_call.is_some() && status.is_server_error() {
+        backend.record_failure(policy, now);
+    } else {
+        backend.record_success(now.since(sent_at), now);
+    }
+}
+
+/// Opens a TCP connection to a task of a backend pool, and tries the other tasks if that fails.
+pub(super) async fn connect_to_task(
+    worker: &WorkerThreadState,
+    call: ServiceCall,
+    pool: PoolName<'_>,
+) -> Result<(PeerSocket, InFlightRequest), ProxyError> {
+    let (mut search, headers) = (TaskSelectionState::default(), HeaderMap::new());
+    loop {
+        let SelectedBackend { in_flight, policy, .. } =
+            select_task(worker, call.caller, pool, &headers, &mut search).await?;
+        let (backend, started_at) = (in_flight.backend(), worker.clock.instant());
+        let mut addr = backend.addr;
+        if addr.port() == 0 {
+            addr.set_port(call.destination.port());
+        }
+        let connected = connect::open_socket(worker, addr).await;
+        let now = worker.clock.instant();
+        if let Ok(socket) = connected {
+            backend.record_success(now.since(started_at), now);
+            return Ok((socket, in_flight));
+        }
+        backend.record_failure(&policy, now);
+        search.tried.push(Arc::clone(backend));
     }
 }
 
@@ -180,7 +221,7 @@ pub(super) async fn forward(
 async fn select_task(
     worker: &WorkerThreadState,
     client: IpAddr,
-    pool: &str,
+    pool: PoolName<'_>,
     request_headers: &HeaderMap,
     search: &mut TaskSelectionState,
 ) -> Result<SelectedBackend, ProxyError> {
@@ -188,7 +229,7 @@ async fn select_task(
         let now = worker.clock.instant();
         let backend_pool = {
             let snapshot = worker.shared.snapshot.load();
-            let backend_pool = snapshot.backend_pools.get(pool).ok_or(ProxyError::ScaledToZero)?;
+            let backend_pool = snapshot.pool(pool).ok_or(ProxyError::ScaledToZero)?;
             let sticky = backend_pool.pool.sticky.as_ref();
             let named = sticky.and_then(|it| cookie_of(request_headers, &it.name));
             let selection =
@@ -201,10 +242,7 @@ async fn select_task(
                     return Ok(SelectedBackend {
                         scheme: backend_pool.pool.scheme,
                         proxy_protocol: backend_pool.pool.proxy_protocol,
-                        response_timeout: backend_pool
-                            .pool
-                            .response_timeout
-                            .unwrap_or(DEFAULT_RESPONSE_TIMEOUT),
+                        policy: backend_pool.policy,
                         cookie: cookie.flatten(),
                         in_flight,
                     });
@@ -216,8 +254,10 @@ async fn select_task(
         if !backend_pool.expects_tasks {
             return Err(ProxyError::ScaledToZero);
         }
+        // A TCP client expects a closed port to fail at once.
         let may_be_starting = search.tried.is_empty()
-            || search.tried.iter().any(|it| it.may_be_starting(now, QUEUE_TIMEOUT));
+            || backend_pool.service_protocol != Some(ProxiedProtocol::Tcp)
+                && search.tried.iter().any(|it| it.may_be_starting(now, QUEUE_TIMEOUT));
         if !may_be_starting {
             return Err(ProxyError::Unreachable);
         }
@@ -254,7 +294,11 @@ fn enqueue(
     backend_pool: &BackendPool,
     now: Instant,
 ) -> Result<PendingRequestPermit, ProxyError> {
-    let (waiting, until) = (Arc::clone(&backend_pool.waiting), now.after(QUEUE_TIMEOUT));
+    let timeout = match backend_pool.service_protocol {
+        Some(_) => QUEUE_TIMEOUT.min(backend_pool.policy.timeout),
+        None => QUEUE_TIMEOUT,
+    };
+    let (waiting, until) = (Arc::clone(&backend_pool.waiting), now.after(timeout));
     let before = waiting.fetch_add(1, Ordering::Relaxed);
     let queue = PendingRequestPermit { changes: worker.shared.changed.subscribe(), until, waiting };
     if before < MAX_QUEUED_REQUESTS { Ok(queue) } else { Err(ProxyError::Overloaded) }
@@ -266,10 +310,19 @@ fn is_grpc(content_type: &HeaderValue) -> bool {
     suffix.is_some_and(|it| matches!(it.first(), None | Some(b'+' | b';' | b' ')))
 }
 
-/// Prepares a request head for forwarding, and returns the HTTP version to use with the task.
-fn prepare(head: &mut Parts, scheme: BackendScheme) -> Result<HttpVersion, ProxyError> {
-    let prefers_http2 =
-        scheme == BackendScheme::H2c || head.headers.get(CONTENT_TYPE).is_some_and(is_grpc);
+/// Prepares a request head for forwarding, and returns the HTTP version to use with the task. A call between services
+/// keeps its version, which the task would also have received without the proxy.
+fn prepare(
+    head: &mut Parts,
+    scheme: BackendScheme,
+    pool: PoolName<'_>,
+) -> Result<HttpVersion, ProxyError> {
+    let prefers_http2 = match pool {
+        PoolName::Service(_) => head.version == Version::HTTP_2,
+        PoolName::Route(_) => {
+            scheme == BackendScheme::H2c || head.headers.get(CONTENT_TYPE).is_some_and(is_grpc)
+        }
+    };
     // HTTP/2 has no protocol upgrades.
     let is_http2 = prefers_http2 && !head.headers.contains_key(UPGRADE);
     let (http_version, version) = if is_http2 {

@@ -79,6 +79,11 @@ impl ForwardedHeaders {
         }
     }
 
+    /// Names the caller of a call between services in `X-Forwarded-For`, unless the caller forwards for someone else.
+    pub(super) fn name_caller(&self, headers: &mut HeaderMap) {
+        headers.entry(FORWARDED_FOR).or_insert_with(|| self.address.clone());
+    }
+
     /// Whether a header must be removed because only a proxy may set it. CGI-style programs treat `X_Real_Ip` like
     /// `X-Real-Ip`, so names with underscores are removed even from trusted proxies.
     fn must_strip(&self, name: &str) -> bool {
@@ -203,7 +208,17 @@ mod tests {
         let client = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9));
         let (http_version, at, port) = (HttpVersion::Http1, Instant::default(), 1);
         let (trusted, secure, local_ip) = (false, true, client);
-        let stranger = ConnectionInfo { client, port, local_ip, trusted, secure, http_version, at };
+        let service_call = None;
+        let stranger = ConnectionInfo {
+            client,
+            port,
+            local_ip,
+            trusted,
+            secure,
+            http_version,
+            service_call,
+            at,
+        };
         let mut told = spoofable.clone();
         ForwardedHeaders::new(stranger).apply(&mut told);
         let expected = header_map(&[

@@ -9,9 +9,11 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use crate::env::{Clock, Instant};
 
-/// A timer that is reused for consecutive deadlines. It is reset only after it has expired.
+/// A timer that is reused for consecutive deadlines. It is reset only after it has expired, or for an earlier deadline.
 #[derive(Default)]
-pub(super) struct LazyTimer(Option<Pin<Box<dyn Future<Output = ()> + Send>>>);
+pub(super) struct LazyTimer(Option<(Instant, Sleep)>);
+
+type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl fmt::Debug for LazyTimer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -20,18 +22,21 @@ impl fmt::Debug for LazyTimer {
 }
 
 impl LazyTimer {
-    /// Completes when the deadline has passed. A deadline must never be earlier than a previous one.
+    /// Completes when the deadline has passed.
     pub(super) async fn sleep_until(&mut self, clock: &dyn Clock, deadline: impl Fn() -> Instant) {
+        // The timeout may have been shortened since the timer was set.
+        self.0.take_if(|(expiry, _)| *expiry > deadline());
         loop {
-            if let Some(sleep) = &mut self.0 {
+            if let Some((_, sleep)) = &mut self.0 {
                 sleep.await;
                 self.0 = None;
             }
-            let remaining = deadline().since(clock.instant());
+            let expiry = deadline();
+            let remaining = expiry.since(clock.instant());
             if remaining.is_zero() {
                 return;
             }
-            self.0 = Some(clock.sleep(remaining));
+            self.0 = Some((expiry, clock.sleep(remaining)));
         }
     }
 }
@@ -85,6 +90,10 @@ mod tests {
         assert!(first.is_err());
         timer.sleep_until(&*clock, || second(9)).await;
         assert_eq!(clock.instant().0.as_secs(), 9);
+        let long = clock.timeout(second(1).0, timer.sleep_until(&*clock, || second(300))).await;
+        assert!(long.is_err());
+        timer.sleep_until(&*clock, || second(12)).await;
+        assert_eq!(clock.instant().0.as_secs(), 12, "nor does it delay an earlier deadline");
     }
 
     #[tokio::test]

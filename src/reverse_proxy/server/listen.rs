@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::client_connection::{
-    ActivityTrackingStream, ClientConnection, ConnectionInfo, HttpVersion,
+    ActivityTrackingStream, ClientConnection, ConnectionInfo, HttpVersion, IDLE_TIMEOUT,
 };
 use super::connection_balancer::{
     AcceptedConnection, ConnectionBalancer, ConnectionSlot, HandoffReceiver,
@@ -25,8 +25,12 @@ use super::cork::WriteCoalescingStream;
 use super::lazy_futures::poll_when_woken;
 use super::proxy_protocol;
 use super::serve::serve;
+use super::service_calls::{self, revocation, revocation_deadline};
+use super::service_index::ServiceCall;
 use super::socket::PeerSocket;
 use super::worker::{WorkerExecutor, WorkerThreadState, spawn};
+use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
+use crate::domain::route::ProxyListener;
 
 /// The maximum size of a request head. For HTTP/1.1, hyper also limits it to 100 headers.
 const MAX_HEADER_BYTES: u32 = 64 << 10;
@@ -116,6 +120,11 @@ async fn handle_connection(
     let (stream, from) = (TcpStream::from_std(accepted.stream)?, accepted.from);
     let (mut client, mut port) = (from.ip().to_canonical(), from.port());
     let local_ip = stream.local_addr()?.ip().to_canonical();
+    let listener = if accepted.secure { ProxyListener::Https } else { ProxyListener::Http };
+    if let Some(call) = service_calls::classify(&worker, &stream, client, listener)? {
+        // Boxed to keep the future of other connections small.
+        return Box::pin(handle_service_call(worker, PeerSocket::new(stream)?, call, port)).await;
+    }
     let settings = Arc::clone(&worker.shared.snapshot.load().settings);
     let mut stream = PeerSocket::new(stream)?;
     if settings.requires_proxy_protocol(client) {
@@ -126,13 +135,19 @@ async fn handle_connection(
     let trusted = settings.trusts(client);
     drop(settings);
     let Some(tls) = tls else {
-        // Some clients, mostly gRPC clients, use HTTP/2 with prior knowledge.
-        let mut first = [0; 4];
-        worker.with_timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await?;
-        let http_version = if &first == b"PRI " { HttpVersion::Http2 } else { HttpVersion::Http1 };
+        let http_version =
+            worker.with_timeout(HANDSHAKE_TIMEOUT, cleartext_version(&stream)).await?;
         let (secure, at) = (false, worker.clock.instant());
-        let connection_info =
-            ConnectionInfo { client, port, local_ip, trusted, secure, http_version, at };
+        let connection_info = ConnectionInfo {
+            client,
+            port,
+            local_ip,
+            trusted,
+            secure,
+            http_version,
+            service_call: None,
+            at,
+        };
         return serve_http(worker, stream, connection_info).await;
     };
     worker.wait_for_certificates().await?;
@@ -140,9 +155,54 @@ async fn handle_connection(
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     let http_version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
     let (secure, at) = (true, worker.clock.instant());
-    let connection_info =
-        ConnectionInfo { client, port, local_ip, trusted, secure, http_version, at };
+    let connection_info = ConnectionInfo {
+        client,
+        port,
+        local_ip,
+        trusted,
+        secure,
+        http_version,
+        service_call: None,
+        at,
+    };
     serve_http(worker, stream, connection_info).await
+}
+
+/// Detects the HTTP version of a connection without TLS. Some clients, mostly gRPC clients, use HTTP/2 with prior knowledge.
+async fn cleartext_version(stream: &PeerSocket) -> io::Result<HttpVersion> {
+    let mut first = [0; 4];
+    stream.peek(&mut first).await?;
+    Ok(if &first == b"PRI " { HttpVersion::Http2 } else { HttpVersion::Http1 })
+}
+
+/// Serves a task's connection to a virtual IP. `port` is the caller's port.
+async fn handle_service_call(
+    worker: Arc<WorkerThreadState>,
+    stream: PeerSocket,
+    call: ServiceCall,
+    port: u16,
+) -> io::Result<()> {
+    if service_calls::admission(&worker, call).await? == ProxiedProtocol::Tcp {
+        service_calls::forward_connection(&worker, call, stream).await;
+        return Ok(());
+    }
+    // A caller's connection pool may open a connection long before its first request.
+    let http_version = worker.with_timeout(IDLE_TIMEOUT, cleartext_version(&stream)).await?;
+    let connection_info = ConnectionInfo {
+        client: call.caller,
+        port,
+        local_ip: call.destination.ip(),
+        trusted: false,
+        secure: false,
+        http_version,
+        service_call: Some(call),
+        at: worker.clock.instant(),
+    };
+    let deadline = revocation_deadline(&worker, Some(call), ProxiedProtocol::Http);
+    tokio::select! {
+        served = serve_http(Arc::clone(&worker), stream, connection_info) => served,
+        () = poll_when_woken(deadline) => Ok(()),
+    }
 }
 
 /// Serves the requests of one connection.
@@ -164,6 +224,8 @@ where
     };
     let times_out = poll_when_woken(client_connection.times_out(&worker.clock));
     let shutdown = poll_when_woken(worker.shared.shutdown.cancelled());
+    let revoked =
+        poll_when_woken(revocation(&worker, connection_info.service_call, ProxiedProtocol::Http));
     if connection_info.http_version == HttpVersion::Http2 {
         let mut builder = http2::Builder::new(WorkerExecutor);
         builder
@@ -176,6 +238,7 @@ where
             biased;
             () = times_out => {}
             () = shutdown => {}
+            () = revoked => {}
             ended = &mut connection => return ended.map_err(io::Error::other),
         }
         connection.as_mut().graceful_shutdown();
@@ -198,6 +261,7 @@ where
         biased;
         () = times_out => return Ok(()),
         () = grace_period => {}
+        () = revoked => {}
         ended = &mut connection => return ended.map_err(io::Error::other),
     }
     connection.as_mut().graceful_shutdown();

@@ -1,15 +1,15 @@
-//! Counts requests by route and service, for metrics and autoscaling.
+//! Counts requests by route or caller and by service, for metrics and autoscaling.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::reverse_proxy::protocol::RouteMetricsReport;
+use crate::reverse_proxy::protocol::{MetricsSubject, RouteMetricsReport};
 
-/// The request metrics of one route since the last report, sharded by worker thread.
+/// The request metrics of one route or caller since the last report, sharded by worker thread.
 #[derive(Debug)]
 pub(super) struct RouteMetrics {
-    route: String,
+    subject: MetricsSubject,
     shards: Vec<Mutex<Vec<RouteMetricsReport>>>,
 }
 
@@ -17,7 +17,7 @@ pub(super) struct RouteMetrics {
 #[derive(Debug)]
 pub(super) struct MetricsRegistry {
     threads: usize,
-    routes: BTreeMap<String, Arc<RouteMetrics>>,
+    routes: BTreeMap<MetricsSubject, Arc<RouteMetrics>>,
 }
 
 impl RouteMetrics {
@@ -26,8 +26,8 @@ impl RouteMetrics {
         if let Some(usage) = shard.iter_mut().find(|it| it.service == service) {
             return change(usage);
         }
-        let (route, service) = (self.route.clone(), service.to_owned());
-        let mut usage = RouteMetricsReport { route, service, ..RouteMetricsReport::default() };
+        let (subject, service) = (self.subject.clone(), service.to_owned());
+        let mut usage = RouteMetricsReport { subject, service, ..RouteMetricsReport::default() };
         change(&mut usage);
         shard.push(usage);
     }
@@ -70,11 +70,22 @@ impl MetricsRegistry {
 
     /// Returns the metrics of a route. They persist across changes of the route table.
     pub(super) fn for_route(&mut self, route: &str) -> Arc<RouteMetrics> {
-        let new = || {
+        self.for_subject(MetricsSubject::Route(route.to_owned()))
+    }
+
+    /// Returns the metrics of the calls from one service to another.
+    pub(super) fn for_call(&mut self, caller: &str, called: &str) -> Arc<RouteMetrics> {
+        let (caller, called) = (caller.to_owned(), called.to_owned());
+        self.for_subject(MetricsSubject::Call { caller, called })
+    }
+
+    /// Returns the metrics of a subject, and creates them if they do not exist.
+    pub(super) fn for_subject(&mut self, subject: MetricsSubject) -> Arc<RouteMetrics> {
+        let new = |subject: &MetricsSubject| {
             let shards = (0..self.threads).map(|_| Mutex::default()).collect();
-            Arc::new(RouteMetrics { route: route.to_owned(), shards })
+            Arc::new(RouteMetrics { subject: subject.clone(), shards })
         };
-        Arc::clone(self.routes.entry(route.to_owned()).or_insert_with(new))
+        Arc::clone(self.routes.entry(subject).or_insert_with_key(new))
     }
 
     /// Returns and resets the metrics collected since the last call.
@@ -84,7 +95,7 @@ impl MetricsRegistry {
             for usage in std::mem::take(&mut *shard.lock().unwrap_or_else(PoisonError::into_inner))
             {
                 let is_same = |it: &&mut RouteMetricsReport| {
-                    it.route == usage.route && it.service == usage.service
+                    it.subject == usage.subject && it.service == usage.service
                 };
                 match taken.iter_mut().rev().find(is_same) {
                     Some(sum) => add(sum, &usage),

@@ -68,6 +68,13 @@ impl ProxyError {
         None,
     );
 
+    /// The error for a request with the method `CONNECT`.
+    pub(super) const CONNECT_NOT_SUPPORTED: Self =
+        Self::Denied(StatusCode::METHOD_NOT_ALLOWED, "The CONNECT method is not supported.", None);
+    /// The error for a request whose host is missing, repeated or invalid.
+    pub(super) const INVALID_HOST: Self =
+        Self::Malformed("The request must have exactly one valid host.");
+
     fn text(&self) -> (StatusCode, &'static str, String) {
         let (status, title, text) = match self {
             Self::Malformed(text) => (StatusCode::BAD_REQUEST, "This request is not valid", *text),

@@ -8,22 +8,19 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::connect::ConnectionPool;
+use crate::domain::network::traffic::RequestPolicy;
+use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
 use crate::domain::route::RouteBackendPool;
 use crate::env::Instant;
 
-/// The maximum number of requests in flight from this node to one task. Further requests are rejected, since they would
-/// only be queued by the task.
-const MAX_IN_FLIGHT_PER_BACKEND: usize = 1024;
 /// The latency estimate of a new task.
 const INITIAL_LATENCY: Duration = Duration::from_millis(30);
 /// Tasks with a latency below this value count as equally fast, so that all of them receive requests.
 const LATENCY_FLOOR_MICROS: f64 = 30_000.0;
 /// The time constant with which the latency estimate (peak EWMA) decays.
 const LATENCY_DECAY_MS: f64 = 10_000.0;
-/// The number of consecutive failures after which a task is temporarily ejected from load balancing.
-const EJECTION_THRESHOLD: u32 = 5;
-/// The initial and the maximum ejection time, in milliseconds.
-const EJECTION_MS: (u64, u64) = (10_000, 300_000);
+/// The time up to which repeated ejections of a task double in length.
+const MAX_EJECTION_TIME: Duration = Duration::from_secs(300);
 
 /// One task and port that requests are forwarded to, with its load balancing statistics.
 #[derive(Debug)]
@@ -53,11 +50,14 @@ pub(super) struct Backend {
     released: Arc<Notify>,
 }
 
-/// The backend tasks that a route's requests are load-balanced across, with the pool's configuration.
+/// The backend tasks of a route or of a port of a virtual IP, with the pool's configuration.
 #[derive(Debug)]
 pub(super) struct BackendPool {
     /// The pool's configuration.
     pub(super) pool: RouteBackendPool,
+    /// The protocol of the port, if the pool serves calls between services; `None` if it serves routes.
+    pub(super) service_protocol: Option<ProxiedProtocol>,
+    pub(super) policy: RequestPolicy,
     /// The tasks with their weights.
     pub(super) members: Vec<(Arc<Backend>, u32)>,
     /// Whether the backend pool is expected to have tasks, that is, at least one of its services is not scaled to zero.
@@ -140,13 +140,16 @@ impl Backend {
     }
 
     /// Records a failed request, and ejects the task after too many in a row.
-    pub(super) fn record_failure(&self, now: Instant) {
-        if self.failures.fetch_add(1, Ordering::Relaxed) + 1 < EJECTION_THRESHOLD {
+    pub(super) fn record_failure(&self, policy: &RequestPolicy, now: Instant) {
+        let failures = self.failures.fetch_add(1, Ordering::Relaxed).saturating_add(1);
+        // The requests that were in flight when the task was ejected do not prolong its ejection.
+        if policy.max_failures == 0 || failures < policy.max_failures || self.is_ejected(now) {
             return;
         }
         let times = self.ejections.fetch_add(1, Ordering::Relaxed).min(16);
-        let pause = (EJECTION_MS.0 << times).min(EJECTION_MS.1);
-        self.ejected_until.store(millis(now) + pause, Ordering::Relaxed);
+        let longest = MAX_EJECTION_TIME.max(policy.ejection_time);
+        let pause = policy.ejection_time.saturating_mul(1 << times).min(longest);
+        self.ejected_until.store(millis(now.after(pause)), Ordering::Relaxed);
     }
 
     /// Records a response and the time until its head arrived.
@@ -192,8 +195,9 @@ impl Backend {
         self.ejected_until.load(Ordering::Relaxed) > millis(now)
     }
 
-    fn is_full(&self) -> bool {
-        self.load.load(Ordering::Relaxed) >= MAX_IN_FLIGHT_PER_BACKEND
+    /// Whether further requests are rejected, since they would only be queued by the task.
+    fn is_full(&self, policy: &RequestPolicy) -> bool {
+        self.load.load(Ordering::Relaxed) as u64 >= u64::from(policy.max_requests)
     }
 }
 
@@ -261,7 +265,7 @@ impl BackendPool {
         if let Some(task) = selection.sticky {
             let sticky_backend = self.members.iter().find(|(it, _)| it.task == task);
             let sticky_backend = sticky_backend.filter(|(it, _)| {
-                is_eligible(it) && !it.is_ejected(selection.now) && !it.is_full()
+                is_eligible(it) && !it.is_ejected(selection.now) && !it.is_full(&self.policy)
             });
             if let Some(in_flight) = sticky_backend.and_then(|(it, _)| InFlightRequest::begin(it)) {
                 return BackendChoice::Task(in_flight);
@@ -270,20 +274,28 @@ impl BackendPool {
         let ejected = self.members.iter().filter(|(it, _)| it.is_ejected(selection.now)).count();
         // Panic mode: if most tasks are ejected, the fault is probably elsewhere, so all of them receive requests.
         let skips_ejected = ejected * 2 <= self.members.len();
-        let share = self.weight_for_client(selection.client);
+        let share = match self.service_protocol {
+            None => self.weight_for_client(selection.client).map(TaskGroup::Weight),
+            Some(_) => self.service_for_call(selection.random).map(TaskGroup::Service),
+        };
         let is_fit =
             |it: &Backend| is_eligible(it) && !(skips_ejected && it.is_ejected(selection.now));
         for wanted in [share, None] {
             let fits = |it: &&(Arc<Backend>, u32)| {
-                it.1 > 0 && wanted.is_none_or(|weight| weight == it.1) && is_fit(&it.0)
+                it.1 > 0 && wanted.is_none_or(|group| group.contains(it)) && is_fit(&it.0)
             };
             let candidates = || self.members.iter().filter(fits).map(|(it, _)| it);
             let count = candidates().count();
             if count > 0 {
-                let chosen = power_of_two_choices(&candidates, count, selection);
+                let chosen = match self.service_protocol {
+                    Some(ProxiedProtocol::Tcp) => least_loaded(candidates(), selection.random),
+                    Some(ProxiedProtocol::Http) | None => {
+                        power_of_two_choices(&candidates, count, selection)
+                    }
+                };
                 let free = chosen
-                    .filter(|it| !it.is_full())
-                    .or_else(|| candidates().find(|it| !it.is_full()));
+                    .filter(|it| !it.is_full(&self.policy))
+                    .or_else(|| candidates().find(|it| !it.is_full(&self.policy)));
                 return free.map_or(BackendChoice::Full, |it| {
                     InFlightRequest::begin(it)
                         .map_or(BackendChoice::NoneAvailable, BackendChoice::Task)
@@ -294,6 +306,18 @@ impl BackendPool {
             }
         }
         BackendChoice::NoneAvailable
+    }
+
+    /// Draws the service that responds to one call, by the weights of the tasks.
+    fn service_for_call(&self, random: u64) -> Option<&str> {
+        let total: u64 = self.members.iter().map(|(_, weight)| u64::from(*weight)).sum();
+        let point = mix_bits(random).checked_rem(total)?;
+        let mut sum = 0;
+        let drawn = self.members.iter().find(|(_, weight)| {
+            sum += u64::from(*weight);
+            point < sum
+        });
+        drawn.map(|(backend, _)| backend.service.as_str())
     }
 
     /// If the tasks have different weights, assigns the client to one group of equally weighted tasks by hashing its
@@ -321,6 +345,36 @@ impl BackendPool {
             None => true,
         })
     }
+}
+
+/// The tasks of a pool that run one version of a service.
+#[derive(Clone, Copy, Debug)]
+enum TaskGroup<'a> {
+    /// The tasks with this weight.
+    Weight(u32),
+    /// The tasks of the service with this name.
+    Service(&'a str),
+}
+
+impl TaskGroup<'_> {
+    fn contains(self, (backend, weight): &(Arc<Backend>, u32)) -> bool {
+        match self {
+            Self::Weight(own) => own == *weight,
+            Self::Service(name) => name == backend.service,
+        }
+    }
+}
+
+/// Returns the task with the fewest connections, or a random one of several such tasks.
+fn least_loaded<'a>(
+    candidates: impl Iterator<Item = &'a Arc<Backend>>,
+    random: u64,
+) -> Option<&'a Arc<Backend>> {
+    let numbered = candidates.zip(1_u64..);
+    let least = numbered.min_by_key(|(it, number)| {
+        (it.load.load(Ordering::Relaxed), mix_bits(random.wrapping_add(*number)))
+    });
+    least.map(|(backend, _)| backend)
 }
 
 /// Picks two random tasks and returns the one with the lower cost.

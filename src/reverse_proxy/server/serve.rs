@@ -22,12 +22,16 @@ use super::client_connection::ClientConnection;
 use super::context::RequestContext;
 use super::forward::{forward, is_retryable};
 use super::headers::{self, FORWARDED_PROTO};
+use super::lazy_futures::poll_when_woken;
 use super::matcher::{CompiledRoute, MatchInput};
 use super::middleware::compress::{self, GzipBody};
 use super::middleware::{CompiledMiddleware, ErrorPages, RequestInfo, forward_auth, request_url};
 use super::normalize::{self, MalformedRequest};
 use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKind};
+use super::service_calls;
+use super::state::PoolName;
 use super::worker::{WorkerThreadState, spawn};
+use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
 
 /// The path prefix of ACME HTTP-01 challenges.
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
@@ -63,18 +67,11 @@ pub(super) fn serve(
     let (head, body) = request.into_parts();
     let mut incoming = IncomingRequest { head, body: Some(body) };
     async move {
-        let result = match route_request(&mut context, &mut incoming.head) {
-            Ok(route_match) => {
-                handle_routed(&mut context, &route_match, &mut incoming).await.map_err(|response| {
-                    with_custom_error_page(
-                        &context.worker,
-                        response,
-                        Some(&route_match.route),
-                        &route_match.host,
-                    )
-                })
-            }
-            Err(response) => Err(response),
+        let result = if let Some(call) = context.client_connection.service_call {
+            let IncomingRequest { head, body } = &mut incoming;
+            service_calls::forward_request(&mut context, call, head, body).await
+        } else {
+            route_and_handle(&mut context, &mut incoming).await
         };
         let mut response = result.unwrap_or_else(|response| {
             context.record_response(response.status().as_u16());
@@ -88,6 +85,18 @@ pub(super) fn serve(
         }
         Ok(response.map(|content| ResponseBody::new(content, context)))
     }
+}
+
+/// Handles a request from a client of ports 80 and 443. `Err` is a response that the proxy generates.
+async fn route_and_handle(
+    context: &mut RequestContext,
+    incoming: &mut IncomingRequest,
+) -> Result<Response<ResponseBodySource>, LocalResponse> {
+    let route_match = route_request(context, &mut incoming.head)?;
+    handle_routed(context, &route_match, incoming).await.map_err(|response| {
+        let RouteMatch { route, host, .. } = &route_match;
+        with_custom_error_page(&context.worker, response, Some(route), host)
+    })
 }
 
 /// Finds the route of a request. `Err` is a response that the proxy generates.
@@ -206,7 +215,9 @@ async fn handle_routed(
     }
     let mut reply = match refused {
         Some(response) => PendingResponse::Local(response),
-        None => match proxy_to_task(context, &route.pool, head, upgrade, body).await {
+        None => match proxy_to_task(context, PoolName::Route(&route.pool), head, upgrade, body)
+            .await
+        {
             Ok(response) => PendingResponse::Task(response),
             Err(proxy_error) => PendingResponse::Local(proxy_error.page(request_info.page_format)),
         },
@@ -268,8 +279,12 @@ async fn replace_with_error_page(
     }
     let mut subrequest = context.subrequest();
     let clock = Arc::clone(&context.worker.clock);
-    let page =
-        clock.timeout(ERROR_PAGE_TIMEOUT, forward(&mut subrequest, &pages.pool, &mut head)).await;
+    let page = clock
+        .timeout(
+            ERROR_PAGE_TIMEOUT,
+            forward(&mut subrequest, PoolName::Route(&pages.pool), &mut head),
+        )
+        .await;
     let Ok(Ok(mut page)) = page else { return reply };
     if matches!(reply, PendingResponse::Local(_)) {
         context.record_response(status.as_u16());
@@ -283,23 +298,20 @@ async fn replace_with_error_page(
 /// Normalizes a request's host and path, and returns the host in the form that routes use.
 fn normalize_request(head: &mut Parts) -> Result<String, ProxyError> {
     if head.method == Method::CONNECT {
-        let text = "The CONNECT method is not supported.";
-        return Err(ProxyError::Denied(StatusCode::METHOD_NOT_ALLOWED, text, None));
+        return Err(ProxyError::CONNECT_NOT_SUPPORTED);
     }
     let host = normalize::normalize_host(head)
         .and_then(|host| normalize::normalize_path(head).map(|()| host));
     host.map_err(|malformed| match malformed {
-        MalformedRequest::Host => {
-            ProxyError::Malformed("The request must have exactly one valid host.")
-        }
+        MalformedRequest::Host => ProxyError::INVALID_HOST,
         MalformedRequest::Path => ProxyError::Malformed("The request path is not valid."),
     })
 }
 
 /// Forwards a request to a task and returns its response, handling protocol upgrades.
-async fn proxy_to_task(
+pub(super) async fn proxy_to_task(
     context: &mut RequestContext,
-    pool: &str,
+    pool: PoolName<'_>,
     head: &mut Parts,
     upgrade: Option<HeaderValue>,
     body: &mut Option<Incoming>,
@@ -348,7 +360,13 @@ fn tunnel_upgraded(context: &mut RequestContext, client_upgrade: OnUpgrade, task
         if let (Ok(client_upgrade), Ok(task)) = (client_upgrade.await, task.await) {
             let copied =
                 super::counted_copy::copy(TokioIo::new(client_upgrade), TokioIo::new(task));
-            context.record_upgraded_bytes(copied.await);
+            let (worker, call) =
+                (Arc::clone(&context.worker), context.client_connection.service_call);
+            let deadline = service_calls::revocation_deadline(&worker, call, ProxiedProtocol::Http);
+            tokio::select! {
+                bytes = copied => context.record_upgraded_bytes(bytes),
+                () = poll_when_woken(deadline) => {}
+            }
         }
         drop(context);
     });

@@ -11,9 +11,11 @@ use tokio::sync::Notify;
 use super::matcher::{CompiledRoute, RouteIndex, parse_ip_range};
 use super::metrics::MetricsRegistry;
 use super::pools::{Backend, BackendOptions, BackendPool};
+use super::service_index::ServicePortIndex;
+use crate::domain::network::traffic::RequestPolicy;
 use crate::domain::route::{BackendScheme, DEFAULT_BACKEND_PORT, PoolMember, RouteBackendPool};
 use crate::env::Instant;
-use crate::reverse_proxy::protocol::{ProxySettings, TaskEndpoint};
+use crate::reverse_proxy::protocol::{ProxySettings, ServicePort, TaskEndpoint};
 
 /// An immutable snapshot of the reverse proxy's configuration, which request handlers read. It is replaced atomically as
 /// a whole.
@@ -22,6 +24,10 @@ pub(super) struct ConfigSnapshot {
     pub(super) routes: Arc<RouteIndex>,
     /// The backend pools with their tasks, by pool name.
     pub(super) backend_pools: BTreeMap<String, Arc<BackendPool>>,
+    /// The ports of virtual IPs that this node's tasks call through the proxy.
+    pub(super) service_ports: Arc<ServicePortIndex>,
+    /// The backend pools of those ports, by port name. They are apart from the routes' pools, so that no route can name one.
+    service_pools: Arc<BTreeMap<String, Arc<BackendPool>>>,
     /// The responses to ACME HTTP-01 challenges, by token.
     pub(super) challenges: Arc<BTreeMap<String, String>>,
     pub(super) settings: Arc<ParsedSettings>,
@@ -31,7 +37,30 @@ pub(super) struct ConfigSnapshot {
     pages: Arc<BTreeMap<String, String>>,
 }
 
+/// The name of a backend pool.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PoolName<'a> {
+    /// A pool of the route table.
+    Route(&'a str),
+    /// The pool of a port of a virtual IP.
+    Service(&'a str),
+}
+
 impl ConfigSnapshot {
+    /// Returns the backend pool with a name.
+    pub(super) fn pool(&self, name: PoolName<'_>) -> Option<&Arc<BackendPool>> {
+        match name {
+            PoolName::Route(name) => self.backend_pools.get(name),
+            PoolName::Service(name) => self.service_pools.get(name),
+        }
+    }
+
+    /// Returns the backends of all pools.
+    pub(super) fn backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
+        let pools = self.backend_pools.values().chain(self.service_pools.values());
+        pools.flat_map(|pool| &pool.members).map(|(backend, _)| backend)
+    }
+
     /// Returns the custom page for errors that the proxy generates: the route's page, or else the default page.
     pub(super) fn page(&self, route: Option<&CompiledRoute>) -> Option<&str> {
         let of_route = route.into_iter().flat_map(|it| &it.pages);
@@ -144,6 +173,60 @@ impl ProxyState {
         self.rebuild_pools(|pool| pool.members.iter().any(|it| it.service == service), now);
     }
 
+    /// Adds or replaces proxied ports of virtual IPs, and removes those that are `None`.
+    pub(super) fn set_service_ports(
+        &mut self,
+        changes: &BTreeMap<String, Option<ServicePort>>,
+        now: Instant,
+    ) {
+        let mut index = ServicePortIndex::clone(&self.snapshot.service_ports);
+        let mut pools = BTreeMap::clone(&self.snapshot.service_pools);
+        index.remove(|name| changes.contains_key(name));
+        for (name, port) in changes {
+            let waiting = pools.remove(name).map(|it| Arc::clone(&it.waiting)).unwrap_or_default();
+            let Some(port) = port else { continue };
+            index.insert(name, port, &mut self.metrics_registry);
+            let pool = BackendPool {
+                pool: RouteBackendPool::default(),
+                service_protocol: Some(port.protocol),
+                policy: port.policy,
+                members: self.service_port_members(name, port, now),
+                expects_tasks: port.expects_tasks,
+                waiting,
+            };
+            pools.insert(name.clone(), Arc::new(pool));
+        }
+        self.snapshot.service_ports = Arc::new(index);
+        self.snapshot.service_pools = Arc::new(pools);
+        self.retire_unused_backends();
+    }
+
+    /// Returns the backends of a port of a virtual IP with their weights. Port 0 stands for the port that a caller has used.
+    fn service_port_members(
+        &mut self,
+        name: &str,
+        port: &ServicePort,
+        now: Instant,
+    ) -> Vec<(Arc<Backend>, u32)> {
+        let (threads, released) = (self.threads, Arc::clone(&self.released));
+        let options = BackendOptions { threads, has_health_check: false, released };
+        let mut members = Vec::new();
+        for backends in &port.backends {
+            let member = PoolMember { share: Some(backends.share), ..PoolMember::default() };
+            for task in &backends.tasks {
+                let addr = SocketAddr::new(task.addr, task.port.unwrap_or_default());
+                let new = || {
+                    let (id, service) = (task.id.clone(), backends.service.clone());
+                    Arc::new(Backend::new(id, service, addr, now, &options))
+                };
+                let key = (name.to_owned(), task.id.clone(), addr);
+                let backend = Arc::clone(self.backends.entry(key).or_insert_with(new));
+                members.push((backend, member.weight(1, backends.tasks.len())));
+            }
+        }
+        members
+    }
+
     /// Replaces the settings. Returns an error message for each invalid one.
     pub(super) fn set_settings(&mut self, settings: &ProxySettings) -> Vec<String> {
         let (rules, errors) = ParsedSettings::new(settings);
@@ -177,9 +260,12 @@ impl ProxyState {
             };
             self.snapshot.backend_pools.insert(name.clone(), backend_pool);
         }
-        let members =
-            self.snapshot.backend_pools.values().flat_map(|backend_pool| &backend_pool.members);
-        let serving: BTreeSet<*const Backend> = members.map(|(it, _)| Arc::as_ptr(it)).collect();
+        self.retire_unused_backends();
+    }
+
+    /// Moves the backends that are in no pool any more to those that drain.
+    fn retire_unused_backends(&mut self) {
+        let serving: BTreeSet<*const Backend> = self.snapshot.backends().map(Arc::as_ptr).collect();
         let draining = &mut self.draining;
         self.backends.retain(|_, backend| {
             let stays = serving.contains(&Arc::as_ptr(backend));
@@ -236,7 +322,10 @@ impl ProxyState {
         }
         let waiting =
             before.map_or_else(|| Arc::new(AtomicUsize::new(0)), |it| Arc::clone(&it.waiting));
-        BackendPool { pool: pool.clone(), members, expects_tasks, waiting }
+        let mut policy = RequestPolicy::default();
+        policy.timeout = pool.response_timeout.unwrap_or(policy.timeout);
+        let pool = pool.clone();
+        BackendPool { pool, service_protocol: None, policy, members, expects_tasks, waiting }
     }
 
     /// Starts draining the removed tasks, and returns the IDs of the removed tasks that still have requests in flight.

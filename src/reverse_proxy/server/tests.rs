@@ -3,6 +3,7 @@
 mod compatibility;
 mod ingress;
 mod lifecycle;
+mod service_calls;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

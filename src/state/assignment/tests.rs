@@ -362,6 +362,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             routes: crate::domain::Labels::new(),
             port_mappings: std::collections::BTreeMap::new(),
             not_ready_names: Vec::new(),
+            traffic: None,
             rules: Vec::new(),
         })),
     })

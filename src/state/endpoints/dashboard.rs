@@ -29,6 +29,7 @@ pub(super) fn update(index: &mut EndpointIndex, before: &View) {
             name: DASHBOARD_SERVICE.to_owned(),
             aliases: Vec::new(),
             not_ready_names: Vec::new(),
+            traffic: None,
             mode: EndpointMode::Dnsrr,
             ports: Vec::new(),
             endpoints: Vec::new(),

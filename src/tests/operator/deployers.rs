@@ -1,4 +1,4 @@
-//! The deployers of two stacks in one cluster: after any sequence of one's requests, the other's routes, data, rules and
+//! The deployers of two stacks in one cluster: after any sequence of one's requests, the other's routes, calls, data, rules and
 //! secrets are as they were, and so is the route of the published dashboard.
 //!
 //! The requests draw the names of services, volumes, secrets, hosts, routers and pools from both stacks.
@@ -14,11 +14,12 @@ use crate::app::dashboard_route::set_host;
 use crate::app::payloads::{self, SecretOrConfigRemovalMode, SecretOrConfigRequest};
 use crate::app::services::{self, PullCredentials, ServiceUpdate};
 use crate::app::{Caller, ChangeOrigin, Error, RequestStateSnapshot, network_rules, scaling};
-use crate::domain::ServiceSpec;
 use crate::domain::access::{AccessRole, Account, RoleGrant, STACK};
+use crate::domain::labels::{BALANCE, TRAFFIC_HTTP, TRAFFIC_SPLIT};
 use crate::domain::network::rule::{NetworkRule, ProtectedDestinations, RulePeer};
 use crate::domain::route::BackendScheme::ManagerApi;
 use crate::domain::route::RouteRule;
+use crate::domain::{ServiceId, ServiceSpec};
 use crate::state::View;
 
 const SEEDS: std::ops::Range<u64> = 0..60;
@@ -91,6 +92,9 @@ impl<'a> Deployer<'a> {
             web["Labels"][format!("traefik.http.{key}")] = value.into();
         }
         web["Labels"]["traefik.enable"] = "true".into();
+        web["Labels"][TRAFFIC_HTTP] = "80".into();
+        // The split also names services that the other stack's deployer may create.
+        web["Labels"][TRAFFIC_SPLIT] = "web=1 blog_new=1 shop_new=1".into();
         self.put(web).await.unwrap();
         let mut db = self.service(&format!("{stack}_db"));
         db["TaskTemplate"]["ContainerSpec"]["Mounts"] = mount(stack);
@@ -150,7 +154,7 @@ fn add_setting(spec: &mut Value, named: &str, view: &View, random: &mut Random) 
         spec["Labels"]["traefik.enable"] = "true".into();
     };
     let first = ("routers.own.priority", "9999");
-    match random.below(17) {
+    match random.below(19) {
         0 => traefik(&[("routers.own.service", "NAMED")]),
         1 => traefik(&[("routers.NAMED.rule", &own_host), ("routers.NAMED.service", "own")]),
         2 => traefik(&[
@@ -188,8 +192,27 @@ fn add_setting(spec: &mut Value, named: &str, view: &View, random: &mut Random) 
             ("services.(dashboard).loadbalancer.server.port", "80"),
             ("routers.own.service", "(dashboard)"),
         ]),
+        16 => {
+            spec["Labels"][TRAFFIC_HTTP] = "80".into();
+            spec["Labels"][TRAFFIC_SPLIT] = format!("{named}_web=1 {named}_db=9").into();
+        }
+        17 => {
+            spec["Labels"][BALANCE] = "least-connections".into();
+            spec["Labels"][TRAFFIC_SPLIT] = format!("{named}_db=1").into();
+        }
         _ => {}
     }
+}
+
+/// Describes, for each service with proxied calls, the responders and their shares if any of them belongs to a stack.
+fn traffic_facts(view: &View, stack: &str) -> Vec<String> {
+    let described = view.user_services().filter_map(|service| {
+        let shares = view.traffic_of(service)?.shares;
+        let is_involved = |id: &ServiceId| view.stack_of_service(*id) == stack;
+        let involves_stack = is_involved(&service.id) || shares.keys().any(is_involved);
+        involves_stack.then(|| format!("the calls to {} go to {shares:?}", service.name))
+    });
+    described.collect()
 }
 
 /// Whether a rule matches a request. The generated regular expressions match every host.
@@ -228,6 +251,7 @@ fn facts_of(operator: &Operator, stack: &str) -> BTreeSet<String> {
             facts.insert(format!("{name} reaches the database"));
         }
     }
+    facts.extend(traffic_facts(&view, stack));
     let members = |pool: &String| -> Vec<_> {
         table.pools.get(pool).iter().flat_map(|it| &it.members).map(|it| &it.service).collect()
     };
@@ -268,6 +292,7 @@ async fn play(seed: u64) -> usize {
     pause().await;
     let (before, mut transcript, mut successes) = (facts_of(&operator, other), Vec::new(), 0);
     assert!(before.iter().any(|it| it.starts_with("/admin/x goes through Some(([BasicAuth")));
+    assert!(before.iter().any(|it| it.starts_with("the calls to ")));
     for _ in 0..REQUESTS_PER_SEED {
         let (request, is_ok) = Box::pin(acting.request(other, &mut random)).await;
         transcript.push(request);

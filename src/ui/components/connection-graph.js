@@ -60,7 +60,7 @@ function Drawing({ vertices, edges }) {
       return `${index === 0 ? "M" : "L"}${start} ${startY}C${middle} ${startY} ${middle} ${y} ${end - inset} ${y}`;
     });
     const tip = isReversed ? points[0] : points[points.length - 1], back = isReversed ? ARROW_LENGTH : -ARROW_LENGTH;
-    const isRelated = edge.from === inspected || edge.to === inspected, isBroken = byId.get(edge.to)?.tone === "bad";
+    const isRelated = edge.from === inspected || edge.to === inspected, isBroken = edge.isFailing || byId.get(edge.to)?.tone === "bad";
     return html`
       <g key="${edge.from} ${edge.to}" class=${classes("graph-edge", edge.traffic > 0 && "active", isBroken && "broken", inspected && !isRelated && "dimmed")}>
         <title>${byId.get(edge.from)?.name} → ${byId.get(edge.to)?.name}: ${edge.description}</title>
@@ -100,7 +100,7 @@ function useLinks() {
   const { data } = useResource("/x/v1/usage/links", {}, { intervalMs: POLL_INTERVAL_MS });
   const [seen] = useState(() => /** @type {Map<string, Link>} */ (new Map()));
   return useMemo(() => {
-    for (const [key, link] of seen) seen.set(key, { ...link, Count: 0 });
+    for (const [key, link] of seen) seen.set(key, { From: link.From, To: link.To, Count: 0 });
     for (const link of data?.Links ?? []) seen.set(`${link.From} ${link.To}`, link);
     return [...seen.values()];
   }, [data]);

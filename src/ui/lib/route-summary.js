@@ -8,8 +8,8 @@ import { toneRank } from "./health.js";
 
 /** The name that stands for the published dashboard in place of a service. */
 export const DASHBOARD_SERVICE = "(dashboard)";
-/** The share of failed requests from which a route counts as failing. */
-const FAILING_ERROR_SHARE = 0.05;
+/** The share of failed requests from which a route or a call between services counts as failing. */
+export const FAILING_ERROR_SHARE = 0.05;
 
 /** @typedef {ReturnType<typeof summarizeRoute>} RouteSummary */
 

@@ -702,6 +702,40 @@ pub struct EndpointSet {
     /// the names that also resolve to tasks that are not ready
     #[prost(string, repeated, tag = "91")]
     pub not_ready_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// absent: calls from other services do not go through the reverse proxy
+    #[prost(message, optional, tag = "102")]
+    pub traffic: ::core::option::Option<ServiceTraffic>,
+}
+/// How the reverse proxy on a caller's node forwards the calls to a service.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServiceTraffic {
+    #[prost(uint32, repeated, tag = "1")]
+    pub http_ports: ::prost::alloc::vec::Vec<u32>,
+    /// for all other TCP ports
+    #[prost(bool, tag = "2")]
+    pub least_connections: bool,
+    /// nanoseconds
+    #[prost(uint64, tag = "3")]
+    pub timeout: u64,
+    #[prost(uint32, tag = "4")]
+    pub retries: u32,
+    #[prost(uint32, tag = "5")]
+    pub max_failures: u32,
+    /// nanoseconds
+    #[prost(uint64, tag = "6")]
+    pub ejection_time: u64,
+    #[prost(uint32, tag = "7")]
+    pub max_requests: u32,
+    #[prost(message, repeated, tag = "8")]
+    pub shares: ::prost::alloc::vec::Vec<TrafficShare>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrafficShare {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub service: ::prost::bytes::Bytes,
+    /// millionths
+    #[prost(uint32, tag = "2")]
+    pub share: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Endpoint {
@@ -1143,6 +1177,19 @@ pub struct NodeUsage {
     pub series: ::prost::alloc::vec::Vec<UsagePoint>,
     #[prost(message, repeated, tag = "210")]
     pub directories: ::prost::alloc::vec::Vec<DirectoryDiskSpace>,
+    /// in the last minute
+    #[prost(message, repeated, tag = "221")]
+    pub calls: ::prost::alloc::vec::Vec<ServiceCalls>,
+}
+/// The calls from one service to another that a reverse proxy has forwarded.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServiceCalls {
+    #[prost(string, tag = "1")]
+    pub caller: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub counts: ::core::option::Option<RequestCounts>,
 }
 /// The HTTP requests that a reverse proxy has handled for a service.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -109,6 +109,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
             routes: swarm::domain::Labels::new(),
             port_mappings: std::collections::BTreeMap::new(),
             not_ready_names: Vec::new(),
+            traffic: None,
             rules: Vec::new(),
         })));
     }

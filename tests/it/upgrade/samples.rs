@@ -300,6 +300,7 @@ fn endpoints() -> EndpointSet {
         routes: swarm::domain::Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
+        traffic: None,
         rules: Vec::new(),
     }
 }

@@ -31,6 +31,7 @@ impl ServiceUpdateArgs {
         check("label", &maps.label_rm, &|it| spec.labels.contains_key(it));
         let labels = &container.labels;
         check("route", &self.routes.absent(&spec.labels), &|_| false);
+        check("traffic-http", &self.routes.absent_http_ports(&spec.labels), &|_| false);
         check("container-label", &maps.container_label_rm, &|it| labels.contains_key(it));
         check("sysctl", &maps.sysctl_rm, &|it| container.sysctls.contains_key(it));
         let variables = &container.env;

@@ -202,6 +202,7 @@ const REMOVALS: &[(&str, [&str; 3])] = &[
     ("route", ["a.test", "a.test", "b.test"]),
     ("secret", ["", "key", "other"]),
     ("sysctl", ["net.a=1", "net.a", "net.b"]),
+    ("traffic-http", ["80", "80", "81"]),
     ("ulimit", ["nofile=9", "nofile", "nproc"]),
 ];
 

@@ -16,6 +16,7 @@ use super::super::forward::forward;
 use super::super::headers;
 use super::super::matcher::{MatchInput, compile};
 use super::super::pages::{self, LocalResponse, ProxyError, RedirectKind};
+use super::super::state::PoolName;
 use super::{RequestInfo, path_and_query, request_url};
 use crate::domain::route::{BackendScheme, ForwardAuth};
 use crate::domain::text::url;
@@ -101,7 +102,7 @@ impl ForwardAuthClient {
             }
         };
         let (response, mut body) =
-            forward(subrequest, &pool, &mut auth_request).await.ok()?.into_parts();
+            forward(subrequest, PoolName::Route(&pool), &mut auth_request).await.ok()?.into_parts();
         let page = read(&mut body).await?;
         subrequest.is_response_complete = true;
         Some((Response::from_parts(response, ()), page))

@@ -1,9 +1,9 @@
 // The vertices and edges of the connection graph, from the services, the routes and the observed connections.
 
 import { sortedByName } from "../../lib/cluster.js";
-import { compareNames, formatNumber, plural } from "../../lib/format.js";
+import { compareNames, formatDuration, formatNumber, plural } from "../../lib/format.js";
 import { hasCompleted, serviceTone, toneRank } from "../../lib/health.js";
-import { summarizeRoute } from "../../lib/route-summary.js";
+import { FAILING_ERROR_SHARE, summarizeRoute } from "../../lib/route-summary.js";
 import { href } from "../../lib/router.js";
 
 /** @import { Route } from "../../lib/route-types.js" */
@@ -25,6 +25,7 @@ import { href } from "../../lib/router.js";
  * @property {string} to
  * @property {number} traffic The number of connections or requests; 0 for an edge that is only configured.
  * @property {string} description
+ * @property {boolean} [isFailing] Whether too many of its requests fail.
  */
 
 export const CLIENTS = "clients";
@@ -52,6 +53,16 @@ function routeVertex(route, requests) {
   const { tone, label } = summarizeRoute(route);
   const note = label || (requests > 0 ? `${formatNumber(requests)} req/min` : "no requests");
   return { id: `route ${name}`, icon: "route", name, note, tone, href: href(["routes"], { filter: name }) };
+}
+
+/**
+ * Describes the calls from one service to another that went through the reverse proxy.
+ * @param {NonNullable<Link["LastMinute"]>} calls
+ */
+function describeCalls({ Requests, Errors, P50Microseconds, P95Microseconds }) {
+  const latency = `median ${formatDuration(P50Microseconds / 1000)}, p95 ${formatDuration(P95Microseconds / 1000)}`;
+  const description = `${plural(Requests, "request")} in the last minute, ${plural(Errors, "error")}, ${latency}`;
+  return { traffic: Requests, description, isFailing: Errors >= Requests * FAILING_ERROR_SHARE };
 }
 
 /**
@@ -84,9 +95,11 @@ function wholeGraph(services, routes, links) {
     if (service.Ports.length > 0) connect(CLIENTS, service.ID, 0, `published as ${service.Ports.join(", ")}`);
     for (const name of service.DependsOn ?? []) connect(service.ID, ids.get(name), 0, "depends_on; no connection seen");
   }
-  for (const { From: from, To: to, Count: count } of links) {
+  for (const { From: from, To: to, Count: count, LastMinute: calls } of links) {
     // Probes and the reverse proxy do not connect from a service either, but they are no clients of a published port.
     if (from || edges.has(`${CLIENTS} ${to}`)) connect(from ?? CLIENTS, to, count, count > 0 ? plural(count, "connection") : "connected earlier");
+    const edge = edges.get(`${from} ${to}`);
+    if (edge && calls) Object.assign(edge, describeCalls(calls));
   }
   return { vertices, edges: [...edges.values()] };
 }

@@ -658,6 +658,7 @@ fn endpoints() -> impl Strategy<Value = EndpointSet> {
                 routes,
                 port_mappings: [((Protocol::Tcp, 80), 8080)].into(),
                 not_ready_names: vec!["peers".to_owned()],
+                traffic: None,
                 rules: vec!["deny any --to db:53/udp".parse().unwrap()],
             }
         },

@@ -1,0 +1,18 @@
+//! The unconverted fields of Istio's `VirtualService` and `DestinationRule`, in one section for each kind of mapping. Fields
+//! that no section lists are named as without effect.
+
+use super::{UnconvertedField, harmless, ignored_unless};
+
+pub(in crate::manifest) const SPEC: &[UnconvertedField] = &[ignored_unless("exportTo", &["*"])];
+
+pub(in crate::manifest) const HTTP_ROUTE: &[UnconvertedField] =
+    &[harmless("name", "it only appears in Envoy's logs")];
+
+pub(in crate::manifest) const LOAD_BALANCER: &[UnconvertedField] =
+    &[ignored_unless("loadBalancer.simple", &["LEAST_REQUEST", "LEAST_CONN", "UNSPECIFIED"])];
+
+pub(in crate::manifest) const TLS: &[UnconvertedField] =
+    &[ignored_unless("trafficPolicy.tls.mode", &["DISABLE"])];
+
+/// A section for mappings in which every unread field is named as without effect.
+pub(in crate::manifest) const NONE: &[UnconvertedField] = &[];
