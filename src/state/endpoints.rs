@@ -50,6 +50,8 @@ pub struct EndpointIndex {
     with_error_page: BTreeSet<ServiceId>,
     /// The services that run a Traefik.
     traefiks: BTreeSet<ServiceId>,
+    /// The services whose calls go through the reverse proxy.
+    with_proxied_calls: BTreeSet<ServiceId>,
 }
 
 impl EndpointIndex {
@@ -100,11 +102,28 @@ pub fn all(view: &View, previous: Option<&EndpointIndex>) -> EndpointIndex {
     if index.traefik() != traefik {
         touched = all_services(view, &before);
     }
+    update_sets(&mut index, &before, touched);
+    index
+}
+
+/// Recomputes the endpoint sets of the services that may have changed since an earlier state snapshot.
+fn update_sets(index: &mut EndpointIndex, before: &View, mut touched: BTreeSet<ServiceId>) {
+    let view = &index.view.clone();
+    // The shares of a service's calls depend on the specs of its canaries and of the services in its split.
+    let version = |view: &View, id| view.service(id).map(|it| (it.current, it.removing));
+    if touched.iter().any(|id| version(view, *id) != version(before, *id)) {
+        touched.extend(&index.with_proxied_calls);
+    }
     for service in touched {
         let sets = view.service(service).map(|it| sets_of(view, it, index.traefik()));
-        index.replace_sets(service, sets.unwrap_or_default());
+        let sets = sets.unwrap_or_default();
+        if sets.iter().any(|it| it.traffic.is_some()) {
+            index.with_proxied_calls.insert(service);
+        } else {
+            index.with_proxied_calls.remove(&service);
+        }
+        index.replace_sets(service, sets);
     }
-    index
 }
 
 impl EndpointIndex {
@@ -261,7 +280,7 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
     }
     let set = |on: (NetworkId, Vec<Endpoint>)| {
         let mut set = endpoint_set(view, service, spec, on);
-        if view.resolve_canary(spec).is_ok() {
+        if view.resolve_canary(spec).is_ok() && !view.is_canary_without_routes(spec) {
             set.routes = view.route_table_labels(version, traefik);
         }
         add_proxy_settings(view, &mut set.routes);
@@ -326,12 +345,13 @@ fn endpoint_set(
         ports: service.published(spec),
         endpoints,
         vip: vip_of(service, network),
-        balance: BalanceAlgorithm::of(&spec.labels),
+        balance: BalanceAlgorithm::of(&spec.labels).in_kernel(),
         external_addrs: service.healthy().map(|it| it.at).collect(),
         routes: Labels::new(),
         // Specs with an invalid label are never accepted.
         port_mappings: vip_port_mappings(&spec.labels).unwrap_or_default(),
         rules: view.enforced_rules(service),
+        traffic: view.traffic_of(service),
     }
 }
 

@@ -128,6 +128,8 @@ impl Format {
     pub const CLUSTER_VOLUMES: Self = Self(5);
     /// The first data format version in which volumes fail over automatically, and whose agents stage standby copies.
     pub const VOLUME_FAILOVER: Self = Self(5);
+    /// The first data format version whose managers tell the nodes which calls between services to proxy.
+    pub const SERVICE_TRAFFIC: Self = Self(5);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(5);
 
