@@ -163,8 +163,10 @@ fn check_tcp_and_daemon_restart(lab: &Lab) {
     lab.docker(1, &["exec", "-d", &web, "sh", "-c", chat]);
     let transcript = || run_in(lab, "shop_web", "cat /tmp/chat");
     lab.until("the connection is open", || transcript().contains("ping"));
+    // The daemon is also the DNS server.
+    let vip = lab.resolve(1, "shop_web", "api").into_iter().find(|it| !it.contains(':')).unwrap();
     lab.act(&["kill", "1", "daemon"]);
-    assert!(call(lab, "shop_web", "api", 1).ends_with("proxied"), "the proxy outlives its daemon");
+    assert!(call(lab, "shop_web", &vip, 1).ends_with("proxied"), "the proxy outlives its daemon");
     lab.act(&["start", "1", "daemon"]);
     lab.until("a new proxy counts the calls", || {
         call(lab, "shop_web", "api", 1).ends_with("proxied")
