@@ -7,12 +7,12 @@
 pub mod extensions;
 mod rules;
 mod table;
+mod target;
 mod warnings;
 
-pub use rules::{
-    DataFormatRequirement, LabelPermission, LabelTarget, TaskReplacementOnLabelChange,
-};
+pub use rules::{DataFormatRequirement, LabelPermission, TaskReplacementOnLabelChange};
 pub use table::*;
+pub use target::LabelTarget;
 pub use warnings::suggestion;
 
 use super::network::endpoint::BalanceAlgorithm;

@@ -1,7 +1,7 @@
 //! The rules of each label family. No `match` here has a wildcard arm, so a new family must be added to every rule.
 
 use super::{
-    FAILOVER_EVERY, FAILOVER_MAX_AGE, LabelFamily, SCHEDULE_DEADLINE, TIMEOUT,
+    FAILOVER_EVERY, FAILOVER_MAX_AGE, LabelFamily, LabelTarget, SCHEDULE_DEADLINE, TIMEOUT,
     TRAFFIC_EJECTION_TIME, TRAFFIC_TIMEOUT,
 };
 use crate::domain::access::swarm_api;
@@ -20,44 +20,6 @@ use crate::domain::service::placement::spread::SpreadConstraint;
 use crate::domain::service::stateful::ReplicaOrderingPolicy;
 use crate::domain::volume::failover::FailoverPolicy;
 use crate::domain::{Format, ServiceSpec};
-
-/// A kind of object that has labels.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LabelTarget {
-    /// The label is set on a service.
-    Service,
-    /// The label is set on a container of a task.
-    Container,
-    /// A volume, or the volume options of a mount.
-    Volume,
-    /// The label is set on a node.
-    Node,
-    /// The label is set on the cluster object.
-    Cluster,
-    /// The label is set on a network.
-    Network,
-    /// The label is set on a secret.
-    Secret,
-    /// The label is set on a config.
-    Config,
-}
-
-impl LabelTarget {
-    /// The name of the kind of labelled object, such as service or node, for use in messages.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Service => "service",
-            Self::Container => "container",
-            Self::Volume => "volume",
-            Self::Node => "node",
-            Self::Cluster => "cluster",
-            Self::Network => "network",
-            Self::Secret => "secret",
-            Self::Config => "config",
-        }
-    }
-}
 
 /// The role that is required to set a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
