@@ -23,6 +23,7 @@ use crate::api_types::volumes::{
     UnusedVolume, VolumeDetachOrUseRequest, VolumeDetachResponse, VolumeDetailsResponse,
     VolumeMountingService, VolumeRemoval,
 };
+use crate::app::cluster_volumes::refuse_local_operation;
 use crate::app::volumes::backups::manual_destinations;
 use crate::app::volumes::choices::{self, named};
 use crate::app::volumes::space::{self, RemoveVolumeRequest, disk_usage};
@@ -48,6 +49,9 @@ pub(super) async fn list(
     });
     let converter = VolumeConverter::new(&ctx, &read.view, &req.by.caller);
     if let Some(text) = req.params.get("volume") {
+        if req.by.caller.sees_everything() {
+            refuse_local_operation(&read.view, text)?;
+        }
         let row = named(&rows, text)?;
         let spaces = disk_usage(&ctx.app, &read.view, &[row.node], &row.name).await;
         return Ok(read.json(&converter.volume(row, Some(&spaces))));

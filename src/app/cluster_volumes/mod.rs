@@ -46,7 +46,7 @@ pub(crate) fn list<'a>(state: &'a State, caller: &Caller) -> Vec<&'a ClusterVolu
 }
 
 /// Refuses an operation for local volumes if its volume is a cluster volume.
-pub(super) fn refuse_local_operation(state: &State, volume: &str) -> Result<(), Error> {
+pub(crate) fn refuse_local_operation(state: &State, volume: &str) -> Result<(), Error> {
     let name = volume.split_once('/').map_or(volume, |(_, name)| name);
     let is_local = || state.nodes.values().flat_map(|it| it.volumes()).any(|it| it.name == name);
     if state.cluster_volume_named(name).is_none() || is_local() {

@@ -42,10 +42,19 @@ async fn reconcile(app: &App, store: Store) {
     let (clock, mut views) = (&app.env.clock, store.watch());
     let (mut calls, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
     let mut retries: BTreeMap<RetryKey, Retry> = BTreeMap::new();
+    let mut known_plugins = BTreeSet::new();
     loop {
         let (view, now) = (views.borrow_and_update().clone(), clock.instant());
         let due = due_operations(&view);
         retries.retain(|key, _| due.contains(key));
+        if !due.is_empty() {
+            let plugins = working_plugins(&view);
+            // A plugin that is back ends the backoff of the calls that have failed without it.
+            if !plugins.is_subset(&known_plugins) {
+                retries.clear();
+            }
+            known_plugins = plugins;
+        }
         for key in due {
             let is_ready = retries.get(&key).is_none_or(|it| it.at <= now);
             // CSI allows one call at a time for each volume.
@@ -65,6 +74,18 @@ async fn reconcile(app: &App, store: Store) {
             () = clock.sleep(next.unwrap_or(now).since(now)), if next.is_some() => {}
         }
     }
+}
+
+/// Returns the plugins that respond on reachable nodes, each with its node.
+fn working_plugins(view: &View) -> BTreeSet<(NodeId, String)> {
+    let mut found = BTreeSet::new();
+    for node in view.nodes.values().filter(|it| it.status.reachability == Reachability::Reachable) {
+        let plugins = node.description.iter().flat_map(|it| &it.csi_plugins);
+        found.extend(
+            plugins.filter(|it| it.error.is_none()).map(|it| (node.id, it.plugin_name.clone())),
+        );
+    }
+    found
 }
 
 fn due_operations(view: &View) -> BTreeSet<RetryKey> {
