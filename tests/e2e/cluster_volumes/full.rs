@@ -1,6 +1,6 @@
 //! The commands for cluster volumes, with this project's client and with Docker's.
 
-use super::{cluster, deploy, shell, swarm};
+use super::{STACK, cluster, deploy, shell, swarm};
 use crate::lab::Lab;
 
 fn refusal(lab: &Lab, line: &str) -> String {
@@ -101,5 +101,19 @@ fn a_storage_class_applies_only_to_claims_without_a_volume() {
     assert_eq!(shell(&lab, 1, "new_db", "stat -c %u:%g /data/table"), "1000:1000");
     swarm(&lab, "volume class rm fast");
     assert!(deploy(&lab, "new", MANIFEST).contains("is up to date"));
+    assert_eq!(plugin.storage().violations, Vec::<String>::new());
+}
+
+#[test]
+fn a_volume_follows_its_task_off_a_drained_node() {
+    let (lab, plugin) = cluster(2);
+    swarm(&lab, "node update --availability pause host-1");
+    deploy(&lab, "shop", STACK);
+    shell(&lab, 2, "shop_db", "echo row > /data/table");
+    swarm(&lab, "node update --availability active host-1");
+    let drained = lab.try_swarm(1, &["node", "drain", "host-2"]);
+    assert!(drained.ok && !drained.err.contains("cluster volume"), "{drained:?}");
+    lab.until("the task runs on the other host", || !lab.containers(1, "shop_db").is_empty());
+    assert_eq!(shell(&lab, 1, "shop_db", "cat /data/table"), "row");
     assert_eq!(plugin.storage().violations, Vec::<String>::new());
 }
