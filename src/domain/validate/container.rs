@@ -115,7 +115,7 @@ fn check_mount(it: &Mount) -> ValidationResult {
         MountKind::Cluster if it.mounted_image().is_some() => "image",
         MountKind::Cluster if it.is_cluster_volume() => "cluster",
         MountKind::Npipe | MountKind::Cluster => {
-            let reason = "named pipes and images of registries cannot be mounted: use bind, volume, tmpfs, \
+            let reason = "named pipes and images of registries cannot be mounted: use bind, volume or tmpfs, \
                           the name or group:NAME of a cluster volume, or an image from `swarm image push`";
             return Err(wrong(field("Mounts.Type"), reason));
         }

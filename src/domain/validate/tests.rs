@@ -149,6 +149,7 @@ fn mounts() {
     accept(&on(vec![
         mount(Bind, "/srv/{{.Task.Slot}}", "/a"),
         mount(Volume, "data", "/b"),
+        mount(Cluster, "group:pool", "/pool"),
         mount(Volume, "", "/c"),
         mount(Tmpfs, "", "/d"),
         mount(Volume, "v-{{.Node.ID}}", "{{.Service.Name}}"),
@@ -163,7 +164,7 @@ fn mounts() {
         (mount(Volume, "a", ""), "Mounts.Target", "must not be empty"),
         (mount(Volume, "a", "b"), "Mounts.Target", "'b' mount path must be absolute"),
         (mount(Volume, "a", "//"), "Mounts.Target", "destination can't be '/'"),
-        (mount(Cluster, "a", "/a"), "Mounts.Type", "use bind, volume or tmpfs"),
+        (mount(Cluster, "nginx:1", "/a"), "Mounts.Type", "use bind, volume or tmpfs"),
         (mount(Npipe, "a", "/a"), "Mounts.Type", "use bind, volume or tmpfs"),
     ] {
         refuse(&on(vec![it]), field, part);

@@ -207,7 +207,7 @@ impl TestCluster {
             return;
         }
         self.world().hosts[host].switch_off(self.env.clock.now());
-        self.world().csi.mounted[host].clear();
+        self.world().csi.switch_off(host);
         let leads = self.leader.lock().unwrap().as_ref().is_some_and(|leader| {
             leader.sessions[host].cancel();
             leader.host == host

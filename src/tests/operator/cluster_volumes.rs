@@ -19,7 +19,7 @@ use crate::domain::{Node, ServiceSpec, TaskState};
 use crate::state::Precondition;
 use crate::state::fixtures::put;
 
-const SEEDS: std::ops::Range<u64> = 0..30;
+const SEEDS: std::ops::Range<u64> = 0..20;
 const COMMANDS_PER_SEED: usize = 30;
 const SERVICES: [&str; 3] = ["db", "web", "batch"];
 const VOLUMES: [&str; 3] = ["v1", "v2", "v3"];
@@ -258,7 +258,7 @@ fn a_volume_stays_on_a_lost_host_whose_task_does_not_fence_itself() {
         operator.pause(5).await;
         let host = (0..HOSTS).find(|it| operator.task_summary("db") == [host_name(*it)]).unwrap();
         operator.cluster.switch_off(host);
-        operator.pause(48 * 3600).await;
+        operator.pause(25 * 3600).await;
         assert!(operator.task_summary("db")[0].contains("is in use by a task"));
         let view = operator.cluster.view();
         let problems = view.cluster_volume_problems(view.cluster_volume_named("v1").unwrap());

@@ -46,6 +46,17 @@ struct ContainerUse {
     is_writer: bool,
 }
 
+impl SimulatedCsi {
+    /// Ends the mounts of a host. Its volumes stay attached.
+    pub(super) fn switch_off(&mut self, host: usize) {
+        self.mounted[host].clear();
+        for id in self.storage.volumes.keys().cloned().collect::<Vec<_>>() {
+            self.storage.call(NodeCall::Unpublish, &id, &host_name(host));
+            self.storage.call(NodeCall::Unstage, &id, &host_name(host));
+        }
+    }
+}
+
 impl World {
     /// Returns the containers that may be using a volume. The cluster cannot tell a host that is off from one that is cut off.
     fn users_of(&self, volume: ClusterVolumeId, now: Timestamp) -> Vec<&ContainerUse> {
@@ -102,9 +113,6 @@ impl World {
         }
         self.hosts[host].is_report_due = true;
         let (hosts, csi) = (&self.hosts, &mut self.csi);
-        csi.storage
-            .lost_nodes
-            .extend((0..HOSTS).filter(|it| hosts[*it].off_since.is_some()).map(host_name));
         let (steps, on): (&[NodeCall], _) = match call {
             CsiCall::Create(it) => {
                 csi.sharing.insert(volume, it.access_mode.sharing);
