@@ -20,6 +20,7 @@ mod dashboard;
 mod describe;
 mod drain;
 mod events;
+mod exit_status;
 mod flag_syntax;
 #[cfg(test)]
 pub(crate) mod fuzz;
@@ -52,7 +53,6 @@ mod usage_error;
 mod volume;
 
 use std::ffi::OsString;
-use std::io;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
@@ -63,9 +63,10 @@ use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand}
 use access::{CheckPermissionArgs, GrantArgs, IdentityProviderCommand, TokenCommand, UserCommand};
 use alert::AlertCommand;
 use audit::AuditArgs;
-use container::{ContainerCommand, RemoteExitStatus};
+use container::ContainerCommand;
 use context::ContextCommand;
 use describe::CompletionOrManPagesCommand;
+pub use exit_status::{report, report_error};
 use flag_syntax::with_docker_flag_syntax;
 use image::ImageCommand;
 use network::NetworkCommand;
@@ -80,7 +81,6 @@ pub use stack::{deploy_checkout, run_stack_job};
 use swarm::recovery::{BackupCommand, VerifyBackupArgs};
 use system::SystemCommand;
 use task_inspect::TaskCommand;
-use usage_error::is_usage_error;
 use volume::VolumeCommand;
 
 use crate::client::address::Address;
@@ -177,45 +177,7 @@ pub fn run(command: ParsedCommand) -> u8 {
         .build()
         .context("cannot start the async runtime")
         .and_then(|executor| executor.block_on(command.0.run(OutputStreams::system())));
-    match outcome {
-        Ok(()) => 0,
-        Err(error) if is_closed_pipe(&error) => 0,
-        Err(error) if error.is::<status::UnhealthyClusterError>() => 1,
-        Err(error) if error.is::<stack::PlanHasChangesError>() => 3,
-        Err(error) => {
-            error.downcast_ref().map_or_else(|| report_error(&error), |RemoteExitStatus(it)| *it)
-        }
-    }
-}
-
-/// Prints a command's output text, or its error if the command failed, and returns the exit code of the program.
-#[must_use]
-pub fn report(outcome: anyhow::Result<String>) -> u8 {
-    match outcome.and_then(|text| Ok(OutputStreams::system().line(text)?)) {
-        Ok(()) => 0,
-        Err(error) if is_closed_pipe(&error) => 0,
-        Err(error) => report_error(&error),
-    }
-}
-
-/// Prints an error that ends the program, and returns the exit code.
-pub fn report_error(error: &anyhow::Error) -> u8 {
-    // Standard error may be closed, too; then the error cannot be shown.
-    drop(OutputStreams::system().note(error_message(error)));
-    if is_usage_error(error) { 2 } else { 1 }
-}
-
-/// Formats an error for the user: the daemon's errors as Docker prints them, others with the prefix `error:`.
-fn error_message(error: &anyhow::Error) -> String {
-    let text = format!("{error:#}");
-    if text.starts_with("Error") { text } else { format!("error: {text}") }
-}
-
-/// Whether an error means that the reader of standard output has closed the pipe, which is not a failure. Only the
-/// outermost error of the chain counts, as [`OutputStreams`] returns it. A broken pipe deeper in the chain comes from a
-/// network connection and is a failure.
-fn is_closed_pipe(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    exit_status::of_command(outcome)
 }
 
 /// Simple, fast and robust container orchestration, compatible with Docker Swarm
