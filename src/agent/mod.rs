@@ -462,12 +462,11 @@ impl AgentHandle {
         self.shared.traffic.send_replace(traffic);
     }
 
-    /// Completes once the node's overlay networking has been configured in the kernel from the managers' assignments.
-    pub async fn wait_for_network(&self) {
+    /// Waits until the kernel has the network of other assignments than those at `known`, and returns their position.
+    pub async fn next_network_position(&self, known: Position) -> Position {
         let mut networks = self.shared.networks.subscribe();
-        let stands = networks.wait_for(|it| it.applied != Position::default());
         // The shared state lives as long as this handle.
-        let _stands = stands.await.is_ok();
+        networks.wait_for(|it| it.applied != known).await.map_or(known, |it| it.applied)
     }
 
     /// The number of this agent's tasks in each state.

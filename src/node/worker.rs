@@ -14,9 +14,9 @@ use super::settings::NodeSettings;
 use crate::agent::{self, ClusterLeaveMode};
 use crate::api::LeaveMode;
 use crate::dns;
-use crate::domain::NodeId;
 use crate::domain::cluster::timing::Timing;
 use crate::domain::node::Role;
+use crate::domain::{NodeId, Position};
 use crate::env::{AsyncTaskScope, Env};
 use crate::identity::Identity;
 use crate::overlay::{self, ReverseProxyPorts};
@@ -252,21 +252,23 @@ fn start_reverse_proxy(
     agent: &agent::AgentHandle,
     scope: &AsyncTaskScope,
 ) {
-    let (open, is_open) = watch::channel(false);
+    let (applied_network, network_position) = watch::channel(Position::default());
     let sources = reverse_proxy::ProxyConfigSources {
         assignments: agent.assignments(),
         local: agent.local(),
         are_certificates_pending: agent.are_certificates_pending(),
-        is_open,
+        network_position,
     };
     let proxy = reverse_proxy::start(settings, env, sources, scope);
     let (mut applied_position, mut traffic) = (proxy.applied_position(), proxy.traffic());
     let mut status = proxy.status();
     let (network, agent) = (agent.clone(), agent.clone());
-    scope.spawn("reverse proxy activation", async move {
-        network.wait_for_network().await;
-        open.send_replace(true);
-        open.closed().await;
+    scope.spawn("reverse proxy network position", async move {
+        let mut position = Position::default();
+        loop {
+            position = network.next_network_position(position).await;
+            applied_network.send_replace(position);
+        }
     });
     scope.spawn("reverse proxy status", async move {
         loop {

@@ -21,6 +21,8 @@ pub(super) struct ProxyConfig {
     /// The tasks of each service; `None` if the service is scaled to zero.
     tasks: BTreeMap<String, Option<Vec<TaskEndpoint>>>,
     service_ports: ServicePorts,
+    /// Whether some of the service ports are no longer in the assignments.
+    pub(super) has_obsolete_service_ports: bool,
     certificates: Vec<CertificatePem>,
     /// Whether the node is waiting for a manager to resend the TLS certificates, which the node lost when it rebooted.
     pub(super) are_certificates_pending: bool,
@@ -108,6 +110,16 @@ impl ProxyConfig {
             for (service, weight) in [(of, own), (name, share)] {
                 let tasks = self.tasks.get_mut(&service).into_iter().flatten().flatten();
                 tasks.for_each(|task| task.weight = weight);
+            }
+        }
+    }
+
+    /// Keeps the service ports of an earlier configuration that this one lacks, because nftables still redirects to them.
+    pub(super) fn keep_service_ports_of(&mut self, before: &Self) {
+        for (name, port) in &before.service_ports {
+            if !self.service_ports.contains_key(name) {
+                self.service_ports.insert(name.clone(), port.clone());
+                self.has_obsolete_service_ports = true;
             }
         }
     }

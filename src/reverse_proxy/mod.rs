@@ -107,8 +107,9 @@ pub struct ProxyConfigSources {
     pub local: watch::Receiver<Arc<BTreeMap<TaskId, bool>>>,
     /// Whether the node is waiting for a manager to resend the TLS certificates, which the node lost when it rebooted.
     pub are_certificates_pending: watch::Receiver<bool>,
-    /// Whether nftables already redirects ports 80 and 443 to these listeners.
-    pub is_open: watch::Receiver<bool>,
+    /// The Raft log position of the assignments that nftables has applied. While it is the default, nftables does not
+    /// redirect to these listeners yet.
+    pub network_position: watch::Receiver<Position>,
 }
 
 /// A handle to the running reverse proxy.

@@ -115,6 +115,9 @@ impl ProxySupervisor {
         let local = Arc::clone(&self.sources.local.borrow_and_update());
         let mut config = before.next(&set, self.settings.node, &local);
         config.are_certificates_pending = are_pending;
+        if *self.sources.network_position.borrow() < set.position {
+            config.keep_service_ports_of(before);
+        }
         config
     }
 
@@ -223,7 +226,8 @@ impl ProxySupervisor {
         let mut next_ping = self.env.clock.sleep(PING_INTERVAL);
         let (mut is_ready, mut has_taken_over) = (false, false);
         loop {
-            if is_ready && !has_taken_over && *self.sources.is_open.borrow() {
+            let is_open = *self.sources.network_position.borrow() != Position::default();
+            if is_ready && !has_taken_over && is_open {
                 has_taken_over = true;
                 pid_files::hand_over_to(&self.settings.run_dir, proxy.child.id());
             }
@@ -235,7 +239,11 @@ impl ProxySupervisor {
                 }
                 Ok(()) = self.sources.local.changed() => {}
                 Ok(()) = self.sources.are_certificates_pending.changed() => {}
-                Ok(()) = self.sources.is_open.changed() => continue,
+                Ok(()) = self.sources.network_position.changed() => {
+                    if !config.has_obsolete_service_ports {
+                        continue;
+                    }
+                }
                 never = &mut accepting => match never {},
                 () = &mut next_ping => {
                     next_ping = self.env.clock.sleep(PING_INTERVAL);

@@ -148,7 +148,7 @@ fn check_failing_task(lab: &Lab) {
     lab.docker(2, &["exec", &broken, "rm", "/tmp/broken"]);
 }
 
-/// A proxied connection outlasts its daemon, and still ends when the policy denies it.
+/// A proxied connection outlasts its daemon, and is still cut off when the policy denies it.
 fn check_tcp_and_daemon_restart(lab: &Lab) {
     swarm(
         lab,
@@ -159,10 +159,11 @@ fn check_tcp_and_daemon_restart(lab: &Lab) {
             && calls_on_the_map(lab, "shop_web", "shop_db").is_some()
     });
     let (web, _) = lab.containers(1, "shop_web").remove(0);
-    let chat = "while echo ping; do sleep 0.2; done | { nc db 5432; echo closed; } > /tmp/chat";
+    let chat =
+        "echo early > /tmp/word; while cat /tmp/word; do sleep 0.2; done | nc db 5432 > /tmp/chat";
     lab.docker(1, &["exec", "-d", &web, "sh", "-c", chat]);
     let transcript = || run_in(lab, "shop_web", "cat /tmp/chat");
-    lab.until("the connection is open", || transcript().contains("ping"));
+    lab.until("the connection is open", || transcript().contains("early"));
     // The daemon is also the DNS server.
     let vip = lab.resolve(1, "shop_web", "api").into_iter().find(|it| !it.contains(':')).unwrap();
     lab.act(&["kill", "1", "daemon"]);
@@ -173,8 +174,12 @@ fn check_tcp_and_daemon_restart(lab: &Lab) {
             && lab.ready() == 2
             && calls_on_the_map(lab, "shop_web", "shop_api").is_some()
     });
-    assert!(transcript().ends_with("ping"));
+    run_in(lab, "shop_web", "echo restarted > /tmp/word");
+    lab.until("the connection still works", || transcript().contains("restarted"));
     swarm(lab, "network deny shop_web --to shop_db:5432");
-    lab.until("the open connection is reset", || transcript().ends_with("closed"));
-    assert_eq!(receive_from(lab, 1, "shop_web", "db 5432"), "");
+    lab.until("new connections are refused", || {
+        receive_from(lab, 1, "shop_web", "db 5432").is_empty()
+    });
+    run_in(lab, "shop_web", "echo denied > /tmp/word; sleep 1");
+    assert!(!transcript().contains("denied"), "the open connection is cut off");
 }

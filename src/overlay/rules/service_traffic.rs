@@ -2,8 +2,8 @@
 //! service on one of the node's networks has opted in. This module does no I/O.
 //!
 //! The first chain precedes the translation of virtual IPs, which still handles every connection that it leaves alone. The
-//! second resets the redirected connections of callers that the network policy no longer admits. The proxy cannot do that
-//! by itself, because a process that drains after a restart of the daemon receives no more updates.
+//! second rejects the packets of redirected connections whose callers the network policy no longer admits. The proxy cannot
+//! do that by itself, because a process that drains after a restart of the daemon receives no more updates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
