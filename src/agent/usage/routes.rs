@@ -26,9 +26,11 @@ impl RouteTrafficWindow {
         while self.counts.get(1).is_some_and(|(at, _)| now.since(*at) >= WINDOW) {
             self.counts.pop_front();
         }
-        let nothing = ProxyTraffic::default();
-        let before = self.counts.front().map_or(&nothing, |(_, count)| count);
-        let delta = TrafficDelta::between(before, &count);
+        if self.counts.is_empty() {
+            // The counters began at zero with the daemon, so the requests before the first snapshot count too.
+            self.counts.push_back((now, Arc::default()));
+        }
+        let delta = TrafficDelta::between(&self.counts[0].1, &count);
         if self.counts.back().is_none_or(|(at, _)| now.since(*at) >= SNAPSHOT_INTERVAL) {
             self.counts.push_back((now, count));
         }
@@ -64,4 +66,22 @@ fn growth(
         (key.clone(), traffic.delta_since(&before.get(key).copied().unwrap_or_default()))
     });
     more.filter(|(_, traffic)| traffic.requests() > 0).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_before_the_first_snapshot_count_for_a_minute() {
+        let traffic = RouteTraffic { statuses: [0, 3, 0, 0, 1], ..RouteTraffic::default() };
+        let calls = [(("web".to_owned(), "api".to_owned()), traffic)].into();
+        let counters = Arc::new(ProxyTraffic { calls, ..ProxyTraffic::default() });
+        let mut window = RouteTrafficWindow::default();
+        let requests = [0, 10, 60, 70].map(|second| {
+            let delta = window.update(Arc::clone(&counters), Instant(Duration::from_secs(second)));
+            delta.calls.values().map(|it| it.requests).sum::<u64>()
+        });
+        assert_eq!(requests, [4, 4, 4, 0]);
+    }
 }
