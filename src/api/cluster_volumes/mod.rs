@@ -23,6 +23,7 @@ use crate::domain::cluster_volume::{ClusterVolume, ClusterVolumeOperation, Snaps
 use crate::state::View;
 
 fn convert(view: &View, caller: &Caller, volume: &ClusterVolume) -> ApiClusterVolume {
+    let volume = &cluster_volumes::redacted(caller, volume);
     let ClusterVolume { id, meta, spec, status } = volume;
     let attachments = status.attachments.iter().map(|(node, it)| PublishStatus {
         node_id: node.to_string(),

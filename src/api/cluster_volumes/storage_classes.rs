@@ -17,7 +17,7 @@ pub(in crate::api) async fn list(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
-    Ok(read.json(&read.view.storage_classes()))
+    Ok(read.json(&storage_classes::list(&read.view, &req.by.caller)))
 }
 
 /// `POST /x/v1/storage-classes`: defines or replaces a storage class.

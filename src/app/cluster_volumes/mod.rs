@@ -12,6 +12,7 @@ use super::admit::require_format;
 use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, lookup};
 use crate::domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability, VolumeSecret};
 use crate::domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus};
+use crate::domain::secret::masking::HIDDEN;
 use crate::domain::{ClusterVolumeId, Format, Meta, Revision};
 use crate::state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
@@ -43,6 +44,24 @@ pub(crate) fn list<'a>(state: &'a State, caller: &Caller) -> Vec<&'a ClusterVolu
     let mut visible: Vec<_> = all.filter(|it| caller.sees(&it.spec.labels)).collect();
     visible.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     visible
+}
+
+/// Returns a volume as the caller may see it. Only admins see the values of plugin settings, which may hold credentials.
+pub(crate) fn redacted(caller: &Caller, volume: &ClusterVolume) -> ClusterVolume {
+    let mut volume = volume.clone();
+    if !caller.is_admin() {
+        let ClusterVolume { spec, status, .. } = &mut volume;
+        let flags = &mut spec.options.access_mode.mount_volume.mount_flags;
+        let of_volume = status.provisioned.iter_mut().map(|it| &mut it.volume_context);
+        let contexts =
+            of_volume.chain(status.attachments.values_mut().map(|it| &mut it.publish_context));
+        hide(contexts.chain([&mut spec.driver_opts]).flat_map(|it| it.values_mut()).chain(flags));
+    }
+    volume
+}
+
+fn hide<'a>(values: impl Iterator<Item = &'a mut String>) {
+    values.for_each(|value| HIDDEN.clone_into(value));
 }
 
 /// Refuses an operation for local volumes if its volume is a cluster volume.

@@ -1,9 +1,9 @@
 //! The use cases for storage classes. Changing or removing a class does not affect the volumes that were created with it.
 
-use super::{check_driver, resolve_secrets};
+use super::{check_driver, hide, resolve_secrets};
 use crate::app::admission_webhooks::edit_cluster;
 use crate::app::admit::require_format;
-use crate::app::{App, ChangeOrigin, Error, RequestStateSnapshot};
+use crate::app::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
 use crate::domain::Format;
 use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
 use crate::domain::cluster_volume::storage_class::StorageClass;
@@ -11,6 +11,15 @@ use crate::state::State;
 
 /// The maximum number of storage classes, which are all stored in the cluster object.
 const MAX_STORAGE_CLASSES: usize = 32;
+
+/// Lists the storage classes. Only admins see the values of their plugin settings.
+pub(crate) fn list(state: &State, caller: &Caller) -> Vec<StorageClass> {
+    let mut classes = state.storage_classes().to_vec();
+    for class in classes.iter_mut().filter(|_| !caller.is_admin()) {
+        hide(class.driver_opts.values_mut().chain(&mut class.mount_volume.mount_flags));
+    }
+    classes
+}
 
 /// Defines a storage class, or replaces the one with the same name.
 pub(crate) async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> Result<(), Error> {

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::plan::{DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, PlanStep};
 use crate::api_types::cluster_volumes::ApiClusterVolume;
 use crate::domain::cluster_volume::spec::{ClusterVolumeOptions, ClusterVolumeSpec};
+use crate::domain::secret::masking::HIDDEN;
 use crate::manifest::Stack;
 
 /// Returns a step for each cluster volume that the stack's files define.
@@ -35,6 +36,11 @@ fn differs(existing: &ApiClusterVolume, wanted: &ClusterVolumeSpec) -> bool {
     if !wanted.storage_class.is_empty() {
         return (&existing.cluster_volume.storage_class, options.capacity_range)
             != (&wanted.storage_class, wanted.options.capacity_range);
+    }
+    // An account other than an admin cannot compare the settings that an admin has made.
+    let mut values = existing.options.values().chain(&options.access_mode.mount_volume.mount_flags);
+    if values.any(|it| it == HIDDEN) {
+        return false;
     }
     let expected =
         ClusterVolumeOptions { availability: options.availability, ..wanted.options.clone() };

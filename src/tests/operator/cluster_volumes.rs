@@ -336,5 +336,15 @@ fn a_deployer_cannot_reach_the_cluster_volumes_of_another_stack() {
         storage_classes::set(app, &root, &class).await.unwrap();
         let spec = of("shop", json!({"Name": "shop_fast", "StorageClass": "fast"}));
         operator.create_cluster_volume(&by, spec).await.unwrap();
+        let view = operator.cluster.view();
+        let shown = |by: &ChangeOrigin| {
+            let volume = cluster_volumes::redacted(
+                &by.caller,
+                view.cluster_volume_named("shop_fast").unwrap(),
+            );
+            let class = storage_classes::list(&view, &by.caller).remove(0);
+            [volume.spec.driver_opts["pool"].clone(), class.driver_opts["pool"].clone()]
+        };
+        assert_eq!([shown(&root), shown(&by)], [["ssd"; 2], ["(hidden)"; 2]]);
     });
 }
