@@ -31,14 +31,14 @@ spec:
   hosts: [api]
   gateways: [mesh, public]
   http:
-  - match: [{uri: {prefix: /beta}}]
-    route: [{destination: {host: api, subset: new}}]
   - name: rest
     route:
     - {destination: {host: api, subset: old, port: {number: 80}}, weight: 90}
     - {destination: {host: api, subset: new}, weight: 10}
     timeout: 3s
     retries: {attempts: 4, retryOn: 5xx}
+  - match: [{uri: {prefix: /beta}}]
+    route: [{destination: {host: api, subset: new}}]
 ---
 apiVersion: v1
 kind: Pod
