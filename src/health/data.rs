@@ -173,12 +173,12 @@ fn node_away(
         VolumeNodeUnavailableReason::Down(_) => (
             AlarmName::DataAway,
             "is down",
-            format!("start {host}{}{}", recovery_options(data, spec, copy), outlook()),
+            format!("{}start {host}{}", outlook(), recovery_options(data, spec, copy)),
         ),
         VolumeNodeUnavailableReason::Removed => (
             AlarmName::DataAway,
             "was removed from the swarm",
-            format!("let {host} join again{}{}", recovery_options(data, spec, copy), outlook()),
+            format!("{}let {host} join again{}", outlook(), recovery_options(data, spec, copy)),
         ),
         VolumeNodeUnavailableReason::Drained | VolumeNodeUnavailableReason::Paused => {
             let ways = format!(

@@ -47,16 +47,17 @@ fn failed_over(claim: &VolumeClaim, now: Timestamp) -> Option<Alarm> {
     })
 }
 
-/// Returns the clause that tells whether a volume on a lost node is going to fail over; empty if nobody has asked for that.
+/// Returns the text before the recovery options of a volume on a lost node, which tells whether the volume is going to fail
+/// over. It is empty if failover is not enabled.
 pub(super) fn outlook(state: &State, copy: &CurrentVolumeCopy) -> String {
     let Some(group) = FailoverGroup::of(state, copy.node(), copy.volume()) else {
         return String::new();
     };
     match group.plan(state.clock) {
         Err(FailoverObstacle::NotRequested) => String::new(),
-        Err(obstacle) => format!("; it does not fail over automatically, because {obstacle}"),
+        Err(obstacle) => format!("it does not fail over, because {obstacle}; to recover, "),
         Ok(plan) => format!(
-            "; it fails over to {} automatically at {}, when the old task has certainly stopped{}",
+            "it fails over to {} at {}, when the old task has certainly stopped{}; otherwise ",
             state.node(plan.to).map(|it| it.title()).unwrap_or_default(),
             plan.fenced_at.brief(),
             last_error(&group)

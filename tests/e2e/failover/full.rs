@@ -200,6 +200,15 @@ fn postgres_survives_the_loss_of_its_host() {
     lab.until("the table exists", || {
         database.psql("9").args(["-c", create]).status().unwrap().success()
     });
+    // The first of two further copies may have been under way when the table was created.
+    let inspect = format!(
+        "volume inspect host-{}/shop_data --format {{{{.Copy.Of}}}}",
+        database.hosts_with_container()[0]
+    );
+    for _ in 0..2 {
+        let before = database.swarm(&inspect);
+        lab.until("the standby copy is updated", || database.swarm(&inspect) != before);
+    }
     let random = &mut SeededRng::new(setting("SWARM_FAILOVER_SEED", 1), 0);
     std::thread::scope(|threads| {
         let _end = EndGuard(&database.is_over);
