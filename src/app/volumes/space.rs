@@ -258,6 +258,7 @@ fn check(view: &View, node: NodeId, name: &str) -> Result<(), Error> {
         ));
     }
     if let Some(claim) = original(view, node, name) {
+        super::failover::request::check_not_labelled(view, claim.node, name)?;
         return refused(format!(
             "volume {name} of {host} is the standby copy of {0}/{name}: first stop updating it \
              with `swarm volume copy --every 0 {0}/{name} {host}`",

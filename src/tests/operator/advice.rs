@@ -65,6 +65,10 @@ fn parse(line: &str) -> Option<Action> {
         ["swarm", "service", "update", "--constraint-rm", text, service] => {
             Some(Action::RemoveConstraint(service.to_owned(), text.trim_matches('\'').to_owned()))
         }
+        ["swarm", "service", "update", "--label-rm", "swarm.failover.every", .., service] => {
+            let service = SERVICES.into_iter().find(|it| *it == service)?;
+            Some(Action::Plain(Command::Update(service, ServiceChange::NoFailover)))
+        }
         ["swarm", "service", "update", "--mount-rm", target, service] => {
             Some(Action::RemoveMount(service.to_owned(), target.to_owned()))
         }

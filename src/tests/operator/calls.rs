@@ -278,6 +278,7 @@ fn apply(change: &ServiceChange, spec: &mut ServiceSpec) {
         }
         ServiceChange::Schedule(_) => remove_schedule(&mut spec.labels),
         ServiceChange::Scale(_) => {}
+        ServiceChange::NoFailover => drop(spec.labels.remove("swarm.failover.every")),
         ServiceChange::Constraint(constraint) => {
             template.placement.get_or_insert_default().constraints =
                 constraint.iter().cloned().collect();

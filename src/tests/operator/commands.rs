@@ -86,6 +86,8 @@ pub(super) enum ServiceChange {
     Constraint(Option<String>),
     /// Adds a mount, changes it, or removes the same one.
     Mount((&'static str, Access)),
+    /// Removes the labels that request failover.
+    NoFailover,
     /// Changes or removes the schedule of a job.
     Schedule(Option<&'static str>),
 }

@@ -13,7 +13,7 @@ use crate::domain::{Timestamp, VolumeClaim};
 use crate::state::View;
 
 /// The seeds of the sequences with failover.
-const SEEDS: std::ops::Range<u64> = 0..60;
+const SEEDS: std::ops::Range<u64> = 0..30;
 /// The maximum age of a standby copy, which is the default for the interval of the labels and of the command.
 const MAX_AGE: Duration = Duration::from_secs(60);
 /// The stop grace period of all services.

@@ -4,7 +4,7 @@
 //! [simulated](hosts), and an [oracle] that knows every acknowledged write judges each step. Each sequence ends
 //! with an operator who follows the alarms, after which every service must run. A failure shrinks to a few commands.
 //!
-//! `SWARM_OPERATOR_SEEDS=FIRST..END` chooses other sequences.
+//! `SWARM_OPERATOR_SEEDS=FIRST..END` chooses other sequences. `SWARM_OPERATOR_NO_SHRINK=1` prints failures as they are.
 
 mod action;
 mod admission_webhooks;
@@ -76,6 +76,9 @@ fn rule_of(violation: &str) -> &str {
 
 /// Leaves out commands, and parts of commands, as long as the same rule is broken.
 fn shrink(seed: u64, mut commands: Vec<Command>, rule: &str) -> Vec<Command> {
+    if std::env::var_os("SWARM_OPERATOR_NO_SHRINK").is_some() {
+        return commands;
+    }
     let fails = |commands: &Vec<Command>| {
         run(seed, commands).violation.is_some_and(|violation| rule_of(&violation) == rule)
     };

@@ -102,15 +102,26 @@ fn enabling_changes(
     Ok(put_claims(state, group.claims().map(enabled)))
 }
 
+/// Refuses to end the updates of a volume's standby copy while a service's labels request them.
+pub(in crate::app::volumes) fn check_not_labelled(
+    state: &State,
+    node: NodeId,
+    volume: &str,
+) -> Result<(), Error> {
+    let group = FailoverGroup::of(state, node, volume);
+    let Some(service) = group.as_ref().and_then(FailoverGroup::labelled_service) else {
+        return Ok(());
+    };
+    Err(Error::conflict(format!(
+        "the labels of {service} request a standby copy of volume {volume}: first remove them from \
+         its stack file, or run `swarm service update --label-rm {FAILOVER_EVERY} --label-rm \
+         {FAILOVER_MAX_AGE} {service}`"
+    )))
+}
+
 fn disabling_changes(state: &State, key: &FailoverGroupKey) -> Result<Vec<Change>, Error> {
     let group = key.find(state)?;
-    if let Some(service) = group.labelled_service() {
-        return Err(Error::conflict(format!(
-            "the labels of {service} request failover for volume {}: first remove \
-             {FAILOVER_EVERY} and {FAILOVER_MAX_AGE} from the service",
-            key.volume
-        )));
-    }
+    check_not_labelled(state, key.node, &key.volume)?;
     let disabled = |claim: &Arc<VolumeClaim>| VolumeClaim {
         failover: None,
         standby: None,
