@@ -238,9 +238,8 @@ async fn remove_containers(
                 });
                 let ends =
                     futures::stream::iter(removals).buffer_unordered(MAX_CONCURRENT_OPERATIONS);
-                ends.filter_map(async |end| end.err().map(|error| error.to_string()))
-                    .collect()
-                    .await
+                let ends: Vec<_> = ends.collect().await;
+                ends.into_iter().filter_map(Result::err).map(|error| error.to_string()).collect()
             }
             Err(error) => vec![error.to_string()],
         };

@@ -462,13 +462,6 @@ impl AgentHandle {
         self.shared.traffic.send_replace(traffic);
     }
 
-    /// Waits until the kernel has the network of other assignments than those at `known`, and returns their position.
-    pub async fn next_network_position(&self, known: Position) -> Position {
-        let mut networks = self.shared.networks.subscribe();
-        // The shared state lives as long as this handle.
-        networks.wait_for(|it| it.applied != known).await.map_or(known, |it| it.applied)
-    }
-
     /// The number of this agent's tasks in each state.
     #[must_use]
     pub fn task_counts(&self) -> BTreeMap<TaskState, usize> {

@@ -14,9 +14,9 @@ use super::settings::NodeSettings;
 use crate::agent::{self, ClusterLeaveMode};
 use crate::api::LeaveMode;
 use crate::dns;
+use crate::domain::NodeId;
 use crate::domain::cluster::timing::Timing;
 use crate::domain::node::Role;
-use crate::domain::{NodeId, Position};
 use crate::env::{AsyncTaskScope, Env};
 use crate::identity::Identity;
 use crate::overlay::{self, ReverseProxyPorts};
@@ -129,7 +129,7 @@ impl RunningWorker {
             node: record.node,
             run_dir: settings.run_dir.clone(),
         };
-        start_reverse_proxy(proxy, parts.env.clone(), &agent, &scope);
+        start_reverse_proxy(proxy, parts.env.clone(), &agent, &overlay, &scope);
         Ok(Self { agent, overlay, scope, run_dir: settings.run_dir })
     }
 
@@ -250,26 +250,19 @@ fn start_reverse_proxy(
     settings: reverse_proxy::ReverseProxySettings,
     env: Env,
     agent: &agent::AgentHandle,
+    overlay: &overlay::OverlayHandle,
     scope: &AsyncTaskScope,
 ) {
-    let (applied_network, network_position) = watch::channel(Position::default());
     let sources = reverse_proxy::ProxyConfigSources {
         assignments: agent.assignments(),
         local: agent.local(),
         are_certificates_pending: agent.are_certificates_pending(),
-        network_position,
+        network_assignments: overlay.applied_assignments(),
     };
     let proxy = reverse_proxy::start(settings, env, sources, scope);
     let (mut applied_position, mut traffic) = (proxy.applied_position(), proxy.traffic());
     let mut status = proxy.status();
-    let (network, agent) = (agent.clone(), agent.clone());
-    scope.spawn("reverse proxy network position", async move {
-        let mut position = Position::default();
-        loop {
-            position = network.next_network_position(position).await;
-            applied_network.send_replace(position);
-        }
-    });
+    let agent = agent.clone();
     scope.spawn("reverse proxy status", async move {
         loop {
             tokio::select! {

@@ -21,6 +21,7 @@ mod error;
 mod firewall_check;
 mod iptables;
 mod listeners;
+mod missing;
 mod netlink;
 mod nfnetlink;
 mod nft;
@@ -44,6 +45,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::sync::watch;
+
 use crate::domain::network::DualStackSubnets;
 use crate::domain::network::rule::ProtectedDestinations;
 use crate::domain::network::tunnel::TunnelEndpoint;
@@ -55,9 +58,10 @@ use desired::{DesiredNetworkState, LocalNetworkInputs};
 pub use error::Error;
 use firewall_check::FirewallCheck;
 pub use listeners::other_tcp_listeners;
+use missing::missing;
 use netlink::RouteSocket;
 use nft::LoadedRuleset;
-use plan::{KernelNetworkState, LinkOp, NetworkInterfaceKind, bridge_name};
+use plan::{KernelNetworkState, LinkOp, bridge_name};
 pub use plan::{encryption_overhead, inner_mtu};
 pub use policy::RejectedFlow;
 pub use port_proxy::run as run_port_proxy;
@@ -142,6 +146,7 @@ struct OverlayState {
     mac_table: Mutex<MacTable>,
     /// The endpoint changes for which stale conntrack entries still have to be deleted. The lock is only held briefly.
     pending_scan: Mutex<PendingConntrackScan>,
+    applied: watch::Sender<AssignmentSet>,
 }
 
 /// The network state that was last applied to the kernel, and the data that was read from the host for it.
@@ -185,6 +190,7 @@ pub async fn start(
             nets: Mutex::default(),
             mac_table: Mutex::default(),
             pending_scan: Mutex::default(),
+            applied: watch::Sender::default(),
         }),
     };
     handle.observe(&DesiredNetworkState::default()).await?;
@@ -238,6 +244,9 @@ impl OverlayHandle {
             next.fragments.insert(RulesetFragmentKey::VethPorts, Arc::new(fragment));
         }
         let result = self.reconcile(next, depth, &mut state).await;
+        if result.is_ok() {
+            self.inner.applied.send_replace(set.clone());
+        }
         let AppliedNetworkState { desired, firewall_check, .. } = &mut *state;
         if depth == NetworkReconcileScope::Kernel {
             firewall_check.check(&self.inner.env, desired).await;
@@ -246,6 +255,12 @@ impl OverlayHandle {
             firewall_warning: firewall_check.text().to_owned(),
             ..report
         })
+    }
+
+    /// Watches the assignments that were last applied to the kernel completely; empty before the first.
+    #[must_use]
+    pub fn applied_assignments(&self) -> watch::Receiver<AssignmentSet> {
+        self.inner.applied.subscribe()
     }
 
     /// Makes the host keep accepting router advertisements. Called before the Docker Engine creates the first network
@@ -322,8 +337,7 @@ impl OverlayHandle {
         inner_mtu(mtus.get(&local).copied().unwrap_or(1500), local)
     }
 
-    /// Removes everything that the overlay has set up in the kernel; called when the node leaves
-    /// the cluster.
+    /// Removes everything that the overlay has set up in the kernel; called when the node leaves the cluster.
     ///
     /// # Errors
     /// The first error; the rest is still removed.
@@ -483,18 +497,4 @@ impl OverlayHandle {
         outer.clone_from(&observed.outer);
         Ok(observed)
     }
-}
-
-/// Returns an error for the first bridge or node address that is missing from the kernel's state. The overlay does not
-/// create these itself.
-fn missing(desired: &DesiredNetworkState, observed: &KernelNetworkState) -> Option<Error> {
-    desired.segments.values().find_map(|segment| {
-        let bridge = bridge_name(segment.vni);
-        if observed.links.get(&bridge).is_none_or(|link| link.kind != NetworkInterfaceKind::Bridge)
-        {
-            return Some(Error::BridgeMissing { bridge, network: segment.network.clone() });
-        }
-        let held = observed.addresses.contains_key(&segment.outer);
-        (!held).then_some(Error::AddressMissing { addr: segment.outer })
-    })
 }

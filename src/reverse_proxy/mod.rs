@@ -107,9 +107,9 @@ pub struct ProxyConfigSources {
     pub local: watch::Receiver<Arc<BTreeMap<TaskId, bool>>>,
     /// Whether the node is waiting for a manager to resend the TLS certificates, which the node lost when it rebooted.
     pub are_certificates_pending: watch::Receiver<bool>,
-    /// The Raft log position of the assignments that nftables has applied. While it is the default, nftables does not
-    /// redirect to these listeners yet.
-    pub network_position: watch::Receiver<Position>,
+    /// The assignments that nftables has applied. While their position is the default, nftables does not redirect to
+    /// these listeners yet.
+    pub network_assignments: watch::Receiver<AssignmentSet>,
 }
 
 /// A handle to the running reverse proxy.

@@ -115,7 +115,11 @@ impl ProxySupervisor {
         let local = Arc::clone(&self.sources.local.borrow_and_update());
         let mut config = before.next(&set, self.settings.node, &local);
         config.are_certificates_pending = are_pending;
-        if *self.sources.network_position.borrow() < set.position {
+        // Two versions of the assignments can have the same position, if only their endpoints differ.
+        let in_kernel = self.sources.network_assignments.borrow().clone();
+        if !Arc::ptr_eq(&in_kernel.items, &set.items)
+            || !in_kernel.endpoints.differences(&set.endpoints).is_empty()
+        {
             config.keep_service_ports_of(before);
         }
         config
@@ -226,7 +230,7 @@ impl ProxySupervisor {
         let mut next_ping = self.env.clock.sleep(PING_INTERVAL);
         let (mut is_ready, mut has_taken_over) = (false, false);
         loop {
-            let is_open = *self.sources.network_position.borrow() != Position::default();
+            let is_open = self.sources.network_assignments.borrow().position != Position::default();
             if is_ready && !has_taken_over && is_open {
                 has_taken_over = true;
                 pid_files::hand_over_to(&self.settings.run_dir, proxy.child.id());
@@ -239,7 +243,7 @@ impl ProxySupervisor {
                 }
                 Ok(()) = self.sources.local.changed() => {}
                 Ok(()) = self.sources.are_certificates_pending.changed() => {}
-                Ok(()) = self.sources.network_position.changed() => {
+                Ok(()) = self.sources.network_assignments.changed() => {
                     if !config.has_obsolete_service_ports {
                         continue;
                     }
