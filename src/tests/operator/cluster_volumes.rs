@@ -266,19 +266,18 @@ fn a_volume_stays_on_a_lost_host_whose_task_does_not_fence_itself() {
     });
 }
 
+fn shop_deployer() -> ChangeOrigin {
+    let mut account = Account { name: "ci".to_owned(), ..Account::default() };
+    let role = RoleGrant::of(AccessRole::Deployer);
+    account.grant(RoleGrant { stack: Some("shop".to_owned()), ..role }).unwrap();
+    ChangeOrigin { caller: Caller::Account(Arc::new(account)), ..ChangeOrigin::default() }
+}
+
 #[test]
 fn a_deployer_cannot_reach_the_cluster_volumes_of_another_stack() {
     block_on(async {
         let (operator, root) = (Operator::with_csi_plugin(0).await, ChangeOrigin::daemon());
-        let mut account = Account { name: "ci".to_owned(), ..Account::default() };
-        account
-            .grant(RoleGrant {
-                stack: Some("shop".to_owned()),
-                ..RoleGrant::of(AccessRole::Deployer)
-            })
-            .unwrap();
-        let by =
-            ChangeOrigin { caller: Caller::Account(Arc::new(account)), ..ChangeOrigin::default() };
+        let (by, drain) = (shop_deployer(), VolumeAvailability::Drain);
         let with = |mut spec: Value, field: &str, value: Value| {
             spec[field] = value;
             spec
@@ -317,14 +316,7 @@ fn a_deployer_cannot_reach_the_cluster_volumes_of_another_stack() {
         }
         assert!(snapshots::remove(app, &by, &snapshot).await.is_err());
         assert!(
-            cluster_volumes::set_availability(
-                app,
-                &by,
-                ("blog_db", None),
-                VolumeAvailability::Drain
-            )
-            .await
-            .is_err()
+            cluster_volumes::set_availability(app, &by, ("blog_db", None), drain).await.is_err()
         );
         assert!(
             cluster_volumes::remove(app, &by, "blog_db", StuckRemovalPolicy::Forget).await.is_err()
