@@ -44,6 +44,7 @@ pub use forward_auth::unrouted_auth_services;
 pub use front_spec::ProxySpec;
 pub use health_check::PoolHealthCheck;
 pub use host_owners::host_ranks;
+#[cfg(feature = "daemon")]
 pub(crate) use listener::ProxyListener;
 pub use native::{ROUTE, ROUTE_PAGE, ROUTE_PORT};
 pub use owner::TraefikLabelOwner;
