@@ -598,15 +598,10 @@ fn main() {
     for size in all.iter().filter(|size| is_wanted(&size.title())) {
         measure(size, None);
     }
-    let with_networks = |networks, size| Size { networks, ..size };
-    for (tenth, large) in [
-        (plain(500, 100, 100), plain(5_000, 1_000, 100)),
-        (with_networks(20, plain(500, 500, 30)), with_networks(200, plain(5_000, 5_000, 30))),
-    ] {
-        if is_wanted(&large.title()) {
-            let tenth = measure(&tenth, None);
-            measure(&large, Some(tenth));
-        }
+    let large = plain(5_000, 1_000, 100);
+    if is_wanted(&large.title()) {
+        let tenth = measure(&plain(500, 100, 100), None);
+        measure(&large, Some(tenth));
     }
     for (title, run) in [("rates", rates as fn()), ("change", one_change), ("evictions", evictions)]
     {
