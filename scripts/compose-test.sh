@@ -53,7 +53,7 @@ install_compose() {
 engine_up() {
     mkdir -p "$DIR/data"
     # shellcheck disable=SC2016 # The inner shell expands the script.
-    setsid unshare --mount --net --pid --fork --kill-child --mount-proc --propagation private bash -euc '
+    PROCESS_TAG=$DIR setsid unshare --mount --net --pid --fork --kill-child --mount-proc --propagation private bash -euc '
         mount -t tmpfs -o mode=755 tmpfs /run
         mkdir -p /run/docker /run/lock
         ip link set lo up
@@ -97,7 +97,7 @@ show_logs() {
 }
 
 down() {
-    local status=$? group
+    local status=$? cgroups
     trap - EXIT
     trap '' INT TERM
     case "$status" in 0 | 130) ;; *) show_logs >&2 ;; esac
@@ -107,19 +107,11 @@ down() {
             export -f compose; export FILE
             timeout 120 bash -c 'compose down --volumes --timeout 3' >"$DIR/down.log" 2>&1 ||
                 { echo "compose: down failed" >&2; cat "$DIR/down.log" >&2; status=1; }
-            # shellcheck disable=SC2046 # Each process ID is an argument.
-            kill $(cat "/proc/$ENGINE/task/$ENGINE/children") || true
-            for _ in $(seq 100); do kill -0 "$ENGINE" 2>/dev/null || break; sleep 0.1; done
-            kill -9 "$ENGINE" 2>/dev/null || true
         fi
-        wait "$ENGINE" 2>/dev/null || true
+        stop_processes compose "$DIR" "$(xargs 2>/dev/null <"/proc/$ENGINE/task/$ENGINE/children")" || status=1
     fi
-    for group in /sys/fs/cgroup/*/"$GROUP" /sys/fs/cgroup/"$GROUP"; do
-        for _ in $(seq 50); do
-            [ -d "$group" ] || break
-            find "$group" -depth -type d -exec rmdir {} + 2>/dev/null || sleep 0.1
-        done
-    done
+    mapfile -t cgroups < <(cgroup_directories "$GROUP")
+    remove_cgroups compose "${cgroups[@]}" || status=1
     rm -rf "$DIR"
     rmdir "$SWARM_SCRATCH" 2>/dev/null || true
     [ "$status" != 0 ] || echo "compose: ok"

@@ -6,8 +6,8 @@
 #   lab.sh bare N                make hosts 1..N with systemd, sshd and an engine but without swarm, and a laptop (see below)
 #   lab.sh laptop CMD…           run a command on the laptop, in the current directory
 #   lab.sh exec K CMD…           run a command inside host K
-#   lab.sh kill K [WHAT]         SIGKILL: host (default: every process in it), daemon (swarm), dockerd
-#   lab.sh stop K                power off: kill the host and take its network away
+#   lab.sh kill K [WHAT]         SIGKILL: host (default: every process in it), daemon (swarm), dockerd; peers see closed connections
+#   lab.sh stop K                cut the power: take the link down, then kill the host; peers see only silence
 #   lab.sh start K [WHAT]        bring back what was killed (host, daemon, dockerd)
 #   lab.sh cut K | mend K        disable | enable the link of host K
 #   lab.sh partition A B         drop all frames between hosts A and B, in both directions
@@ -29,6 +29,9 @@
 #   lab.sh load K TAR NAME       import a root file system as image NAME into host K
 #   lab.sh down                  remove everything that up or hosts created
 #
+# `kill`, `stop` and `down` return when the processes have exited, paused containers included, or fail with their names. To measure
+# from the moment of the signal, use `kill K daemon --no-wait`.
+#
 # Environment: LAB_STATE (directory of the hosts' disks; default /var/tmp/swarm-lab), SWARM_BIN (the binary), LAB_NAME (prefix
 # of namespaces, so that several labs can run side by side; default swl), LAB_DOCKERD (flags of the engines in place of
 # --live-restore), LAB_ENGINE (directory with the programs of another engine, such as that of tool.sh dockerd), LAB_DISK (size of
@@ -45,11 +48,14 @@ set -euo pipefail
 # Tests run many commands in hosts, so the code before `exec` avoids starting processes.
 case "$0" in /*) here=${0%/*} ;; *) here=$(cd "$(dirname "$0")" && pwd) ;; esac
 root=${here%/*}
+# shellcheck source=scripts/cleanup.sh
+. "$here/cleanup.sh"
 LAB_STATE=${LAB_STATE:-/var/tmp/swarm-lab}
 LAB_NAME=${LAB_NAME:-swl}
 UL=$LAB_NAME-ul
 LAPTOP=99
 name() { echo "$LAB_NAME-h$1"; }
+tag() { realpath --canonicalize-missing "$LAB_STATE/$(name "$1")"; }
 fail() { echo "lab: $*" >&2; exit 1; }
 [ "$EUID" = 0 ] || fail "namespaces need root: run as root"
 # The engine re-executes its binary for every container, and would spend a third of that time in garbage collection.
@@ -86,6 +92,7 @@ lock() { mkdir -p /run/lock; exec 9>/run/lock/swarm-lab; flock 9; }
 unlock() { flock -u 9; exec 9>&-; }
 
 underlay_up() {
+    register_cleanup "$LAB_STATE" env LAB_NAME="$LAB_NAME" LAB_STATE="$LAB_STATE" "$here/lab.sh" down
     grep -qw "$UL" <<<"$(ip netns list)" && return
     lock
     ip netns add "$UL"
@@ -168,7 +175,7 @@ host_up() {
         [ -n "$LAB_CLOCK" ] || fail "clocks cannot be set: apt-get install libfaketime"
         export LAB_CLOCK
     fi
-    ip netns exec "$h" unshare --mount --pid --fork --uts --ipc --kill-child --propagation private \
+    PROCESS_TAG=$(tag "$k") ip netns exec "$h" unshare --mount --pid --fork --uts --ipc --kill-child --propagation private \
         "$here/lab-host.sh" "host-$k" "$h" "$d" >"$d/dockerd.log" 2>&1 </dev/null &
     up=$! deadline=$((SECONDS + 120))
     while [ $SECONDS -lt $deadline ]; do
@@ -199,7 +206,8 @@ bare_host_up() {
         it=$("$here/tool.sh" dockerd)
         local -x LAB_ENGINE=${it%/*} LAB_DOCKERD="--live-restore --feature containerd-snapshotter=true"
     fi
-    LAB_ENGINE=$LAB_ENGINE ip netns exec "$h" unshare --mount --pid --fork --uts --ipc --kill-child --propagation private \
+    LAB_ENGINE=$LAB_ENGINE PROCESS_TAG=$(tag "$k") \
+        ip netns exec "$h" unshare --mount --pid --fork --uts --ipc --kill-child --propagation private \
         "$here/lab-bare-host.sh" "$host" "$h" "$d" "$variants" >>"$d/dockerd.log" 2>&1 </dev/null &
     up=$!
     until { [ "$k" = $LAPTOP ] || [ -n "$(nsenter --net="/run/netns/$h" ss -Hltn 'sport = 22')" ]; } &&
@@ -223,37 +231,55 @@ bare_up() {
     for k in "${jobs[@]}"; do wait "$k"; done
 }
 
-# Removes the cgroups that a bare host has listed.
-remove_bare_cgroups() { # file
-    local controllers path hierarchy
-    while IFS=: read -r controllers path; do
+# Prints the directories of a host's cgroups: those of its containers, and those that a bare host has listed.
+host_cgroups() { # K
+    local h controllers path hierarchy; h=$(name "$1")
+    cgroup_directories "$h"
+    [ ! -e "$LAB_STATE/$h/cgroups" ] || while IFS=: read -r controllers path; do
         hierarchy=/sys/fs/cgroup/${controllers#name=}
         [ -n "$controllers" ] || [ ! -d /sys/fs/cgroup/unified ] || hierarchy=/sys/fs/cgroup/unified
-        find "$hierarchy$path" -depth -type d -exec rmdir {} + 2>/dev/null || true
-    done <"$1"
+        echo "$hierarchy$path"
+    done <"$LAB_STATE/$h/cgroups"
+}
+
+host_processes() { # tag cgroup…
+    tagged_processes "$1"
+    # If the host's process 1 has been killed before, only the cgroups still show its paused containers.
+    cgroup_processes "${@:2}"
 }
 
 host_kill() {
-    local pid file; file=$LAB_STATE/$(name "$1")/pid
-    pid=$(cat "$file" 2>/dev/null) || return 0
-    rm -f "$file"
-    is_in "$pid" "$(name "$1")" || return 0
-    kill -9 "$pid" 2>/dev/null || return 0
-    for _ in $(seq 250); do kill -0 "$pid" 2>/dev/null || break; sleep 0.02; done
+    local h pid cgroups; h=$(name "$1")
+    # With process 1, the kernel kills all others at once, so that none of them reacts to the death of another.
+    { read -r pid <"$LAB_STATE/$h/pid" && is_in "$pid" "$h" && kill -KILL "$pid"; } 2>/dev/null || true
+    rm -f "$LAB_STATE/$h/pid"
+    mapfile -t cgroups < <(host_cgroups "$1")
+    kill_processes "lab: host $1" host_processes "$(tag "$1")" "${cgroups[@]}" && remove_cgroups "lab: host $1" "${cgroups[@]}"
 }
 
 host_off() {
-    local h cgroup; h=$(name "$1")
-    host_kill "$1"
+    local status=0
+    host_kill "$1" || status=$?
     # The port is deleted first: a namespace with a remaining process only loses its name, and would keep the port.
     ip -n "$UL" link del "h$1" 2>/dev/null || true
-    ip netns del "$h" 2>/dev/null || true
+    ip netns del "$(name "$1")" 2>/dev/null || true
     ip netns del "$LAB_NAME-r$1" 2>/dev/null || true
-    [ ! -e "$LAB_STATE/$h/cgroups" ] || remove_bare_cgroups "$LAB_STATE/$h/cgroups"
-    for cgroup in /sys/fs/cgroup/*/"$h" /sys/fs/cgroup/"$h"; do
-        [ ! -d "$cgroup" ] || find "$cgroup" -depth -type d -exec rmdir {} + 2>/dev/null || true
-    done
+    return $status
 }
+
+# Kills only the process itself: containers and the daemon's helper processes must survive it.
+process_kill() { # K what [--no-wait]
+    local process; process=$(process_of "$2")
+    touch "$LAB_STATE/$(name "$1")/stop-$2"
+    if [ "${3:-}" = --no-wait ]; then
+        inside "$1" sh -c "kill -9 \$(cat /run/lab-$process.pid) 2>/dev/null || :"
+    else
+        # shellcheck disable=SC2016 # The shell in the host expands the command.
+        inside "$1" bash -c '. "$0"; kill_processes "$@"' "$here/cleanup.sh" "lab: host $1" cat "/run/lab-$process.pid"
+    fi
+}
+
+check_host() { [ -d "$LAB_STATE/$(name "$1")" ] || fail "no host $1 in $LAB_STATE: check the number, LAB_NAME and LAB_STATE"; }
 
 hosts_up() {
     local k jobs=()
@@ -346,13 +372,15 @@ process_of() {
 }
 
 down() {
-    local d
+    local d status=0
     heal
     for d in "$LAB_STATE/$LAB_NAME"-h*; do
-        [ -d "$d" ] && host_off "${d##*-h}"
+        [ ! -d "$d" ] || host_off "${d##*-h}" || status=$?
     done
     ip netns del "$UL" 2>/dev/null || true
+    [ $status = 0 ] || fail "$LAB_STATE is kept because a host still runs: repeat 'lab.sh down' when its processes can exit"
     rm -rf "$LAB_STATE"
+    unregister_cleanup "$LAB_STATE"
 }
 
 command=${1:-help}; shift || true
@@ -367,12 +395,17 @@ laptop) inside $LAPTOP env -i --chdir="$PWD" HOME=/root TERM="${TERM:-dumb}" PAT
 exec) k=${1:?missing host number}; shift; inside "$k" "$@" ;;
 kill)
     k=${1:?missing host number}
+    check_host "$k"
     case "${2:-host}" in
     host) host_kill "$k" ;;
-    *) process=$(process_of "$2"); d=$LAB_STATE/$(name "$k"); touch "$d/stop-$2"
-       inside "$k" sh -c "kill -9 \$(cat /run/lab-$process.pid) 2>/dev/null || :" ;;
+    *) process_kill "$k" "$2" "${3:-}" ;;
     esac ;;
-stop) host_off "${1:?missing host number}" ;;
+stop)
+    k=${1:?missing host number}
+    check_host "$k"
+    # The kernel closes the sockets of killed processes. A host without power sends nothing, so these packets must not leave.
+    ip -n "$UL" link set "h$k" down 2>/dev/null || true
+    host_off "$k" ;;
 start)
     k=${1:?missing host number}
     case "${2:-host}" in

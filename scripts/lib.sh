@@ -1,6 +1,7 @@
 # shellcheck shell=bash
-# Functions that the scripts share: installation of tools, tests, and a private Docker Engine. To be sourced; needs root.
+# Functions that the scripts share: installation of tools, tests, limits, and a private Docker Engine. To be sourced; needs root.
 SWARM_SCRATCH=${SWARM_SCRATCH:-/var/tmp/swarm-scratch}
+. scripts/cleanup.sh
 
 # Prints the missing Debian packages that a node needs, and those that build swarm and the image of make-image.sh.
 missing_node_packages() {
@@ -29,7 +30,7 @@ install_tools() {
     command -v curl >/dev/null || missing+=(curl)
     command -v ping >/dev/null || missing+=(iputils-ping)
     [ -x /lib/systemd/systemd ] || missing+=(systemd)   # for the test of the Debian package, which boots a host with systemd
-    command -v python3 >/dev/null || missing+=(python3-minimal)
+    command -v python3 >/dev/null || missing+=(python3)
     python3 -m pip --version >/dev/null 2>&1 || missing+=(python3-pip)   # for scripts/tool.sh
     ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || missing+=(libfaketime)
     command -v npm >/dev/null || missing+=(npm)   # for the OIDC provider of a test, and the JavaScript linters
@@ -111,22 +112,55 @@ run_tests() { # arguments that choose tests
 with_engine() {
     local dir=$SWARM_SCRATCH/engine pid status=0 deadline=$((SECONDS + 120))
     mkdir -p "$dir"
-    dockerd --data-root "$dir/data" --exec-root "$dir/exec" --pidfile "$dir/pid" -H "unix://$dir/docker.sock" \
-        --bridge=none --iptables=false --cgroup-parent /swarm-scratch >"$dir/log" 2>&1 &
+    register_cleanup "$dir" env SWARM_SCRATCH="$SWARM_SCRATCH" bash -c '. scripts/lib.sh; remove_engine'
+    PROCESS_TAG=$dir dockerd --data-root "$dir/data" --exec-root "$dir/exec" --pidfile "$dir/pid" -H "unix://$dir/docker.sock" \
+        --bridge=none --iptables=false --cgroup-parent "/$(engine_cgroup)" >"$dir/log" 2>&1 &
     pid=$!
     # The engine accepts connections before it responds to requests.
     until timeout 10 docker -H "unix://$dir/docker.sock" version >/dev/null 2>&1; do
-        kill -0 $pid 2>/dev/null || { tail -5 "$dir/log" >&2; return 1; }
-        if [ $SECONDS -ge $deadline ]; then
+        if ! kill -0 $pid 2>/dev/null || [ $SECONDS -ge $deadline ]; then
             tail -5 "$dir/log" >&2
-            echo "the Docker Engine did not respond within 120 s" >&2
-            kill $pid; return 1
+            echo "the Docker Engine exited or did not respond within 120 s" >&2
+            remove_engine $pid; return 1
         fi
         sleep 0.05
     done
     ./scripts/make-image.sh | docker -H "unix://$dir/docker.sock" import - busybox:latest >/dev/null
     SWARM_TEST_DOCKER="unix://$dir/docker.sock" "$@" || status=$?
-    kill $pid; wait $pid || true
-    rm -rf "$dir"
+    remove_engine $pid || status=$?
     return $status
+}
+
+# Removes the engine of with_engine and its containers, whatever their state.
+remove_engine() { # optional PID of an engine that may shut down first
+    local dir=$SWARM_SCRATCH/engine cgroups
+    stop_processes "the test engine" "$dir" "${1:-}" || return
+    mapfile -t cgroups < <(cgroup_directories "$(engine_cgroup)")
+    remove_cgroups "the test engine" "${cgroups[@]}" || return
+    unmount_below "$dir"
+    rm -rf "$dir"
+    unregister_cleanup "$dir"
+}
+
+# Engines with different directories have different cgroups, so that one can be removed while another runs.
+engine_cgroup() { echo "swarm-engine-$(cksum <<<"$SWARM_SCRATCH" | cut -d' ' -f1)"; }
+
+# Runs a command that is stopped at a limit of memory or time. MAX_GIB and MAX_MINUTES override the limits.
+run_limited() { # name GiB minutes command…
+    local name=$1 gib=${MAX_GIB:-$2} minutes=${MAX_MINUTES:-$3}; shift 3
+    ./scripts/supervise.py --name "$name" --memory-gib "$gib" --minutes "$minutes" \
+        --advice "Choose a smaller size, or raise the limit with MAX_GIB or MAX_MINUTES." "$@"
+}
+
+check_count() { # name value
+    [[ $2 =~ ^[1-9][0-9]*$ ]] || { echo "$1: expected a positive whole number, found '$2'; see ${0##*/} --help" >&2; exit 2; }
+}
+
+# Checks MAX_GIB and MAX_MINUTES, so that a mistake shows before a long build.
+check_limits() {
+    local variable
+    for variable in MAX_GIB MAX_MINUTES; do
+        [[ ${!variable:-1} =~ ^[0-9]+(\.[0-9]+)?$ && ${!variable:-1} == *[1-9]* ]] ||
+            { echo "$variable: expected a positive number such as 12 or 0.5, found '${!variable}'" >&2; exit 2; }
+    done
 }

@@ -12,6 +12,8 @@ cd "$(dirname "$0")/.."
 [ "$(id -u)" = 0 ] || { echo "quickstart: run as root: it starts a Docker Engine and creates network interfaces" >&2; exit 1; }
 ENGINE=/var/run/docker.sock
 SCRATCH=/var/tmp/swarm-quickstart
+NODE_FILE=/var/lib/swarm/node.json
+ENGINE_TAG=$SCRATCH/engine DAEMON_TAG=$SCRATCH/daemon
 TARGET=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 SWARM=${SWARM_BIN:-$TARGET/debug/swarm}
 step=0
@@ -20,38 +22,68 @@ say() { step=$((step + 1)); printf '\n\033[1m%s/6  %s\033[0m\n' $step "$*"; }
 run() { printf '\033[2m$ %s\033[0m\n' "$(sed "s#$SWARM#swarm#g" <<<"$*")"; "$@"; }
 
 down() {
+    local pid
+    # Containers exist only if the engine has worked before.
+    [ ! -f "$SCRATCH/dockerd.pid" ] || [ ! -f "$SCRATCH/image-is-ours" ] || engine || restart_engine
     # A swarm that existed before must not be removed.
     if [ -f "$SCRATCH/swarm-is-ours" ]; then
-        "$SWARM" service rm web >/dev/null 2>&1 || true
-        "$SWARM" leave --force || true
-        # The background supervisor passes the signal on, and ends with the daemon.
-        if [ -s /run/swarm/daemon.pid ]; then
-            kill "$(cat /run/swarm/daemon.pid)" 2>/dev/null || true
-        elif [ -d /run/systemd/system ]; then
-            # `init` starts the systemd unit where one is installed.
-            systemctl stop swarm.service 2>/dev/null || true
-        fi
-        for _ in $(seq 100); do [ -S /run/swarm/swarm.sock ] || break; sleep 0.1; done
+        [ ! -e "$NODE_FILE" ] || daemon || restart_daemon
+        timeout 60 "$SWARM" service rm web >/dev/null 2>&1 || true
+        timeout 60 "$SWARM" leave --force || true
+        # The background supervisor passes the signal on, and ends with the daemon. It locks its PID file while it runs.
+        pid=
+        [ ! -s /run/swarm/daemon.pid ] || flock --nonblock /run/swarm/daemon.pid true || pid=$(cat /run/swarm/daemon.pid)
+        # `init` starts the systemd unit where one is installed.
+        [ -n "$pid" ] || [ ! -d /run/systemd/system ] || systemctl stop swarm.service 2>/dev/null || true
+        stop_processes quickstart "$DAEMON_TAG" "$pid"
+        # A killed daemon leaves its socket behind.
+        daemon || rm -f /run/swarm/swarm.sock
     fi
-    if [ -f "$SCRATCH/image-is-ours" ]; then
+    if [ -f "$SCRATCH/image-is-ours" ] && engine; then
+        remove_containers
         docker -H "unix://$ENGINE" image rm --force quickstart/web >/dev/null 2>&1 || true
     fi
     if [ -f "$SCRATCH/dockerd.pid" ]; then
-        local pid; pid=$(cat "$SCRATCH/dockerd.pid")
-        kill "$pid" 2>/dev/null || true
-        for _ in $(seq 100); do kill -0 "$pid" 2>/dev/null || break; sleep 0.1; done
+        pid=$(grep -xFf "$SCRATCH/dockerd.pid" <<<"$(tagged_processes "$ENGINE_TAG")") || true
+        stop_processes quickstart "$ENGINE_TAG" "$pid"
     fi
     if [ -f "$SCRATCH/state-is-ours" ] && [ ! -S /run/swarm/swarm.sock ]; then rm -rf /var/lib/swarm; fi
     rm -rf "$SCRATCH"
+    unregister_cleanup "$SCRATCH"
     echo "quickstart: removed everything that it created"
 }
 
+# Replaces an engine that has crashed or hangs: only an engine can remove the mounts and interfaces of its containers.
+restart_engine() {
+    kill_processes quickstart tagged_processes "$ENGINE_TAG"
+    # The engine takes a killed process for a running one until that is reaped.
+    [ "$(cat /run/docker.pid 2>/dev/null)" != "$(cat "$SCRATCH/dockerd.pid")" ] || rm -f /run/docker.pid /run/docker/containerd/containerd.pid
+    (start_engine) >/dev/null || { echo "quickstart: the engine's containers may remain: repeat --down when it can start" >&2; exit 1; }
+}
+
+# Replaces a daemon that has crashed or hangs: only a daemon can leave the swarm, which removes its networks and nftables rules.
+restart_daemon() {
+    kill_processes quickstart tagged_processes "$DAEMON_TAG"
+    PROCESS_TAG=$DAEMON_TAG "$SWARM" daemon --background || return 0
+    for _ in $(seq 100); do ! daemon || break; sleep 0.1; done
+}
+
+# Removes the containers of the image that the daemon has not removed. The engine thaws a paused container when it kills it.
+remove_containers() {
+    local deadline=$((SECONDS + KILL_TIMEOUT_SECONDS)) names
+    while names=$(timeout 10 docker -H "unix://$ENGINE" ps --all --filter ancestor=quickstart/web --format '{{.Names}}'); [ -n "$names" ]; do
+        [ $SECONDS -le $deadline ] || { echo "quickstart: cannot remove these containers; try 'docker rm --force': $names" >&2; exit 1; }
+        timeout 20 xargs docker -H "unix://$ENGINE" rm --force <<<"$names" >/dev/null 2>&1 || sleep 0.2
+    done
+}
+
 engine() { timeout 10 docker -H "unix://$ENGINE" version >/dev/null 2>&1; }
+daemon() { timeout 10 "$SWARM" info >/dev/null 2>&1; }
 
 start_engine() {
     engine && { echo "using the running engine"; return; }
     echo "no engine responds at $ENGINE: starting one"
-    setsid dockerd -H "unix://$ENGINE" >"$SCRATCH/dockerd.log" 2>&1 </dev/null &
+    PROCESS_TAG=$ENGINE_TAG setsid dockerd -H "unix://$ENGINE" >"$SCRATCH/dockerd.log" 2>&1 </dev/null &
     local pid=$! deadline=$((SECONDS + 120))
     echo "$pid" >"$SCRATCH/dockerd.pid"
     while [ $SECONDS -lt $deadline ] && kill -0 "$pid" 2>/dev/null; do engine && return; sleep 0.1; done
@@ -61,7 +93,12 @@ start_engine() {
 }
 
 [ "${1:-}" = --down ] && { down; exit 0; }
+if [ -e "$NODE_FILE" ]; then
+    echo "quickstart: this machine is already in a swarm: run 'scripts/quickstart.sh --down' if this script created it, or 'swarm leave'" >&2
+    exit 1
+fi
 mkdir -p "$SCRATCH"
+register_cleanup "$SCRATCH" env SWARM_BIN="$SWARM" ./scripts/quickstart.sh --down
 [ -e /var/lib/swarm ] || : >"$SCRATCH/state-is-ours"
 say "Installing what is missing of Docker, nftables, iptables, iproute2, a C compiler and BusyBox"
 install_node_tools
@@ -81,9 +118,9 @@ say "Creating a cluster, and a small image that needs no registry"
 address=$(ip -4 -o route get 192.0.2.1 2>/dev/null | sed -n 's/.* src \([0-9.]*\).*/\1/p')
 # `init` starts the daemon even if the command then fails, so the marker file is written first.
 [ -S /run/swarm/swarm.sock ] || : >"$SCRATCH/swarm-is-ours"
-run "$SWARM" init --advertise-addr "${address:-127.0.0.1}"
+PROCESS_TAG=$DAEMON_TAG run "$SWARM" init --advertise-addr "${address:-127.0.0.1}"
 say "Creating a service"
-run "$SWARM" service create --name web --replicas 3 quickstart/web \
+run "$SWARM" service create --name web --replicas 3 --no-resolve-image quickstart/web \
     sh -c 'hostname > /www/index.html; exec httpd -f -p 80 -h /www'
 run "$SWARM" service ls
 run "$SWARM" service ps web

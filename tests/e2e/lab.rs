@@ -50,7 +50,8 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn script(file: &str) -> Command {
+/// A command that runs a file of `scripts` with this test's lab.
+pub(crate) fn script(file: &str) -> Command {
     let mut command = Command::new(root().join("scripts").join(file));
     command.env("SWARM_BIN", env!("CARGO_BIN_EXE_swarm"));
     command.env("LAB_STATE", state());
@@ -76,7 +77,7 @@ pub(crate) fn state() -> PathBuf {
 
 /// The prefix of the hosts' names.
 pub(crate) fn name() -> String {
-    std::env::var("LAB_NAME").unwrap_or_else(|_| "swl".to_owned()) + &slot()
+    std::env::var("LAB_NAME").unwrap_or_else(|_| "swe".to_owned()) + &slot()
 }
 
 /// The directory of a host's disk, as a path on the machine that runs the tests.
@@ -115,6 +116,14 @@ fn lab(arguments: &[&str]) -> CommandOutput {
 }
 
 impl Lab {
+    /// Removes the lab that an interrupted run may have left. The value exists before its hosts, so that they are removed even
+    /// if one fails to start.
+    fn empty(hosts: usize) -> Self {
+        let lab = Self { hosts };
+        lab.act(&["down"]);
+        lab
+    }
+
     /// Starts hosts with daemons that belong to no cluster.
     pub(crate) fn hosts(hosts: usize) -> Self {
         Self::hosts_with(hosts, &[])
@@ -122,13 +131,11 @@ impl Lab {
 
     /// Starts hosts as [`Self::hosts`] does, with variables for `lab.sh`.
     pub(crate) fn hosts_with(hosts: usize, variables: &[(&str, &str)]) -> Self {
-        // An interrupted run may have left a lab behind.
-        lab(&["down"]);
+        let lab = Self::empty(hosts);
         let mut made = script("lab.sh");
         made.args(["hosts", &hosts.to_string()]).envs(variables.iter().copied());
         let made = CommandOutput::from(made.output().unwrap());
         assert!(made.ok, "lab: {} {}", made.out, made.err);
-        let lab = Self { hosts };
         lab.load_image();
         lab
     }
@@ -136,7 +143,7 @@ impl Lab {
     /// Starts hosts whose daemons run the given program, each with its own settings file; a test
     /// can change both.
     pub(crate) fn hosts_of(hosts: usize, program: &Path, settings: &str) -> Self {
-        lab(&["down"]);
+        let lab = Self::empty(hosts);
         for host in 1..=hosts {
             std::fs::create_dir_all(disk(host)).unwrap();
             std::fs::write(disk(host).join("config.toml"), settings).unwrap();
@@ -153,7 +160,6 @@ impl Lab {
         make.env("SWARM_BIN", &starter).args(["hosts", &hosts.to_string()]);
         let made = CommandOutput::from(make.output().unwrap());
         assert!(made.ok, "lab: {} {}", made.out, made.err);
-        let lab = Self { hosts };
         lab.load_image();
         lab
     }
@@ -162,12 +168,12 @@ impl Lab {
     /// Returns `None` where a program that the hosts need cannot be had.
     pub(crate) fn bare(hosts: usize, variants: &str) -> Option<Self> {
         tool("sshd")?;
-        lab(&["down"]);
+        let lab = Self::empty(hosts);
         let mut make = script("lab.sh");
         make.env("LAB_BARE", variants).args(["bare", &hosts.to_string()]);
         let made = CommandOutput::from(make.output().unwrap());
         assert!(made.ok, "lab: {} {}", made.out, made.err);
-        Some(Self { hosts })
+        Some(lab)
     }
 
     /// Runs a shell command on the laptop of a bare lab, in the directory that all hosts share; the command may fail.
@@ -528,6 +534,8 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        lab(&["down"]);
+        let said = lab(&["down"]);
+        // A second panic would abort the process, and hide the first one.
+        assert!(said.ok || std::thread::panicking(), "lab down: {}", said.err);
     }
 }

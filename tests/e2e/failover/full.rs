@@ -143,11 +143,7 @@ impl Database<'_> {
         sleep(random.millis(4_000, 14_000));
         let (victim, is_switched_off) = (host.to_string(), random.percent(50));
         let lost_at = now();
-        // A host without power closes no connection, so its link goes down first.
-        lab.act(&["cut", &victim]);
-        if is_switched_off {
-            lab.act(&["stop", &victim]);
-        }
+        lab.act(&[if is_switched_off { "stop" } else { "cut" }, &victim]);
         // No row can be acknowledged by the old host after this time.
         sleep(Duration::from_secs(5));
         let down = Some(now());
