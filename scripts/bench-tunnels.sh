@@ -10,7 +10,7 @@ tunnels() {
             DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq --no-install-recommends "${program%:*}" >/dev/null
     done
     # The kernel forwards the packets, so a debug build of the previous release is enough.
-    previous=${SWARM_PREVIOUS:-$(./scripts/previous.sh)}
+    previous=$SWARM_PREVIOUS
     echo "## Encryption and network policy"; echo
     echo "\`scripts/bench.sh tunnels\`; $(machine). From a task to one on another host; clients, servers and both ends of a tunnel share the cores."
     two_hosts

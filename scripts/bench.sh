@@ -16,16 +16,47 @@
 #
 # All figures of a comparison are measured alternately (ours, theirs, ours, …) by the same client, with the same image and one
 # Engine for each side. Compare the ratios: the absolute times depend on the machine's load.
+#
+# After the build, the run is stopped when all its processes together use more than 8 GiB, or after 90 minutes. MAX_GIB and
+# MAX_MINUTES set other limits.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 [ -z "${LAB_ENGINE:-}" ] || PATH=$LAB_ENGINE:$PATH
 runs=${1:-10}
 faults=${2:-100}
+# Builds what a section runs, so that the compiler's memory and time do not count against the limits.
+build() { # section
+    local supervised=(./scripts/supervise.py --name bench)
+    benches() { "${supervised[@]}" cargo bench --locked --quiet --no-run "${@/#/--bench=}"; }
+    program() { "${supervised[@]}" cargo build --locked --release --quiet; }
+    case $1 in
+    storage) benches storage ;;
+    front) [ -n "${BENCH_FRONT:-}" ] || benches front ;;
+    plan) [ -n "${BENCH_PLAN:-}" ] || benches plan ;;
+    api) [ -n "${BENCH_ENGINE:-}" ] || { benches engine; program; } ;;
+    network) benches network; [ -n "${SWARM_BIN:-}" ] || program ;;
+    tunnels)
+        SWARM_PREVIOUS=${SWARM_PREVIOUS:-$("${supervised[@]}" ./scripts/previous.sh)}
+        export SWARM_PREVIOUS
+        [ -n "${SWARM_BIN:-}" ] || program ;;
+    idle | volumes | ship | stacks) [ -n "${SWARM_BIN:-}" ] || program ;;
+    *) check_count "RUNS, or a section" "$1"; check_count FAULTS "$faults"; benches engine plan storage; program ;;
+    esac
+}
+if [ -z "${BENCH_IS_LIMITED:-}" ]; then
+    case $runs in -h | --help | help) sed -n '2,/^set /s/^# \{0,1\}//p' scripts/bench.sh; exit ;; esac
+    check_limits
+    [ "$EUID" != 0 ] || install_tools
+    build "$runs"
+    BENCH_IS_LIMITED=1 run_limited bench 8 90 ./scripts/bench.sh "$@"
+    exit
+fi
 # Measures each kind of raft log and plain files alternately, on the file system of the state directories.
 storage() {
     local scratch=/var/tmp/swarm-bench-storage table
     mkdir -p "$scratch"
+    register_cleanup "$scratch" rm -rf "$scratch"
     table=$(cargo bench --locked --quiet --bench storage -- "$scratch" 2>/dev/null)
     rm -rf "$scratch"
     echo "## Raft log"; echo
@@ -96,15 +127,14 @@ idle() {
 sock() { echo "$LAB_STATE/$LAB_NAME-h$1/sock/$2.sock"; }
 swarm() { local k=$1; shift; ./scripts/lab.sh exec "$k" "$SWARM_BIN" "$@"; }
 median() { sort -n | awk '{v[NR]=$1} END {print (NR%2) ? v[(NR+1)/2] : (v[NR/2]+v[NR/2+1])/2}'; }
-# Builds the program, unless SWARM_BIN names one.
-build_release() {
+# Chooses the release build, unless SWARM_BIN names a program.
+use_release() {
     install_tools
-    [ -n "${SWARM_BIN:-}" ] || cargo build --locked --release --quiet
     export SWARM_BIN=${SWARM_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/swarm}
 }
 down() { ./scripts/lab.sh down; LAB_NAME=${LAB_NAME}p LAB_STATE=$LAB_STATE-previous ./scripts/lab.sh down; }
 tap=
-trap '[ -z "$tap" ] || kill "$tap" 2>/dev/null; down >/dev/null 2>&1 || true' EXIT
+trap '[ -z "$tap" ] || kill "$tap" 2>/dev/null || true; [ "$EUID" != 0 ] || down' EXIT
 case "$runs" in
 storage) section=$(storage); print_section "$section"; exit ;;
 front) section=$(front); print_section "$section"; exit ;;
@@ -122,30 +152,30 @@ api)
     [ $# -gt 0 ] || set -- 1 3 5 7
     section=$(api "$BENCH_ENGINE" "$@"); print_section "$section"; exit ;;
 idle)
-    build_release
+    use_release
     ./scripts/lab.sh up 3 --managers 3 >/dev/null
     section=$(idle); print_section "$section"; exit ;;
 network)
-    build_release
+    use_release
     . scripts/bench-network.sh
     section=$(network "${2:-100}"); print_section "$section"; exit ;;
 tunnels)
-    build_release
+    use_release
     . scripts/bench-network.sh
     . scripts/bench-tunnels.sh
     section=$(tunnels); print_section "$section"; exit ;;
 volumes)
-    build_release
+    use_release
     now() { date +%s%N; }
     . scripts/bench-volumes.sh
     section=$(volumes "${2:-10240}" "${3:-3}"); print_section "$section"; exit ;;
 ship)
-    build_release
+    use_release
     now() { date +%s%N; }
     . scripts/bench-ship.sh
     section=$(set -e; ship "${2:-7}"); print_section "$section"; exit ;;
 stacks)
-    build_release
+    use_release
     now() { date +%s%N; }
     . scripts/bench-stacks.sh
     # Docker Swarm refuses engines with --live-restore.
@@ -164,7 +194,7 @@ now() { date +%s%N; }
 p99() { sort -n | awk '{v[NR]=$1} END {i=int(NR*0.99+0.999999); print v[i]}'; }
 worst() { sort -n | tail --lines=1; }
 echo "hosts: 1-3 run swarm, 4 runs Docker Swarm" >&2
-./scripts/lab.sh down >/dev/null 2>&1 || true
+./scripts/lab.sh down
 # Docker Swarm must not query an unreachable registry for every task, and refuses engines with --live-restore.
 LAB_DOCKERD='' DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 ./scripts/lab.sh hosts 4
 ./scripts/make-image.sh >"$LAB_STATE/image.tar"
@@ -207,7 +237,7 @@ for run in $(seq "$faults"); do
     leader=$(leading); leader=${leader##*[!0-9]}
     other=$(( leader % 3 + 1 ))
     # The client repeats its write until the first success; the time from the kill to that success is the result.
-    ./scripts/lab.sh kill "$leader" daemon
+    ./scripts/lab.sh kill "$leader" daemon --no-wait
     began=$(now)
     until echo x | docker -H "unix://$(sock $other swarm)" config create "f$run-$RANDOM" - >/dev/null 2>&1; do :; done
     failover+=($(( ($(now) - began) / 1000000 )))

@@ -6,6 +6,9 @@
 #                                end-to-end tests on the latest Docker Engine
 #   scripts/test.sh STAGE…       only these: gate, unit, sim, engine, e2e, quickstart, power, chaos, mixed, compose,
 #                                libraries, clients, today
+#
+# A stage fails if it leaves a process, network namespace, mount or frozen cgroup behind. These are removed, also after Ctrl-C
+# or a timeout. MAX_MINUTES replaces the time limit of each stage.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
@@ -112,34 +115,31 @@ today() {
     e2e
 }
 
-# Runs a stage in a session of its own, and records its duration. On timeout, lists its processes and kills them.
+# Runs a stage under supervise.py, which enforces its time limit and checks that it leaves nothing behind. Records the result.
 run() { # stage minutes
-    local began=$SECONDS session status=0 result=passed
+    local began=$SECONDS status=0 result
     printf '\n== %s (%(%H:%M:%S)T)\n' "$1" -1
-    SWARM_TEST_STAGE=$1 setsid ./scripts/test.sh & session=$!
-    echo $session >"$notes/$1.session"
-    while kill -0 $session 2>/dev/null; do
-        if [ $((SECONDS - began)) -ge $(($2 * 60)) ]; then
-            printf '\n%s timed out after %s minutes. Its processes:\n' "$1" "$2"
-            ps --sid $session --forest -o pid,etime,args | cut -c1-160
-            result=HUNG
-            end_session $session
-        fi
-        sleep 0.5
-    done
-    wait $session || status=$?
-    [ $status = 0 ] || [ $result = HUNG ] || result=FAILED
-    rm "$notes/$1.session"
-    printf '%-12s %3d:%02d  %s\n' "$1" $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) $result >>"$notes/table"
-    [ $result = passed ]
+    SWARM_TEST_STAGE=$1 ./scripts/supervise.py --name "$1" --minutes "${MAX_MINUTES:-$2}" \
+        --advice "Raise the limit with MAX_MINUTES if the machine is slow." ./scripts/test.sh &
+    wait $! || status=$?
+    case $status in
+    0) result=passed ;;
+    123) result='FAILED: left something behind' ;;
+    124) result='FAILED: out of time' ;;
+    125) result='FAILED: out of memory' ;;
+    129 | 130 | 143) exit $status ;;
+    *) result=FAILED ;;
+    esac
+    printf '%-12s %3d:%02d  %s\n' "$1" $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) "$result" >>"$notes/table"
+    [ $status = 0 ]
 }
-end_session() { pkill -TERM --session "$1" || true; sleep 5; pkill -KILL --session "$1" || true; }
 
-# Ends all stages that still run, whatever the reason for this script's end.
-finish() {
-    local file
-    for file in "$notes"/*.session; do [ -e "$file" ] && end_session "$(cat "$file")"; done
-    rm -rf "$notes"
+# Stops the stages that this shell still runs, and waits until they have cleaned up.
+stop_stages() {
+    trap '' INT TERM HUP
+    # shellcheck disable=SC2046 # Each process ID is an argument.
+    kill $(jobs -pr) 2>/dev/null || true
+    wait
 }
 
 if [ -n "${SWARM_TEST_STAGE:-}" ]; then
@@ -148,8 +148,9 @@ if [ -n "${SWARM_TEST_STAGE:-}" ]; then
     "$SWARM_TEST_STAGE"
     exit
 fi
-usage() { sed -n '2,8s/^# \{0,1\}//p' scripts/test.sh; }
+usage() { sed -n '2,/^set /s/^# \{0,1\}//p' scripts/test.sh; }
 case ${1:-} in -h | --help | help) usage; exit ;; esac
+check_limits
 # A fresh clone is built only once: incremental data for a second build would only fill the disk.
 [ -n "$(ls -A "${CARGO_TARGET_DIR:-target}/debug/incremental" 2>/dev/null)" ] || export CARGO_INCREMENTAL=0
 notes=$(mktemp -d)
@@ -160,8 +161,8 @@ busy() {
         awk '{ idle = $5 + $6 - idle; all = $2 + $3 + $4 + $5 + $6 + $7 + $8 + $9 - all } END { print int(100 - 100 * idle / all) }'
 }
 export built=$notes
-trap finish EXIT
-trap 'exit 130' INT TERM
+trap 'stop_stages; rm -rf "$notes"' EXIT
+trap 'exit 130' INT TERM HUP
 install_tools
 
 failed=
@@ -175,7 +176,13 @@ case ${1:-} in
     cargo fmt --check || exit 1
     run programs 40 || exit 1
     # Compilers, lints and the simulation are CPU-bound; end-to-end tests mostly wait.
-    aside() { local red=; run build 60 || red=1; run gate 60 || red=1; run sim 60 || red=1; [ -z "$red" ]; }
+    aside() {
+        local red=
+        trap stop_stages EXIT
+        trap 'exit 130' TERM HUP
+        run build 60 || red=1; run gate 60 || red=1; run sim 60 || red=1
+        [ -z "$red" ]
+    }
     SWARM_TEST_ASIDE=1 aside >"$notes/aside.log" 2>&1 & aside=$!
     # Without nextest, the tests would wait for cargo's lock.
     [ -s "$notes/e2e.json" ] || { wait $aside || failed=1; aside=; }

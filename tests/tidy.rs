@@ -645,6 +645,22 @@ fn no_merge_is_left_half_done() {
     report(&problems);
 }
 
+/// A busy test with a high priority starves the whole machine. `test.sh` only lowers the priority of its builds.
+#[test]
+fn nothing_raises_its_own_priority() {
+    let calls =
+        [["re", "nice"], ["nice ", "-"], ["set", "priority"], ["ch", "rt "], ["os.", "nice"]];
+    let scripts = std::fs::read_dir(root().join("scripts")).unwrap().map(|it| it.unwrap().path());
+    let mut problems = Vec::new();
+    for path in scripts.chain(sources(&root().join("tests"))) {
+        let text = std::fs::read_to_string(&path).unwrap_or_default().replace("nice -n 19 ", "");
+        for call in calls.map(|it| it.concat()).iter().filter(|it| text.contains(*it)) {
+            problems.push(format!("{}: `{call}` may raise a priority", path.display()));
+        }
+    }
+    report(&problems);
+}
+
 /// With `pipefail`, a reader that ends at its first line fails the pipeline whenever the writer has more to write.
 #[test]
 fn scripts_read_their_pipes_to_the_end() {

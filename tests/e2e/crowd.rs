@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -71,12 +70,6 @@ pub(crate) fn gather(
     managers: &[SocketAddr],
     nodes: std::ops::Range<u16>,
 ) {
-    // A thousand real nodes would have their own processors: the priority gives the simulated ones
-    // enough time.
-    let me = nix::unistd::gettid().to_string();
-    assert!(
-        Command::new("renice").args(["-n", "-15", "-p", &me]).output().unwrap().status.success()
-    );
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let (env, scope) = (Env::system(), AsyncTaskScope::root("crowd"));
