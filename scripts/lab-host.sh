@@ -4,6 +4,7 @@
 set -euo pipefail
 host=$1 cgroup=$2 dir=$3
 hostname "$host"
+[ -z "${LAB_LOW_PRIORITY:-}" ] || renice -n 15 $$ >/dev/null
 mount -t proc proc /proc
 if [ -f /sys/fs/cgroup/cgroup.controllers ]; then
     :   # cgroup v2 has one hierarchy, which is already visible

@@ -37,7 +37,8 @@
 # --live-restore), LAB_ENGINE (directory with the programs of another engine, such as that of tool.sh dockerd), LAB_DISK (size of
 # a disk for each daemon, such as 400M), LAB_CLOCK=1 (enables `clock`; needs libfaketime), LAB_NAT (hosts behind their own NAT
 # router, such as "3 4:random", each at 192.168.1.2; `random` is symmetric NAT, with another port for each destination),
-# LAB_ENGINE_HOSTS (hosts that run the engine of tool.sh dockerd with the containerd image store, such as "2 4").
+# LAB_ENGINE_HOSTS (hosts that run the engine of tool.sh dockerd with the containerd image store, such as "2 4"),
+# LAB_LOW_PRIORITY=1 (hosts other than bare ones run at nice 15, so that a load generator on this machine gets enough CPU time).
 #
 # Bare hosts and the laptop have a private overlay as their root file system; they share only LAB_STATE, and can read this
 # repository. The laptop is host 99. It has an engine, `swarm`, and a key for ssh://root@host-K. `kill K`, `stop K` and `start K`

@@ -16,6 +16,8 @@ case ${1:-} in -h | --help | help) usage; exit ;; esac
 export CROWD=${1:-1000} CROWD_SECONDS=${2:-1} CROWD_TASKS=${3:-10}
 check_count NODES "$CROWD"; check_count SECONDS "$CROWD_SECONDS"; check_count TASKS "$CROWD_TASKS"
 check_limits
+# Real nodes have their own processors. The simulated ones share them with the managers, and must still send heartbeats in time.
+export LAB_LOW_PRIORITY=1
 install_tools
 install_browser
 test=(cargo test --locked --release --quiet --test e2e)

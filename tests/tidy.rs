@@ -645,7 +645,7 @@ fn no_merge_is_left_half_done() {
     report(&problems);
 }
 
-/// A busy test with a high priority starves the whole machine. `test.sh` only lowers the priority of its builds.
+/// A busy test with a high priority starves the whole machine. Scripts may only lower theirs, to 15 or 19.
 #[test]
 fn nothing_raises_its_own_priority() {
     let calls =
@@ -653,7 +653,8 @@ fn nothing_raises_its_own_priority() {
     let scripts = std::fs::read_dir(root().join("scripts")).unwrap().map(|it| it.unwrap().path());
     let mut problems = Vec::new();
     for path in scripts.chain(sources(&root().join("tests"))) {
-        let text = std::fs::read_to_string(&path).unwrap_or_default().replace("nice -n 19 ", "");
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let text = text.replace("nice -n 15 ", "").replace("nice -n 19 ", "");
         for call in calls.map(|it| it.concat()).iter().filter(|it| text.contains(*it)) {
             problems.push(format!("{}: `{call}` may raise a priority", path.display()));
         }
