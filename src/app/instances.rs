@@ -6,8 +6,8 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use super::admit::{require_format, require_networks_format, resolve};
-use super::error::{Error, GrpcStatusCode};
-use super::{App, ChangeOrigin, RequestStateSnapshot, lookup, services};
+use super::error::{Error, ErrorKind, GrpcStatusCode};
+use super::{App, ChangeOrigin, MAX_ATTEMPTS, RequestStateSnapshot, lookup, services};
 use crate::domain::admission::AllowedMountPaths;
 use crate::domain::service::instance::{
     CheckAction, ExternalInstance, ExternalInstanceHealthCheck, ExternalInstanceIdAndUrl, IMAGE,
@@ -21,6 +21,9 @@ use crate::state::{Change, Object, Precondition, State};
 const MIN_REMOVAL_PREFIX_LENGTH: usize = 8;
 
 /// Registers an instance of an external service, or renews its registration. Returns the service.
+///
+/// The service can be removed at any point of the request, when its last instance expires or is deregistered. The instance is
+/// then registered with a new service of the same name.
 pub(crate) async fn register(
     app: &App,
     by: &ChangeOrigin,
@@ -29,24 +32,40 @@ pub(crate) async fn register(
 ) -> Result<ServiceId, Error> {
     let (at, check) = registration.read().map_err(|error| Error::invalid(error.to_string()))?;
     let store = app.store()?;
-    services::wait_for_name(app, &store, &registration.name).await?;
-    let mut id = ServiceId::from_bytes(app.generate_id("service", by, &store));
-    let register = |read: &RequestStateSnapshot| {
-        admit(&read.view, at, check.as_ref())?;
-        admit_alias(&read.view, &registration.name, alias)?;
-        let now = app.env.clock.now();
-        let instance = ExternalInstance {
-            alias: alias.clone(),
-            ..ExternalInstance::new(at, registration.clone(), now)
+    let name = &registration.name;
+    let new_id = ServiceId::from_bytes(app.generate_id("service", by, &store));
+    for _ in 0..MAX_ATTEMPTS {
+        services::wait_for_name(app, &store, name).await?;
+        let mut target = None;
+        let register = |read: &RequestStateSnapshot| {
+            target = None;
+            admit(&read.view, at, check.as_ref())?;
+            admit_alias(&read.view, name, alias)?;
+            let now = app.env.clock.now();
+            let instance = ExternalInstance {
+                alias: alias.clone(),
+                ..ExternalInstance::new(at, registration.clone(), now)
+            };
+            let (id, changes) = match read.view.service_named(name) {
+                None => (new_id, creation_changes(read, new_id, instance)?),
+                Some(service) if service.removing => return Ok(Vec::new()),
+                Some(service) => {
+                    (service.id, registration_changes(&read.view, service, instance, now)?)
+                }
+            };
+            target = Some(id);
+            Ok(changes)
         };
-        let Some(service) = read.view.service_named(&registration.name) else {
-            return creation_changes(read, id, instance);
-        };
-        id = service.id;
-        registration_changes(&read.view, service, instance, now)
-    };
-    app.change(by, register).await?;
-    Ok(id)
+        match (app.change(by, register).await, target) {
+            (Ok(()), Some(id)) => return Ok(id),
+            // The service is being removed.
+            (Ok(()), None) => {}
+            // The service was deleted between the read and the commit.
+            (Err(error), Some(_)) if error.kind == ErrorKind::NotFound => {}
+            (Err(error), _) => return Err(error),
+        }
+    }
+    Err(Error::conflict(format!("service {name} was removed during the registration: try again")))
 }
 
 /// Validates the registration of an external instance. An address inside a cluster network is rejected, because it cannot

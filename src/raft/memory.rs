@@ -22,6 +22,8 @@ const TERM: u64 = 1;
 #[derive(Debug)]
 struct InMemoryReplica {
     env: Env,
+    /// The delay before a proposal is applied or a read is answered.
+    latency: Duration,
     state: Mutex<State>,
     views: watch::Sender<View>,
     leadership: watch::Sender<Leadership>,
@@ -32,24 +34,40 @@ impl Store {
     /// A store that lives in memory and always leads, in term 1. For tests.
     #[must_use]
     pub fn in_memory(env: Env) -> Self {
+        Self::in_memory_with_latency(env, Duration::ZERO)
+    }
+
+    /// An in-memory store that delays proposals and reads, so that concurrent requests interleave. For tests.
+    pub(crate) fn in_memory_with_latency(env: Env, latency: Duration) -> Self {
         let leader = (RaftId(1), SocketAddr::from((Ipv4Addr::LOCALHOST, 2377)));
-        Self::in_memory_with_leadership(
-            env,
-            Leadership { term: TERM, leader: Some(leader), is_self: true },
-        )
+        let leadership = Leadership { term: TERM, leader: Some(leader), is_self: true };
+        Self::new(Arc::new(InMemoryReplica::new(env, leadership, latency)))
     }
 
     /// An in-memory store that reports the given leadership but accepts proposals as a leader does.
     /// For tests.
     #[must_use]
     pub fn in_memory_with_leadership(env: Env, leadership: Leadership) -> Self {
-        Self::new(Arc::new(InMemoryReplica {
+        Self::new(Arc::new(InMemoryReplica::new(env, leadership, Duration::ZERO)))
+    }
+}
+
+impl InMemoryReplica {
+    fn new(env: Env, leadership: Leadership, latency: Duration) -> Self {
+        Self {
             env,
+            latency,
             state: Mutex::default(),
             views: watch::Sender::default(),
             leadership: watch::Sender::new(leadership),
             events: broadcast::Sender::new(EVENT_BUFFER_SIZE),
-        }))
+        }
+    }
+
+    async fn delay(&self) {
+        if !self.latency.is_zero() {
+            self.env.clock.sleep(self.latency).await;
+        }
     }
 }
 
@@ -81,6 +99,7 @@ impl RaftReplica for InMemoryReplica {
             return Err(ProposeError::NotLeader);
         }
         measure(&changes)?;
+        self.delay().await;
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let at = match forward {
             ProposalForwarding::OnlyInTerm { at, .. } => at,
@@ -97,6 +116,7 @@ impl RaftReplica for InMemoryReplica {
     }
 
     async fn read_index(&self, _deadline: Duration) -> Result<View, ReadError> {
+        self.delay().await;
         Ok(self.views.borrow().clone())
     }
 }

@@ -3,7 +3,10 @@
 use serde_json::json;
 
 use super::*;
-use crate::domain::service::instance::InstanceHealth;
+use crate::app::{ChangeOrigin, instances};
+use crate::dispatcher::Dispatcher;
+use crate::domain::service::instance::{ExternalInstanceIdAndUrl, InstanceHealth, Registration};
+use crate::state::ObjectKey;
 
 #[tokio::test]
 async fn instances_are_registered_listed_and_deregistered() {
@@ -63,6 +66,61 @@ async fn instances_are_registered_listed_and_deregistered() {
         assert_eq!(api.delete(&path).await.status, StatusCode::OK);
     }
     assert_eq!(api.get("/services/db").await.status, StatusCode::NOT_FOUND);
+}
+
+/// Removes a service as the planner does when the last instance has expired: marks it, and deletes it after a pause. Without a
+/// pause, both take one commit. Does nothing if the service has been written since it was read.
+async fn expire(env: &Env, store: &Store, service: &Service, pause: Option<u64>) {
+    let propose = |changes| store.propose(None, changes, Duration::from_secs(1));
+    let object = Object::Service(Arc::new(Service { removing: true, ..service.clone() }));
+    let mark = Change::Put { object, expect: Precondition::At(service.meta.revision) };
+    let delete = |expect| Change::Delete { key: ObjectKey::Service(service.id), expect };
+    let Some(pause) = pause else {
+        propose(vec![delete(Precondition::At(service.meta.revision))]).await.ok();
+        return;
+    };
+    if propose(vec![mark]).await.is_ok() {
+        env.clock.sleep(Duration::from_millis(pause)).await;
+        propose(vec![delete(Precondition::Any)]).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn registration_that_races_with_the_removal_of_its_service_takes_effect() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let sleep = |millis| env.clock.sleep(Duration::from_millis(millis));
+    for (start, pause) in
+        (0..8).flat_map(|it| [None, Some(0), Some(100)].map(|pause| (it * 5, pause)))
+    {
+        let store = Store::in_memory_with_latency(env.clone(), Duration::from_millis(10));
+        fill(&store, ClusterSpec::default()).await;
+        let dispatcher = Dispatcher::simulated(&env, &store, &scope);
+        let app = app_without_engine(&env, (&store, dispatcher), NodeId::from_bytes(id(1)), &scope);
+        let register = async |address: &str| {
+            let registration =
+                Registration { name: "db".into(), address: address.into(), ..Default::default() };
+            let alias = ExternalInstanceIdAndUrl::default();
+            instances::register(&app, &ChangeOrigin::daemon(), &registration, &alias).await
+        };
+        register("192.0.2.5:80").await.unwrap();
+        let before = Arc::clone(store.view().service_named("db").unwrap());
+
+        let registration = async {
+            sleep(start).await;
+            register("192.0.2.6:80").await
+        };
+        let removal = async {
+            sleep(12).await;
+            expire(&env, &store, &before, pause).await;
+        };
+        let (registered, ()) = tokio::join!(registration, removal);
+
+        let view = store.view();
+        let after = view.service_named("db").filter(|it| !it.removing);
+        let case = format!("start {start} ms, pause {pause:?}");
+        assert_eq!(registered.map(Some), Ok(after.map(|it| it.id)), "{case}");
+        assert_eq!(after.unwrap().instances.last().unwrap().at.to_string(), "192.0.2.6:80");
+    }
 }
 
 #[tokio::test]
