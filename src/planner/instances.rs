@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::{Nanos, Timestamp};
+use crate::domain::Timestamp;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if !plan.service.is_external() || plan.service.removing {
@@ -16,8 +16,8 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let (id, key, now) = (plan.service.id, plan.key(), pass.now);
     let mut next = plan.service.instances.clone();
     for it in &mut next {
-        if let Some(ttl) = it.registration.ttl.filter(|_| it.expires_at == Timestamp(0)) {
-            it.expires_at = now.after(Nanos::duration(ttl));
+        if let Some(lifetime) = it.lifetime().filter(|_| it.expires_at == Timestamp(0)) {
+            it.expires_at = now.after(lifetime);
         }
         if let Some(found) = pass.observed.checks.get(&(id, it.at)) {
             it.record_check(found, now);
@@ -80,12 +80,12 @@ mod tests {
         let it = pass(1, &[]).unwrap();
         assert_eq!(
             (it.health, it.expires_at.since(start).as_secs()),
-            (InstanceHealth::Starting, 31)
+            (InstanceHealth::Starting, 34)
         );
         assert_eq!(pass(2, &[Ok(())]).unwrap().health, InstanceHealth::Healthy);
         let it = pass(3, &[Err("refused".into())]).unwrap();
         assert_eq!((it.health, it.message.as_str()), (InstanceHealth::Unhealthy, "refused"));
-        assert_eq!(pass(30, &[Err("late".into())]).unwrap(), it, "nothing new is written");
-        assert_eq!(pass(31, &[]), None);
+        assert_eq!(pass(33, &[Err("late".into())]).unwrap(), it, "nothing new is written");
+        assert_eq!(pass(34, &[]), None);
     }
 }

@@ -54,14 +54,12 @@ fn external_service_is_resolved_load_balanced_and_health_checked() {
     lab.until("both are healthy again", || lab.replicas(2, "page") == "2/2");
 
     // An instance that renews its registration stays; one that does not is removed.
-    let renew = ["service", "register", "job", "--address", "10.99.0.2:8092", "--ttl", "5s"];
-    let mut count = 0;
-    lab.until("it has outlived its time twice", || {
-        lab.swarm(2, &renew);
-        count += 1;
-        std::thread::sleep(std::time::Duration::from_millis(800));
-        count == 12
-    });
+    let renew = ["service", "register", "job", "--address", "10.99.0.2:8092", "--ttl", "15s"];
+    let id = lab.swarm(2, &renew);
+    for _ in 0..18 {
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        assert_eq!(lab.swarm(2, &renew), id, "the service has not expired");
+    }
     assert_eq!(lab.replicas(2, "job"), "1/1");
     lab.until("it is forgotten", || lab.replicas(2, "job").is_empty());
     lab.swarm(2, &["service", "deregister", "page"]);

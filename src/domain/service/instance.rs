@@ -23,8 +23,11 @@ pub const INSTANCES_MAX: usize = 100;
 const BYTES_MAX: usize = 8 * 1024;
 /// The image name in the spec of an external service, which has no image.
 pub const IMAGE: &str = "external";
-/// The minimum time to live (TTL) of a registered instance. A renewal is only stored after half of the TTL has passed.
+/// The minimum time to live (TTL) of a registered instance.
 const TTL_MIN: Nanos = Nanos::from_secs(5);
+/// An instance expires this fraction of its TTL late. Renewals within that grace period need not be stored, which limits the
+/// writes that a client causes.
+const TTL_GRACE_DIVISOR: u32 = 10;
 
 /// A client's request to register an instance of an external service: an address outside the cluster.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
@@ -275,14 +278,19 @@ impl ExternalInstance {
         }
     }
 
-    /// Whether more than half of the external instance's time to live is left, so that a renewal of its registration need
-    /// not be stored yet.
+    /// The time from a stored renewal to the expiry: the TTL and a grace period. `None` if the instance does not expire.
+    pub(crate) fn lifetime(&self) -> Option<Duration> {
+        let ttl = self.registration.ttl?.duration();
+        Some(ttl.saturating_add(ttl / TTL_GRACE_DIVISOR))
+    }
+
+    /// Whether the external instance's whole time to live is left, so that a renewal of its registration need not be stored.
     #[must_use]
     pub fn is_fresh(&self, now: Timestamp) -> bool {
-        let Some(ttl) = self.registration.ttl.map(Nanos::duration) else { return true };
+        let Some((ttl, lifetime)) = self.registration.ttl.zip(self.lifetime()) else { return true };
         let left = self.expires_at.since(now);
-        // If more time is left than the whole time to live, the caller's clock is behind, so the renewal is stored.
-        self.expires_at == Timestamp(0) || (left > ttl / 2 && left <= ttl)
+        // If more than the lifetime is left, the caller's clock is behind, so the renewal is stored.
+        self.expires_at == Timestamp(0) || (ttl.duration()..=lifetime).contains(&left)
     }
 
     /// Records the result of a check. A different error message with unchanged health is ignored.
@@ -391,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_is_written_when_half_of_the_time_has_passed() {
+    fn a_renewal_is_written_unless_the_whole_ttl_is_left() {
         let ttl = Some(Nanos::from_secs(30));
         let registration =
             Registration { address: "192.0.2.5:80".into(), ttl, ..Registration::default() };
@@ -399,8 +407,8 @@ mod tests {
         let mut it =
             ExternalInstance::new("192.0.2.5:80".parse().unwrap(), registration, second(100));
         assert!(it.is_fresh(second(100)) && it.health == InstanceHealth::Healthy);
-        it.expires_at = second(130);
-        assert!(it.is_fresh(second(110)) && !it.is_fresh(second(116)) && !it.is_fresh(second(140)));
+        it.expires_at = second(100).after(it.lifetime().unwrap());
+        assert!(it.is_fresh(second(103)) && !it.is_fresh(second(104)) && !it.is_fresh(second(140)));
         assert!(!it.is_fresh(second(50)), "a clock that is behind writes rather than forgets");
     }
 }
