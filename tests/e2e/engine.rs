@@ -115,8 +115,10 @@ fn manually_started_task_container_leaves_exactly_one_running() {
     let lab = Lab::cluster(1, 1);
     lab.web(1, "web", 1, &["--restart-delay", "0s"]);
     let one = |what: &str| {
-        lab.until(what, || lab.containers(1, "web").len() == 1 && lab.replicas(1, "web") == "1/1");
-        lab.containers(1, "web").remove(0).0
+        lab.until_some(what, || match &lab.containers(1, "web")[..] {
+            [(id, _)] if lab.replicas(1, "web") == "1/1" => Some(id.clone()),
+            _ => None,
+        })
     };
     let first = one("it runs");
     lab.docker(1, &["restart", "--time", "0", &first]);

@@ -39,12 +39,15 @@ fn two_volumes_fail_over_together_when_their_host_is_cut_off() {
     assert!(refusal(&lab, "volume copy db-b host-3").contains("has failover"));
 
     lab.act(&["cut", "2"]);
-    lab.until("the service runs on the standby", || !lab.containers(3, "db").is_empty());
+    let (container, _) =
+        lab.until_some("the service runs on the standby", || lab.containers(3, "db").pop());
     assert_eq!(lab.containers(2, "db"), [], "the old task has stopped");
-    let (container, _) = lab.containers(3, "db").remove(0);
-    let found = || lab.try_docker(3, &["exec", &container, "cat", "/b/found"]).out;
-    lab.until("the task has read its volumes", || found().contains(' '));
-    let numbers: Vec<u64> = found().split(' ').map(|it| it.parse().unwrap()).collect();
+    let found = lab.until_some("the task has read its volumes", || {
+        let read = lab.try_docker(3, &["exec", &container, "cat", "/b/found"]);
+        (read.ok && !read.out.is_empty()).then_some(read.out)
+    });
+    let numbers: Vec<u64> = found.split(' ').map(|it| it.parse().unwrap()).collect();
+    assert_eq!(numbers.len(), 2, "each volume has a number: {found}");
     assert!(
         numbers[0] > 0 && [0, 1].contains(&(numbers[1] - numbers[0])),
         "one moment: {numbers:?}"

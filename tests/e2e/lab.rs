@@ -520,10 +520,19 @@ impl Lab {
     }
 
     /// Waits until a condition is true; fails the test after 60 seconds.
-    #[expect(clippy::disallowed_methods, reason = "a limit for a test that fails, in real time")]
     pub(crate) fn until(&self, what: &str, mut is_true: impl FnMut() -> bool) {
+        self.until_some(what, || is_true().then_some(()));
+    }
+
+    /// Polls until there is a value, and returns it; fails the test after 60 seconds. Use it where a second read could fail,
+    /// such as `docker exec` in a container that a standby copy pauses.
+    #[expect(clippy::disallowed_methods, reason = "a limit for a test that fails, in real time")]
+    pub(crate) fn until_some<T>(&self, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !is_true() {
+        loop {
+            if let Some(value) = poll() {
+                return value;
+            }
             if Instant::now() > deadline {
                 panic!("did not come true: {what}\n{}", self.diagnostics());
             }
