@@ -397,6 +397,7 @@ exec) k=${1:?missing host number}; shift; inside "$k" "$@" ;;
 kill)
     k=${1:?missing host number}
     check_host "$k"
+    [ "${3:---no-wait}" = --no-wait ] || fail "unknown option $3: kill takes only --no-wait"
     case "${2:-host}" in
     host) host_kill "$k" ;;
     *) process_kill "$k" "$2" "${3:-}" ;;
